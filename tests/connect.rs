@@ -99,9 +99,12 @@ fn an_operator_needs_its_rights_and_is_audited() {
     let by = |user: &str, line: &str| tool(&scratch, &format!("redis://{user}:p@{}", node.address()), line);
     for user in ["tenant", "application", "checker"] {
         assert_refused(&mut by(user, "cluster placement --pause"), "NOPERM");
+        assert_refused(&mut by(user, "cluster operations"), "NOPERM");
     }
     for user in ["reader", "viewer"] {
-        for line in ["remove abcd --force", "move 1 --from abcd --to dcba", "placement --pause", "transfer-leader"] {
+        for line in
+            ["remove abcd --force", "move 1 --from abcd --to dcba", "placement --pause", "transfer-leader", "cancel 1"]
+        {
             assert_refused(&mut by(user, &format!("cluster {line}")), "may write all keys");
         }
     }

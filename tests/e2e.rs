@@ -23,6 +23,7 @@ mod import;
 mod joining;
 mod kernel;
 mod languages;
+mod lost_ranges;
 mod manual;
 mod membership;
 mod messages;

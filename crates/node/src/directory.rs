@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_storage::layout::{system, tag};
+use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{LogIndex, RangeId, Reader};
 use dstore_wire::messages::Descriptor;
+use dstore_wire::overview::Cut;
 use dstore_wire::placement::{Assignment, Policy};
 use dstore_wire::plan::Plan;
 use prost::Message as _;
@@ -36,7 +37,7 @@ impl Described {
 
     /// A range's first data key; empty for the first range.
     pub(crate) fn start_of(&self, id: RangeId) -> Option<&Bytes> {
-        let of_child = || self.running().filter(|plan| plan.right == id.0).map(|plan| &plan.cut);
+        let of_child = || self.plan_of(id).filter(|plan| plan.right == id.0).map(|plan| &plan.cut);
         self.ranges.get(&id).map(|descriptor| &descriptor.start).or_else(of_child)
     }
 
@@ -49,9 +50,14 @@ impl Described {
         self.ranges.get(&id)?.assignment.as_ref()
     }
 
-    /// Whether a range takes part in the running plan.
+    /// Whether a range takes part in a plan.
     pub(crate) fn is_reshaping(&self, id: RangeId) -> bool {
-        self.running().is_some_and(|plan| [plan.left, plan.right].contains(&id.0))
+        self.plan_of(id).is_some()
+    }
+
+    /// The open plan that a range takes part in.
+    pub(crate) fn plan_of(&self, id: RangeId) -> Option<&Plan> {
+        self.open_plans().find(|plan| [plan.left, plan.right].contains(&id.0))
     }
 
     /// The range that has a data key.
@@ -59,20 +65,22 @@ impl Described {
         self.ranges.values().filter(|range| range.start <= data_key).max_by_key(|range| &range.start)
     }
 
-    /// The plan in progress.
+    /// The plans that have not ended.
     #[inline]
-    pub(crate) fn running(&self) -> Option<&Plan> {
-        self.plan.as_ref().filter(|plan| plan.is_running)
+    pub(crate) fn open_plans(&self) -> impl Iterator<Item = &Plan> {
+        self.plan.iter().flat_map(Plan::open)
     }
 
-    /// Every range with a lower id is described, or gone for good.
+    /// Every range with a lower id is described, the child of a parked split, or gone for good.
     pub(crate) fn horizon(&self) -> u64 {
         self.plan.as_ref().map_or(0, |plan| plan.number.saturating_add((!plan.is_running).into()))
     }
 
     /// Whether a range was merged away. The first ranges never are.
     pub(crate) fn is_gone(&self, id: RangeId) -> bool {
-        (dstore_range::LIBRARY_RANGE.0 + 1..self.horizon()).contains(&id.0) && !self.ranges.contains_key(&id)
+        (dstore_range::LIBRARY_RANGE.0 + 1..self.horizon()).contains(&id.0)
+            && !self.ranges.contains_key(&id)
+            && !self.is_reshaping(id)
     }
 }
 
@@ -153,6 +161,12 @@ impl Directory {
     }
 }
 
+/// The key at a bound of a span; none at the two ends of the key space.
+pub(crate) fn cut(bound: &Bytes) -> Option<Cut> {
+    let named = key::named_like(bound);
+    key::decode(&named).ok().map(|decoded| Cut { db: decoded.db.into(), name: decoded.key.into() })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,6 +180,16 @@ mod tests {
         directory.take_changed().unwrap();
         let starts = directory.starts();
         starts.iter().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
+    }
+
+    #[test]
+    fn a_bound_is_a_key_unless_it_ends_the_key_space() {
+        for (db, name) in [(0, &b"m"[..]), (3, b""), (15, b"\0\x01\xff\0")] {
+            let expected = Cut { db: db.into(), name: Bytes::from_static(name) };
+            assert_eq!(cut(&key::encode_prefix(db, name).into()), Some(expected));
+        }
+        let all = key::user_span();
+        assert_eq!([cut(&all.start.into()), cut(&all.end.into())], [None, None]);
     }
 
     #[test]

@@ -21,6 +21,8 @@
 //! | `invalidations` | changed keys between nodes, for clients that cache keys |
 //! | `cluster::placement`, `cluster::member_changes` | whom a range adds, promotes or removes |
 //! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
+//! | `cluster::operations` | the deadlines of splits, merges and moves; lists and cancels them |
+//! | `cluster::recovery`, `cluster::inspections` | ranges that have lost their majority for good; what all nodes report of their replicas |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
 //! | `cluster::rollback` | how far each peer's log was seen; whether a disk went back in time |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
@@ -62,6 +64,7 @@ mod transactions;
 mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
+pub use cluster::admin::NOBODY_LEADS;
 pub use cluster::health::{DiskStatus, Space};
 pub use cluster::membership::{Announced, Member};
 pub use cluster::plans::MERGE_DECLINED;
@@ -81,6 +84,7 @@ pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
     SNAPSHOT_REST, SnapshotOpening, TOKEN_BYTES,
 };
+pub use dstore_wire::operations::{Cancel, ListOperations, NodeNames, Operation, Operations, PartInDoubt, Recover};
 pub use dstore_wire::overview::{
     Cut, KeyFigure, MemberOverview, OVERVIEW, Overview, OverviewAsked, PlacedNode, PlacedRange, PlacementOverview,
     RangeOverview, SAMPLE_S, Sample, Share, SlowCommand, TransactionOverview,

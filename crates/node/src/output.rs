@@ -179,26 +179,29 @@ pub(crate) enum Caller {
     Operator(u64),
     Backup(u64),
     Rollback(u64),
+    Inspection(u64),
 }
 
 impl Caller {
     pub(crate) fn token(self) -> u64 {
         match self {
-            Caller::Gateway(call) => call * 5,
-            Caller::Membership(call) => call * 5 + 1,
-            Caller::Operator(call) => call * 5 + 2,
-            Caller::Backup(call) => call * 5 + 3,
-            Caller::Rollback(call) => call * 5 + 4,
+            Caller::Gateway(call) => call * 6,
+            Caller::Membership(call) => call * 6 + 1,
+            Caller::Operator(call) => call * 6 + 2,
+            Caller::Backup(call) => call * 6 + 3,
+            Caller::Rollback(call) => call * 6 + 4,
+            Caller::Inspection(call) => call * 6 + 5,
         }
     }
 
     pub(crate) fn of(token: u64) -> Caller {
-        match token % 5 {
-            0 => Caller::Gateway(token / 5),
-            1 => Caller::Membership(token / 5),
-            2 => Caller::Operator(token / 5),
-            3 => Caller::Backup(token / 5),
-            _ => Caller::Rollback(token / 5),
+        match token % 6 {
+            0 => Caller::Gateway(token / 6),
+            1 => Caller::Membership(token / 6),
+            2 => Caller::Operator(token / 6),
+            3 => Caller::Backup(token / 6),
+            4 => Caller::Rollback(token / 6),
+            _ => Caller::Inspection(token / 6),
         }
     }
 }

@@ -16,6 +16,7 @@ mod state;
 
 use std::collections::BTreeMap;
 
+pub use members::move_ms_max;
 pub use reshape::CROSSING_MIN;
 use round::Round;
 pub use state::{Cluster, NodeState, RangeState, Step};

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use dstore_wire::placement::Reason;
+use dstore_wire::placement::{Policy, Reason};
 
 use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
 
@@ -115,11 +115,17 @@ fn revise(round: &mut Round<'_>, at: usize, goals: &[Goal], is_steady: bool) {
 /// Whether a range has moved for too long under one leader. Its target may be heard here, and yet be out of that leader's reach.
 fn is_overdue(round: &Round<'_>, at: usize) -> bool {
     let range = round.range(at);
-    let rate = match round.cluster.policy.move_bytes_per_second {
+    range.is_moving
+        && range.assigned_ms.min(range.state.led_ms) >= move_ms_max(&round.cluster.policy, range.state.bytes)
+}
+
+/// The milliseconds after which the move of a range of this size is overdue.
+pub fn move_ms_max(policy: &Policy, bytes: u64) -> u64 {
+    let rate = match policy.move_bytes_per_second {
         0 => SLOW_BYTES_PER_SECOND,
         allowed => (allowed / 10).clamp(1, SLOW_BYTES_PER_SECOND),
     };
-    range.is_moving && range.assigned_ms.min(range.state.led_ms) >= MOVE_MS_MIN + range.state.bytes / rate * 1000
+    MOVE_MS_MIN + bytes / rate * 1000
 }
 
 /// Takes back the moves whose targets have failed, or that are overdue.
@@ -135,9 +141,12 @@ fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) ->
     let nodes = &members[role];
     nodes.iter().find(|node| has_failed(node))?;
     let sources = present.iter().filter_map(|id| round.index_of(*id)).filter(|node| !nodes.contains(node));
+    // A recovered range has lost voters that no source replaces. They stay assigned until the drain finds other nodes.
+    let lost = nodes.iter().copied().filter(|node| role == VOTER && has_failed(node) && round.node(*node).is_leaving);
     let kept: Vec<usize> =
-        nodes.iter().copied().filter(|node| !has_failed(node)).chain(sources).take(nodes.len()).collect();
-    (role == LEARNER || !kept.is_empty()).then(|| {
+        nodes.iter().copied().filter(|node| !has_failed(node)).chain(sources).chain(lost).take(nodes.len()).collect();
+    let has_changed = nodes.iter().any(|node| !kept.contains(node));
+    (has_changed && (role == LEARNER || !kept.is_empty())).then(|| {
         members[role] = kept;
         Reason::Repair
     })

@@ -19,6 +19,7 @@ pub mod large_answer;
 mod limits;
 pub mod messages;
 mod now;
+pub mod operations;
 pub mod overview;
 pub mod placement;
 pub mod plan;

@@ -37,6 +37,7 @@
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |
 //! | 35 | message | [`TRAFFIC`](crate::traffic::TRAFFIC): a node tells all others how busy it is, and which of its commands cross ranges |
+//! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 
@@ -137,6 +138,15 @@ pub struct Administer {
     /// Read or change the policy of placement.
     #[prost(message, optional, tag = "8")]
     pub policy: Option<crate::placement::PolicyChange>,
+    /// List the unfinished operations and the transactions in doubt.
+    #[prost(message, optional, tag = "9")]
+    pub operations: Option<crate::operations::ListOperations>,
+    /// Cancel a split, a merge or a move.
+    #[prost(message, optional, tag = "10")]
+    pub cancel: Option<crate::operations::Cancel>,
+    /// Recover the ranges that have lost their majority.
+    #[prost(message, optional, tag = "11")]
+    pub recover: Option<crate::operations::Recover>,
 }
 
 impl Administer {
@@ -356,6 +366,9 @@ pub struct Administered {
     /// A warning about the result, for people; empty if there is none.
     #[prost(string, tag = "16")]
     pub note: String,
+    /// The unfinished operations, if those were asked for.
+    #[prost(message, optional, tag = "17")]
+    pub operations: Option<crate::operations::Operations>,
 }
 
 /// A replica's checksum at the entry of a check.
@@ -464,6 +477,9 @@ pub struct NodeRecord {
     /// Its labels, from the widest place to the narrowest.
     #[prost(string, repeated, tag = "12")]
     pub place: Vec<String>,
+    /// Whether a recovery has removed it. No range waits for it then, and no node listens to it.
+    #[prost(bool, tag = "13")]
+    pub is_lost: bool,
 }
 
 impl NodeRecord {
@@ -481,6 +497,7 @@ impl NodeRecord {
         let is_short = |text: &str| text.len() <= ADDRESS_BYTES_MAX && !text.contains(char::is_control);
         self.node != 0
             && self.proof.is_empty()
+            && (self.is_removed() || !self.is_lost)
             && (self.key.is_empty() || self.public_key().is_some())
             && self.place.len() <= crate::placement::LABELS_MAX
             && self.place.iter().all(|label| crate::placement::is_label(label))

@@ -2,6 +2,9 @@
 
 use bytes::Bytes;
 
+/// So many cancelled plans are remembered, for the commands that wait for them.
+const CANCELLED_MAX: usize = 16;
+
 /// An operator's request to the leader of the system range. Repeated with the `plan` from the answer until that is not `pending`.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Reshape {
@@ -52,4 +55,44 @@ pub struct Plan {
     /// Whether the planner has begun it, not an operator.
     #[prost(bool, tag = "7")]
     pub is_planned: bool,
+    /// Whether its ranges should decline it. It runs until they have, or have carried it out.
+    #[prost(bool, tag = "8")]
+    pub is_cancelled: bool,
+    /// In the latest plan: the earlier ones that still run. No two running plans have a range in common.
+    #[prost(message, repeated, tag = "9")]
+    pub parked: Vec<Plan>,
+    /// In the latest plan: the numbers of the plans that were cancelled last.
+    #[prost(uint64, repeated, tag = "10")]
+    pub cancelled: Vec<u64>,
+}
+
+impl Plan {
+    /// The plans in this record that have not ended, oldest first.
+    pub fn open(&self) -> impl Iterator<Item = &Plan> {
+        self.parked.iter().chain(self.is_running.then_some(self))
+    }
+
+    /// The record in which `next` is the latest plan. This one is parked if it still runs.
+    #[must_use]
+    pub fn followed_by(mut self, next: Plan) -> Plan {
+        let (mut parked, cancelled) = (std::mem::take(&mut self.parked), std::mem::take(&mut self.cancelled));
+        parked.extend(self.is_running.then_some(self));
+        Plan { parked, cancelled, ..next }
+    }
+
+    /// Marks one of the open plans as cancelled.
+    pub fn cancel(&mut self, number: u64) {
+        self.is_cancelled |= self.number == number;
+        for plan in &mut self.parked {
+            plan.is_cancelled |= plan.number == number;
+        }
+        self.cancelled.push(number);
+        self.cancelled.drain(..self.cancelled.len().saturating_sub(CANCELLED_MAX));
+    }
+
+    /// Ends one of the open plans.
+    pub fn end(&mut self, number: u64) {
+        self.is_running &= self.number != number;
+        self.parked.retain(|plan| plan.number != number);
+    }
 }

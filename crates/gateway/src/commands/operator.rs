@@ -1,7 +1,7 @@
 //! KV.CLUSTER: an operator's requests about nodes and replicas, for `dstore cluster`. The node answers them.
 //!
 //! ```text
-//!  KV.CLUSTER CHECK|INVITE|MOVE|PLACEMENT|REMOVE|TRANSFER-LEADER request
+//!  KV.CLUSTER CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER request
 //! ```
 //!
 //! The request is the part of [`Administer`] that the word names, so a rule such as `+kv.cluster|check` allows just that. The reply is an
@@ -26,6 +26,7 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
     }
     let mut request = Box::<Administer>::default();
     match args[1].to_ascii_uppercase().as_slice() {
+        b"CANCEL" => request.cancel = Some(decode(&args[2])?),
         b"CHECK" => request.check = Some(decode(&args[2])?),
         b"INVITE" if !session.user().is_unrestricted() => {
             return fail(
@@ -34,7 +35,9 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         }
         b"INVITE" => request.invite = Some(decode(&args[2])?),
         b"MOVE" => request.relocate = Some(decode(&args[2])?),
+        b"OPERATIONS" => request.operations = Some(decode(&args[2])?),
         b"PLACEMENT" => request.policy = Some(decode(&args[2])?),
+        b"RECOVER" => request.recover = Some(decode(&args[2])?),
         b"REMOVE" => request.remove = Some(decode(&args[2])?),
         b"TRANSFER-LEADER" => request.hand_over = Some(decode(&args[2])?),
         _ => return fail(SYNTAX),
@@ -69,6 +72,11 @@ fn describe_change(request: &Administer) -> Option<String> {
         Administer { remove: Some(wanted), .. } => {
             let node = if wanted.node == 0 { wanted.names.join(" ") } else { format!("{:016x}", wanted.node) };
             format!("REMOVE {node}{}", if wanted.force { ", forced" } else { "" })
+        }
+        Administer { cancel: Some(wanted), .. } => format!("CANCEL range {}", wanted.range),
+        Administer { recover: Some(wanted), .. } if wanted.is_confirmed => {
+            let nodes = Vec::from_iter(wanted.nodes.iter().filter_map(|node| node.names.first().cloned()));
+            format!("RECOVER without {}, may give up the ranges {:?}", nodes.join(" "), wanted.give_up)
         }
         Administer { hand_over: Some(_), .. } => "TRANSFER-LEADER".to_owned(),
         _ => return None,

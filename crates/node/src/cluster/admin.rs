@@ -16,11 +16,16 @@ use super::Controller;
 use super::invitations::{self, Invitations};
 use super::member_changes::{MemberChanges, Target};
 use super::membership::{Membership, Registry};
+use super::operations::obstacle_to_removal;
+use super::placement::awaited_ranges;
 use super::steering::core_voters;
 use crate::host::Host;
 use crate::output::Outbox;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
+
+/// The progress of a request whose range has no leader. Tools give up when they see this text for too long.
+pub const NOBODY_LEADS: &str = "nobody leads at the moment";
 
 /// Why a request is not carried out.
 pub(super) enum Failure {
@@ -88,6 +93,9 @@ impl Controller {
             Administer { reshape: Some(wanted), .. } => super::plans::administer(now, wanted, self, ranges),
             Administer { relocate: Some(wanted), .. } => self.relocate(now, wanted, ranges),
             Administer { policy: Some(wanted), .. } => self.change_policy(now, wanted, ranges),
+            Administer { operations: Some(wanted), .. } => self.list_operations(now, *wanted, ranges, out),
+            Administer { cancel: Some(wanted), .. } => self.cancel(now, *wanted, ranges),
+            Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {
@@ -103,7 +111,7 @@ fn redirect(range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) -
     match ranges.leader(range).filter(|leader| *leader != ranges.me()).map(|leader| registry.address(leader.0)) {
         Some("") => pending("another node leads, and has not said where it is"),
         Some(address) => error("another node leads", address),
-        None => pending("nobody leads at the moment"),
+        None => pending(NOBODY_LEADS),
     }
 }
 
@@ -239,7 +247,7 @@ fn remove(
         return refuse(format!("there is no node {node:016x} in this cluster"));
     }
     if record.as_ref().is_some_and(NodeRecord::is_removed) {
-        let all = BTreeSet::from_iter(ranges.known().copied());
+        let all = awaited_ranges(node, ranges);
         let held =
             ranges.atlas().iter().filter(|it| it.news.has(node) && !ranges.is_everywhere(RangeId(it.news.range)));
         let bytes_left = held.map(|sighting| sighting.news.bytes).sum();
@@ -247,6 +255,16 @@ fn remove(
             0 => done(format!("node {node:016x} is removed")),
             left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", all.len())),
         };
+        // A pod or an older tool would take an error for a refusal.
+        let is_waiting = progress.pending && wanted.accepts_fewer_copies.is_some();
+        if let Some(range) =
+            obstacle_to_removal(node, ranges).filter(|range| is_waiting && ranges.is_long_stalled(*range))
+        {
+            return refuse(format!(
+                "node {node:016x} cannot leave range {range}, which has no leader; the removal goes on when that range is back, \
+                 or after `dstore cluster recover`"
+            ));
+        }
         let wants_note = !progress.pending && wanted.accepts_fewer_copies.is_some();
         let note = if wants_note { controller.shortage_of_nodes(ranges)? } else { String::new() };
         return Ok(Administered { members, node, bytes_left, note, ..progress });

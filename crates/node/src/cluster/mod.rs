@@ -1,18 +1,23 @@
 //! [`Controller`]: the cluster controller. It passes events between the parts that look after the cluster, and serves no client.
 
-mod admin;
+pub(crate) mod admin;
 mod copies;
 pub(crate) mod database_reports;
 mod event_log;
 mod gossip;
 pub(crate) mod health;
+mod in_doubt;
+mod inspections;
 mod invitations;
 mod level;
 mod member_changes;
 pub(crate) mod membership;
 mod moves;
+mod operations;
+mod orphans;
 mod placement;
 pub(crate) mod plans;
+mod recovery;
 pub(crate) mod rollback;
 pub(crate) mod snapshots;
 mod steering;
@@ -28,7 +33,6 @@ use dstore_raft::NodeId;
 use dstore_range::{Event, LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::system;
 use dstore_storage::{Engine, LogIndex, RangeId, WriteOp};
-use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, RETAIN, Retain};
 use dstore_wire::placement::{News, VACANCY, Vacancy};
@@ -37,9 +41,13 @@ use self::database_reports::DatabaseReports;
 use self::event_log::EventLog;
 use self::gossip::Gossip;
 use self::health::{Health, Space};
+use self::inspections::Inspections;
 use self::invitations::Invitations;
 use self::membership::{Membership, Registry};
+use self::operations::OperationTimers;
+use self::orphans::UnknownCoordinators;
 use self::placement::Placement;
+use self::recovery::OnlineRecovery;
 use self::rollback::RollbackGuard;
 use self::snapshots::SnapshotQueue;
 use self::steering::Steering;
@@ -63,6 +71,10 @@ pub(crate) struct Controller {
     pub(crate) gossip: Gossip,
     pub(crate) database_reports: DatabaseReports,
     pub(crate) traffic: TrafficReports,
+    pub(crate) inspections: Inspections,
+    recovery: OnlineRecovery,
+    timers: OperationTimers,
+    unknown_coordinators: UnknownCoordinators,
     steering: Steering,
     placement: Placement,
     invitations: Invitations,
@@ -99,22 +111,6 @@ impl Controller {
 
     pub(crate) fn level(&self) -> u32 {
         self.level
-    }
-
-    /// Whether the records of a transaction need not wait for its coordinator: that has restarted, or has left its ranges for good.
-    pub(crate) fn is_orphan(
-        &mut self,
-        id: Id,
-        parties: &[Party],
-        ranges: &Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Result<bool, NodeError> {
-        let Some(record) = self.registry().get(id.node) else { return Ok(false) };
-        if record.incarnation > id.incarnation || !record.is_removed() {
-            return Ok(record.incarnation > id.incarnation);
-        }
-        let parts = parties.iter().map(|party| RangeId(party.range)).filter(|range| !ranges.is_gone(*range));
-        Ok(self.membership.ranges_to_leave(id.node, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
     }
 
     #[cfg(feature = "planted")]
@@ -292,6 +288,11 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         announce_log_retention(now, self.health.disks().space(), ranges, out);
+        ranges.count_stalls();
+        self.enforce_deadlines(now, ranges);
+        ranges.open_given_up(now)?;
+        self.count_unknown_coordinators(now, ranges);
+        self.membership.store_lost(now, ranges)?;
         self.membership.announce(now, ranges, out)?;
         if let Some(leader) = ranges.served_mut(SYSTEM_RANGE) {
             self.invitations.expire(now, leader);
@@ -333,12 +334,13 @@ impl Controller {
         Ok(is_new)
     }
 
-    /// Takes the steps of the running split or merge that are due at this node.
+    /// Takes the steps of splits and merges that are due at this node.
     #[inline]
     pub(crate) fn follow_plan(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
-        let Some(plan) = ranges.described().running().cloned() else { return Ok(()) };
-        if plans::advance(now, &plan, ranges)? {
-            self.learn(now, &plan, ranges);
+        for plan in Vec::from_iter(ranges.described().open_plans().cloned()) {
+            if plans::advance(now, &plan, ranges)? {
+                self.learn(now, &plan, ranges);
+            }
         }
         Ok(())
     }

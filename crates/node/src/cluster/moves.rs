@@ -59,6 +59,7 @@ impl Controller {
         } else if !ranges.described().ranges.contains_key(&range) {
             return refuse(format!("there is no range {range}; see `dstore cluster ranges`"));
         }
+        self.timers.check_move(range, ranges)?;
         let Some((assignment, sighting)) = ranges.described().assignment(range).zip(ranges.atlas().get(range)) else {
             return Ok(pending(format!("range {range} has no leader yet")));
         };
@@ -112,6 +113,7 @@ impl Controller {
         if at_left.fulfils(wanted) && at_right.fulfils(wanted) {
             return Ok(None);
         }
+        [left, right].into_iter().try_for_each(|range| self.timers.check_move(range, ranges))?;
         let bytes_left = at_right.bytes;
         for node in wanted.voters.iter().chain(&wanted.learners) {
             self.check_target(now, *node, if at_right.has(*node) { 0 } else { bytes_left })?;

@@ -19,6 +19,7 @@ use dstore_wire::{Now, planted};
 
 use super::member_changes::{Goal, MemberChanges, Step, Target};
 use super::membership::Membership;
+use super::operations::stalled_range;
 use super::steering::core_voters;
 use crate::output::Outbox;
 use crate::ranges::Ranges;
@@ -130,7 +131,6 @@ impl Placement {
         ranges: &mut Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        let plan = ranges.described().running().cloned();
         let Some(goal) = ranges.get(range).map(|replica| self.goal(replica, ranges)) else { return Ok(()) };
         let is_far =
             |record: &&NodeRecord| ranges.described().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
@@ -141,20 +141,23 @@ impl Placement {
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
             // A node that has left the ranges of a plan never sees how it ends.
-            needs_other_leader: plan.is_some(),
+            needs_other_leader: ranges.described().open_plans().next().is_some(),
             voters_max: core_voters(ranges),
         };
         let removed = records.iter().filter(|record| record.is_removed());
         // Nodes leave the system range last: the leader of a range must be able to read the node records.
         for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.node)) {
-            // A running split gives the node a vote in one more range.
-            let others = BTreeSet::from_iter(ranges.known().copied().filter(|other| *other != SYSTEM_RANGE));
-            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0 || plan.is_some() {
+            let others = awaited_ranges(record.node, ranges).into_iter().filter(|other| *other != SYSTEM_RANGE);
+            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0 || is_needed_by_plan(record, ranges) {
                 target.kept.push(NodeId(record.node));
             }
         }
         // Any member of a sealed range may lead it, and must then see what the left range decides.
-        if plan.is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0) {
+        if ranges
+            .described()
+            .plan_of(range)
+            .is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0)
+        {
             target.kept.extend(target.removed.iter().copied().map(NodeId));
         }
         let Some(replica) = ranges.get_mut(range) else { return Ok(()) };
@@ -189,6 +192,21 @@ impl Placement {
         }
         Ok(())
     }
+}
+
+/// The ranges that must record a node's removal before the node may go.
+pub(super) fn awaited_ranges(node: u64, ranges: &Ranges<impl Engine>) -> BTreeSet<RangeId> {
+    ranges.known().copied().filter(|range| !ranges.is_stalled_without(*range, node)).collect()
+}
+
+/// Whether a removed node must stay for a plan. A split may give it a vote in one more range.
+fn is_needed_by_plan(record: &NodeRecord, ranges: &Ranges<impl Engine>) -> bool {
+    let lacks_node = |range| ranges.is_placed_without(RangeId(range), record.node);
+    !record.is_lost
+        && ranges.described().open_plans().any(|plan| {
+            let is_apart = lacks_node(plan.left) && (plan.kind() == ReshapeKind::Split || lacks_node(plan.right));
+            !is_apart || stalled_range(plan, ranges).is_none()
+        })
 }
 
 /// Whether a node was removed so long ago that its requests have timed out everywhere.

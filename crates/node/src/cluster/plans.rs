@@ -1,9 +1,9 @@
-//! Splits and merges, one [`Plan`] at a time: the leader of the system range begins and ends them, and the leaders of the ranges carry them out.
+//! Splits and merges, each with its [`Plan`]: the leader of the system range begins and ends them, and the leaders of the ranges carry them out.
 //!
-//! All state is in the replicas. See `docs/internals/ranges.md`.
+//! A plan waits for the one before it, unless that is stalled or slow. All state is in the replicas. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
-use dstore_range::{LIBRARY_RANGE, PLACEMENT, SYSTEM_RANGE, Shape, library_span};
+use dstore_range::{ISOLATION, LIBRARY_RANGE, PLACEMENT, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
@@ -13,6 +13,7 @@ use dstore_wire::{DATABASES, Now};
 use super::Controller;
 use super::admin::{Answer, done, pending, refuse, served};
 use super::membership::Registry;
+use super::operations::{held_by, obstacle_to_removal, stalled_range};
 use crate::NodeError;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
@@ -20,6 +21,12 @@ use crate::ranges::Ranges;
 
 /// Each node hears of all ranges, and each transaction looks at all of them.
 const RANGES_MAX: usize = 4096;
+
+/// So many plans can be open at a time. They share one record, and each turn of a node looks at all of them.
+const OPEN_PLANS_MAX: usize = 64;
+
+const CANCELLED: &str =
+    "the split or merge was cancelled, by an operator or at its deadline; see `dstore cluster operations`";
 
 pub(super) const NEEDS_CONSENT: &str =
     "this cluster keeps one range until its operator allows more: dstore cluster enable-sharding";
@@ -61,12 +68,38 @@ pub(super) fn administer(
     if !is_valid_cut(&wanted.cut, ranges.resources().limits.commands.key_bytes_max) {
         return refuse("a range cannot begin there: the key is too long, or the database does not exist");
     }
+    if logged.as_ref() != Some(last) {
+        return Ok(Administered { plan: wanted.plan, ..pending("") });
+    }
+    reshape(now, wanted, (&described, last), controller, ranges)
+}
+
+/// Answers a valid request for a split or a merge. `last` is the latest plan, and is applied.
+fn reshape(
+    now: Now,
+    wanted: &Reshape,
+    (described, last): (&Described, &Plan),
+    controller: &Controller,
+    ranges: &mut Ranges<impl Engine>,
+) -> Answer {
+    let kind = wanted.kind();
     let begins_range = |range: &Descriptor| range.start == wanted.cut;
     let (exists, is_first) = (described.ranges.values().any(begins_range), wanted.cut == key::db_span(0).start);
-    let is_waiting = last.is_running || logged.as_ref() != Some(last);
     let has_begun = (1..=last.number).contains(&wanted.plan);
+    let is_cancelled = last.cancelled.contains(&wanted.plan);
+    // A cancelled plan may still take effect, so the answer waits for its end if that is near.
+    let is_open =
+        |plan: &Plan| plan.number == wanted.plan && !(is_cancelled && controller.timers.may_pass(plan, ranges));
+    let same = last.open().find(|plan| (plan.kind(), &plan.cut) == (kind, &wanted.cut) && !plan.is_cancelled);
+    let waiting = Administered { plan: same.map_or(wanted.plan, |plan| plan.number), ..pending("") };
+    let is_changing = |plan: &Plan| plan.cut == wanted.cut && !controller.timers.may_pass(plan, ranges);
     match kind {
-        _ if is_waiting => Ok(Administered { plan: wanted.plan, ..pending("") }),
+        _ if same.is_some() || last.open().any(is_open) => Ok(waiting),
+        _ if is_cancelled && exists == (kind == ReshapeKind::Merge) => refuse(CANCELLED),
+        _ if last.open().any(is_changing) => Ok(waiting),
+        ReshapeKind::Split if exists && last.open().any(|plan| plan.cut == wanted.cut) => {
+            refuse("a merge at that key has not ended; see `dstore cluster operations`")
+        }
         ReshapeKind::Split if described.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
             // The cut is the operator's from now on: the planner must not remove it.
             if let Some(range) = described.owner_of(&wanted.cut).filter(|_| super::steering::is_settled(ranges)) {
@@ -75,7 +108,7 @@ pub(super) fn administer(
             Ok(pending(""))
         }
         ReshapeKind::Split if exists || is_first => Ok(done("a range begins at that key")),
-        ReshapeKind::Split if has_most_ranges(&described) => {
+        ReshapeKind::Split if has_most_ranges(described) => {
             refuse(format!("the cluster has {RANGES_MAX} ranges, which is the maximum"))
         }
         ReshapeKind::Merge if has_begun && exists => refuse(MERGE_DECLINED),
@@ -84,21 +117,50 @@ pub(super) fn administer(
         ReshapeKind::Merge if !exists => {
             refuse("no range begins at that key, so there is no cut to remove; see `dstore cluster ranges`")
         }
+        _ if last.open().count() >= OPEN_PLANS_MAX => {
+            refuse(format!("{OPEN_PLANS_MAX} splits and merges have not ended; see `dstore cluster operations`"))
+        }
+        _ if ranges.described().plan.as_ref() != Some(last) || !controller.may_begin_plan(ranges) => Ok(waiting),
         _ if is_node_leaving(controller.registry(), ranges) => {
             refuse("a node is being removed; try again when it has left")
         }
         _ => {
-            let Some(plan) = plan_for(kind, &wanted.cut, last.number + 1, &described) else { return Ok(pending("")) };
-            if kind == ReshapeKind::Merge
-                && let Some(moving) = controller.gather(now, [plan.left, plan.right].map(RangeId), ranges)?
-            {
-                return Ok(moving);
-            }
-            served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), &plan));
-            let event = if plan.kind() == ReshapeKind::Merge { "merge begun" } else { "split begun" };
-            tracing::info!(target: "audit", event, what = format!("ranges {} and {}", plan.left, plan.right));
-            Ok(Administered { plan: plan.number, ..pending("") })
+            plan_for(kind, &wanted.cut, described).map_or(Ok(pending("")), |plan| begin(now, &plan, controller, ranges))
         }
+    }
+}
+
+/// Begins an operator's plan, once its ranges are free and on the same nodes.
+fn begin(now: Now, plan: &Plan, controller: &Controller, ranges: &mut Ranges<impl Engine>) -> Answer {
+    let both = [plan.left, plan.right].map(RangeId);
+    let rival = rival_of(plan);
+    let mut needed = both.into_iter().chain(rival.and_then(|rival| stalled_range(rival, ranges)));
+    if let Some(range) = needed.find(|range| ranges.is_long_stalled(*range)) {
+        return refuse(format!("range {range} has no leader; see `dstore cluster status`"));
+    } else if rival.is_some() {
+        return Ok(pending(""));
+    } else if plan.kind() == ReshapeKind::Merge
+        && let Some(moving) = controller.gather(now, both, ranges)?
+    {
+        return Ok(moving);
+    }
+    served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), plan));
+    let event = if plan.kind() == ReshapeKind::Merge { "merge begun" } else { "split begun" };
+    tracing::info!(target: "audit", event, what = format!("ranges {} and {}", plan.left, plan.right));
+    Ok(Administered { plan: plan.number, ..pending("") })
+}
+
+/// The parked plan that has a range of the latest one.
+fn rival_of(plan: &Plan) -> Option<&Plan> {
+    plan.parked.iter().find(|it| [it.left, it.right].iter().any(|range| [plan.left, plan.right].contains(range)))
+}
+
+impl Controller {
+    /// Whether no open plan holds up a new one on other ranges.
+    pub(super) fn may_begin_plan(&self, ranges: &Ranges<impl Engine>) -> bool {
+        let open = || ranges.described().open_plans();
+        open().count() < OPEN_PLANS_MAX
+            && open().all(|plan| self.level >= ISOLATION && self.timers.may_pass(plan, ranges))
     }
 }
 
@@ -106,9 +168,14 @@ pub(super) fn has_most_ranges(described: &Described) -> bool {
     described.ranges.len() > RANGES_MAX
 }
 
-/// No plan begins then: a node that leaves must know all ranges that it votes in.
+/// No plan begins then: a node that leaves must know all ranges that it votes in. A node that only waits for stalled ranges does not count.
 pub(super) fn is_node_leaving(registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
-    registry.all().any(|node| node.is_removed() && ranges.has_member(SYSTEM_RANGE, node.node))
+    let is_stuck = |node| {
+        ranges.is_cut()
+            && obstacle_to_removal(node, ranges).is_some()
+            && held_by(node, ranges).all(|range| ranges.is_stalled(range))
+    };
+    registry.all().any(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, it.node) && !is_stuck(it.node))
 }
 
 /// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.
@@ -126,8 +193,8 @@ pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges:
             .filter(|cut| is_valid_cut(cut, key_bytes_max) && is_inside(cut))
             .filter(|cut| !described.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
     };
-    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described.horizon(), described)) else { return false };
-    if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
+    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described)) else { return false };
+    if let Some(system) = ranges.served_mut(SYSTEM_RANGE).filter(|_| rival_of(&plan).is_none()) {
         system.put(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
     }
     true
@@ -141,8 +208,10 @@ fn is_valid_cut(cut: &[u8], key_bytes_max: usize) -> bool {
     key::is_users(cut) && cut.len() >= 2 && key::decode(&head).is_ok_and(is_sound)
 }
 
-/// The next plan on the way to making or removing a cut.
-fn plan_for(kind: ReshapeKind, cut: &Bytes, number: u64, described: &Described) -> Option<Plan> {
+/// The next plan on the way to making or removing a cut, with the open ones parked in it.
+fn plan_for(kind: ReshapeKind, cut: &Bytes, described: &Described) -> Option<Plan> {
+    let last = described.plan.clone()?;
+    let number = last.number + 1;
     let owner = described.owner_of(cut)?.range;
     let (cut, left, right) = if !described.ranges.contains_key(&LIBRARY_RANGE) {
         (library_span().start, USER_RANGE.0, LIBRARY_RANGE.0)
@@ -151,10 +220,10 @@ fn plan_for(kind: ReshapeKind, cut: &Bytes, number: u64, described: &Described) 
     } else {
         (cut.clone(), described.ranges.values().find(|left| left.end == cut)?.range, owner)
     };
-    Some(Plan { number, kind: kind.into(), cut, left, right, is_running: true, is_planned: false })
+    Some(last.followed_by(Plan { number, kind: kind.into(), cut, left, right, is_running: true, ..Plan::default() }))
 }
 
-/// Takes the steps of the running plan that are due at this node. True if it has just ended a merge of the planner that was not declined.
+/// Takes the steps of an open plan that are due at this node. True if it has just ended a merge of the planner that was not declined.
 pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<bool, NodeError> {
     let left = ranges.shape(RangeId(plan.left)).cloned();
     for id in [plan.left, plan.right].map(RangeId) {
@@ -162,10 +231,12 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -
     }
     let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(false) };
     let Some(ops) = result_of(plan, ranges) else { return Ok(false) };
-    if metadata::decode(leader.get(&system::plan_key())?).as_ref() == Some(plan)
+    let logged: Option<Plan> = metadata::decode(leader.get(&system::plan_key())?);
+    if let Some(mut latest) = logged.filter(|logged| Some(logged) == ranges.described().plan.as_ref())
         && let Some(leader) = ranges.get_mut(SYSTEM_RANGE)
     {
-        let ended = metadata::put(system::plan_key(), &Plan { is_running: false, ..plan.clone() });
+        latest.end(plan.number);
+        let ended = metadata::put(system::plan_key(), &latest);
         let has_merged = plan.is_planned && plan.kind() == ReshapeKind::Merge && !ops.is_empty();
         ops.into_iter().chain([ended]).for_each(|op| leader.put(now, op));
         return Ok(has_merged);
@@ -176,9 +247,10 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -
 /// Hands over the right range of a merge, on a node that is being removed. A leader of the left range that does not know the plan may have
 /// removed it there.
 pub(super) fn hand_over_sealed(now: Now, ranges: &mut Ranges<impl Engine>) {
-    let Some(right) = ranges.described().running().map(|plan| RangeId(plan.right)) else { return };
-    if ranges.get(right).is_some_and(|range| range.leads() && range.shape().is_some_and(Shape::is_sealed)) {
-        _ = ranges.hand_over(now, right, None);
+    for right in Vec::from_iter(ranges.described().open_plans().map(|plan| RangeId(plan.right))) {
+        if ranges.get(right).is_some_and(|range| range.leads() && range.shape().is_some_and(Shape::is_sealed)) {
+            _ = ranges.hand_over(now, right, None);
+        }
     }
 }
 
@@ -194,6 +266,9 @@ fn result_of(plan: &Plan, ranges: &Ranges<impl Engine>) -> Option<Vec<WriteOp>> 
     if plan.kind() == ReshapeKind::Merge {
         // If the left range has declined, the right one must see that first.
         return (left.end > plan.cut).then(|| vec![put(&left), WriteOp::Delete { key: system::descriptor_key(right) }]);
+    }
+    if plan.is_cancelled && left.end > plan.cut {
+        return Some(vec![put(&left)]);
     }
     // News proves that a majority has the child. Before that, no node may drop the parent.
     ranges.atlas().get(right)?;

@@ -110,7 +110,7 @@ impl Controller {
             core,
             core_voters: core_voters(ranges).max(voting),
             ranges: states,
-            may_reshape: described.running().is_none() && !plans::is_node_leaving(registry, ranges),
+            may_reshape: self.may_begin_plan(ranges) && !plans::is_node_leaving(registry, ranges),
             may_move_leaders: !self.health.is_balance_paused(now.mono),
         }
     }

@@ -207,6 +207,11 @@ impl Streams {
         }
     }
 
+    /// Forgets which entries the clients have heard of. A recovered range may use their indexes again.
+    pub(crate) fn forget_passed(&mut self) {
+        self.passed = Default::default();
+    }
+
     /// The changes of transactions that have waited too long for the reports of their other ranges.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Touched> {
         self.partial.take_overdue(now)

@@ -6,18 +6,20 @@ use dstore_range::{Applied, SYSTEM_RANGE};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
 use dstore_storage::{Engine, LogIndex, RangeId};
-use dstore_wire::messages::{ADMINISTER, Administer};
+use dstore_wire::messages::{ADMINISTER, Administer, Administered};
+use dstore_wire::operations::Inspect;
 use dstore_wire::overview::{Cut, OVERVIEW, Overview, PlacedRange, PlacementOverview};
 use dstore_wire::traffic::Crossing;
 use dstore_wire::{Now, SessionId};
+use prost::Message as _;
 
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
+use crate::directory::cut;
 use crate::operator_calls::{NO_LEADER, estimate_bytes, progress, relayed, row};
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
-use crate::status::ranges::cut;
 use crate::status::totals::Totals;
 use crate::status::view::NodeView;
 use crate::status::{NodeStatus, RangeStatus, Stats};
@@ -79,11 +81,38 @@ impl<E: Engine> Node<E> {
             (None, OperatorRequest::Reshape(_)) => Ok(Reply::error(NO_LEADER)),
             (Some(me), OperatorRequest::Reshape(reshape)) => {
                 let (plan, request) = (reshape.plan, Administer { reshape: Some(*reshape), ..Administer::default() });
-                let (host, ranges, out) = (self.process.host(), &mut self.ranges, &mut self.outputs);
-                self.cluster.administer(now, me, &request, host, ranges, out).map(|answer| progress(answer, plan))
+                self.administer(now, me, &request).map(|answer| progress(answer, plan))
             }
         };
         self.answer_operator(now, session, reply);
+    }
+
+    /// Handles a request from an operator, or from a node that joins.
+    pub(super) fn administer(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        request: &Administer,
+    ) -> Result<Administered, NodeError> {
+        let answer =
+            self.cluster.administer(now, from, request, self.process.host(), &mut self.ranges, &mut self.outputs);
+        self.invalidate_lost_writes();
+        answer
+    }
+
+    /// Answers another node's request about this node's replicas.
+    pub(super) fn inspect(&mut self, now: Now, request: &Inspect) -> Result<Bytes, NodeError> {
+        let report = self.cluster.inspect(now, request, &mut self.ranges, &mut self.outputs)?;
+        self.invalidate_lost_writes();
+        Ok(report.encode_to_vec().into())
+    }
+
+    /// Clients may have cached values that a recovery loses.
+    fn invalidate_lost_writes(&mut self) {
+        if self.cluster.inspections.take_recovered() {
+            self.streams.forget_passed();
+            self.drop_caches_if(true);
+        }
     }
 
     /// The reply to KV.SHARDING CROSSINGS.
@@ -99,8 +128,8 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a client's KV.CLUSTER, or passes it on to the node that is responsible.
     fn relay(&mut self, now: Now, session: SessionId, request: Box<Administer>) {
-        let (me, host) = (self.ranges.me(), self.process.host());
-        let answer = match self.cluster.administer(now, me, &request, host, &mut self.ranges, &mut self.outputs) {
+        let me = self.ranges.me();
+        let answer = match self.administer(now, me, &request) {
             Ok(answer) => answer,
             Err(error) => return self.process.fail(error),
         };

@@ -15,6 +15,7 @@ use dstore_wire::databases::DATABASE_REPORT;
 use dstore_wire::eviction::USES;
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
+use dstore_wire::operations::INSPECT;
 use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
@@ -183,6 +184,10 @@ impl<E: Engine> Node<E> {
         body: Bytes,
     ) -> Result<(), NodeError> {
         let result = match method {
+            // The answer to its greeting makes it stop. Until then it must get no testimony, which would let it vote.
+            number if number != messages::GREET.number && self.cluster.registry().is_lost(from.node.0) => {
+                Err(Status::new(Code::Unavailable, Execution::NotExecuted, "the caller was declared lost".to_owned()))
+            }
             number if number == TESTIFY.number => TESTIFY.decode_request(body).map(|starts| {
                 let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
                 if dstore_wire::planted!(self.ranges, TrustOldDisk) {
@@ -204,22 +209,11 @@ impl<E: Engine> Node<E> {
                 .decode_request(body)
                 .map(|fetch| self.answers.fetch(now.mono, from.node.0, &fetch).encode_to_vec().into()),
             number if number == messages::ADMINISTER.number => match messages::ADMINISTER.decode_request(body) {
-                Ok(administer) => {
-                    let (host, ranges, out) = (self.process.host(), &mut self.ranges, &mut self.outputs);
-                    Ok(self.cluster.administer(now, from.node, &administer, host, ranges, out)?.encode_to_vec().into())
-                }
+                Ok(administer) => Ok(self.administer(now, from.node, &administer)?.encode_to_vec().into()),
                 Err(status) => Err(status),
             },
             number if number == messages::GREET.number => match messages::GREET.decode_request(body) {
-                Ok(record) => {
-                    let (ranges, out) = (&mut self.ranges, &mut self.outputs);
-                    let (greeted, is_member) =
-                        self.cluster.membership.handle_greeting(now, from, record, ranges, out)?;
-                    if is_member {
-                        self.gateway.peer_started(from);
-                    }
-                    Ok(greeted.encode_to_vec().into())
-                }
+                Ok(record) => Ok(self.handle_greeting(now, from, record)?),
                 Err(status) => Err(status),
             },
             number if number == CLIENTS.number && self.admits(from.node) => {
@@ -231,6 +225,7 @@ impl<E: Engine> Node<E> {
                 self.backups.handle_call(request, decode(body), &self.ranges, &mut self.outputs);
                 return Ok(());
             }
+            number if number == INSPECT.number && self.admits(from.node) => Ok(self.inspect(now, &decode(body))?),
             number if number == OVERVIEW.number && self.admits(from.node) => self.overview_for(now, body),
             _ => {
                 mark!(UnknownCall);
@@ -240,6 +235,15 @@ impl<E: Engine> Node<E> {
         };
         self.outputs.push_back(Output::Answer { request, result });
         Ok(())
+    }
+
+    fn handle_greeting(&mut self, now: Now, from: Identity, record: messages::NodeRecord) -> Result<Bytes, NodeError> {
+        let (ranges, out) = (&mut self.ranges, &mut self.outputs);
+        let (greeted, is_member) = self.cluster.membership.handle_greeting(now, from, record, ranges, out)?;
+        if is_member {
+            self.gateway.peer_started(from);
+        }
+        Ok(greeted.encode_to_vec().into())
     }
 
     /// Executes a batch for another node's gateway.
@@ -310,6 +314,7 @@ impl<E: Engine> Node<E> {
                 // Raft messages may follow in the same turn.
                 guard.maybe_end_probation(now, &mut self.ranges);
             }
+            Caller::Inspection(call) => self.cluster.inspections.handle_reply(call, result),
             Caller::Membership(call) => {
                 self.cluster.membership.handle_reply(call, result, &self.ranges, &mut self.outputs);
             }

@@ -31,7 +31,7 @@ pub struct NewRange {
 
 impl NewRange {
     /// Its records without any key. `last` is the last stamp in the cluster.
-    pub(super) fn begin(&self, last: Stamp, library_version: u64) -> Vec<WriteOp> {
+    pub(crate) fn begin(&self, last: Stamp, library_version: u64) -> Vec<WriteOp> {
         let mut ops = begin_restored(self.range, self.node, last);
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
         ops.push(put_number(local::library_version_key(self.range), library_version));

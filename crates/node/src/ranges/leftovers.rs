@@ -40,6 +40,10 @@ impl<E: Engine> Ranges<E> {
             return Ok(());
         }
         self.leftovers.are_gone = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;
+        // A replica that lags may yet copy records for a split that was cancelled.
+        if self.user_ranges().any(|replica| replica.has_data() && self.lags(replica)) {
+            self.leftovers.expect();
+        }
         let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
         let is_uncut = |replica: &Range<E>| replica.has_data() && replica.shape().is_none();
@@ -64,10 +68,12 @@ impl<E: Engine> Ranges<E> {
     /// Whether the replica of a range that is gone has a left neighbour here that lags, and may need it for the merge.
     fn may_be_absorbed(&self, replica: &Range<E>) -> bool {
         let Some(span) = replica.span() else { return false };
-        let lags = |left: &Range<E>| {
-            self.described().ranges.get(&left.id()).is_none_or(|it| it.generation > left.generation())
-        };
-        self.user_ranges().any(|left| left.span().is_some_and(|left| left.end == span.start) && lags(left))
+        self.user_ranges().any(|left| left.span().is_some_and(|left| left.end == span.start) && self.lags(left))
+    }
+
+    /// Whether a replica is not known to have applied its range's last plan.
+    fn lags(&self, replica: &Range<E>) -> bool {
+        self.described().ranges.get(&replica.id()).is_none_or(|it| it.generation > replica.generation())
     }
 
     /// Deletes the keys of clients between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.

@@ -164,7 +164,11 @@ impl<E: Engine> Ranges<E> {
     /// Whether this node has a log of a range, with or without a replica.
     pub(super) fn has_log(&self, id: RangeId) -> bool {
         let Lifecycle { unborn, doomed, retired, .. } = &self.lifecycle;
-        self.all.contains_key(&id) || unborn.contains_key(&id) || doomed.contains(&id) || retired.contains_key(&id)
+        self.all.contains_key(&id)
+            || unborn.contains_key(&id)
+            || doomed.contains(&id)
+            || retired.contains_key(&id)
+            || self.revivals.is_unflushed(id)
     }
 
     /// Whether only the log and the marker of a range are left here.
@@ -203,7 +207,11 @@ impl<E: Engine> Ranges<E> {
         });
     }
 
-    /// True once after a drop.
+    pub(super) fn request_flush(&mut self) {
+        self.lifecycle.wants_flush = true;
+    }
+
+    /// True once after a drop, or after a range was given up.
     #[inline]
     pub(crate) fn poll_flush(&mut self) -> bool {
         std::mem::take(&mut self.lifecycle.wants_flush)
@@ -214,7 +222,9 @@ impl<E: Engine> Ranges<E> {
         self.atlas_mut().forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
         self.reshaped.extend(self.all.keys().filter(|id| described.is_gone(**id)));
         self.residence.note_cut(described.ranges.len() > 1);
-        if described.horizon() != self.described().horizon() {
+        if described.horizon() != self.described().horizon()
+            || described.open_plans().count() < self.described().open_plans().count()
+        {
             self.leftovers.expect();
         }
         self.lifecycle.described = described;
@@ -365,7 +375,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The other replicas with data that have keys of this shape.
-    fn overlapped_by(&self, id: RangeId, shape: Option<&Shape>) -> Vec<RangeId> {
+    pub(super) fn overlapped_by(&self, id: RangeId, shape: Option<&Shape>) -> Vec<RangeId> {
         let others = self.user_ranges().filter(|other| id != SYSTEM_RANGE && other.id() != id && other.has_data());
         others.filter(|other| extent(other.shape()).overlaps(&extent(shape))).map(Range::id).collect()
     }
@@ -419,7 +429,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Takes a replica out of service.
-    fn close(&mut self, id: RangeId) {
+    pub(super) fn close(&mut self, id: RangeId) {
         if let Some(replica) = self.remove(id) {
             self.lifecycle.outputs.extend(replica.close().map(|output| (id, output)));
         }

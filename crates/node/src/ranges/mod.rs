@@ -4,6 +4,8 @@ mod leftovers;
 mod lifecycle;
 mod quotas;
 mod residence;
+mod revival;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,6 +27,8 @@ use self::leftovers::Leftovers;
 use self::lifecycle::Lifecycle;
 use self::quotas::Quotas;
 use self::residence::Residence;
+use self::revival::Revivals;
+use self::stalls::Leaderless;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
 
@@ -52,6 +56,8 @@ pub(crate) struct Ranges<E> {
     residence: Residence,
     leftovers: Leftovers,
     quotas: Quotas,
+    stalls: Leaderless,
+    revivals: Revivals,
     /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
     /// Whether clients need to know which keys change, to invalidate their caches.
@@ -160,6 +166,8 @@ impl<E: Engine> Ranges<E> {
             residence: Residence::default(),
             leftovers: Leftovers::default(),
             quotas: Quotas::default(),
+            stalls: Leaderless::default(),
+            revivals: Revivals::default(),
             reshaped: Vec::new(),
             reports_changes: false,
             leases: None,
@@ -362,7 +370,13 @@ impl<E: Engine> Ranges<E> {
 
     /// A range's next output. After its last one, the range's load and deadline are taken in.
     pub(crate) fn poll_output(&mut self, id: RangeId) -> Option<Output> {
-        let Some(resident) = self.all.get_mut(&id) else { return self.poll_last_output(id) };
+        // A recovery replaces a replica by another of the same range.
+        if !self.lifecycle.outputs.is_empty()
+            && let Some(output) = self.poll_last_output(id)
+        {
+            return Some(output);
+        }
+        let resident = self.all.get_mut(&id)?;
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);

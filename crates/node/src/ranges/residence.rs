@@ -195,7 +195,7 @@ impl<E: Engine> Ranges<E> {
         for sighting in self.residence.atlas.iter() {
             // A parent that has yet to split here counts the keys of its child.
             let id = RangeId(sighting.news.range);
-            let is_unborn = self.described().running().is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
+            let is_unborn = self.described().plan_of(id).is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
             if !self.get(id).is_some_and(Range::has_data) && !is_unborn {
                 size.replace(&PerDatabase::default(), &sighting.size());
             }

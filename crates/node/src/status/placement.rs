@@ -8,9 +8,10 @@ use dstore_wire::overview::{PlacedNode, PlacedRange, PlacementOverview, Share};
 use dstore_wire::placement::Reason;
 use dstore_wire::plan::ReshapeKind;
 
-use super::ranges::{RangeState, cut, share};
+use super::ranges::{RangeState, share};
 use super::view::NodeView;
 use crate::NodeError;
+use crate::directory::cut;
 use crate::ranges::Ranges;
 
 /// A connected node seems to be down when it has sent no news for so many election timeouts.
@@ -93,7 +94,8 @@ fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result
     let described = ranges.described();
     let is_reshaping =
         described.is_reshaping(id) || shape.is_some_and(|it| it.generation.max(1) < descriptor.generation);
-    let is_merge = described.plan.as_ref().is_some_and(|plan| plan.kind() == ReshapeKind::Merge);
+    let is_merge =
+        described.plan_of(id).or(described.plan.as_ref()).is_some_and(|plan| plan.kind() == ReshapeKind::Merge);
     let state = match RangeState::of(shape, placed.leader != 0) {
         RangeState::Active if is_reshaping && is_merge => RangeState::Merging,
         RangeState::NoLeader if is_reshaping && is_merge && shape.is_none() => RangeState::Merging,

@@ -1,13 +1,12 @@
 //! What operators see of a range besides consensus: its keys and its state.
 
-use bytes::Bytes;
 use dstore_range::{LIBRARY_RANGE, Phase, Range, SYSTEM_RANGE, Shape};
 use dstore_storage::Engine;
-use dstore_storage::layout::key;
 use dstore_wire::DATABASES;
-use dstore_wire::overview::{Cut, Share};
+use dstore_wire::overview::Share;
 
 use crate::NodeError;
+use crate::directory::cut;
 use crate::metadata::USER_RANGE;
 
 /// What a range is doing.
@@ -60,25 +59,4 @@ pub(super) fn share(replica: &Range<impl Engine>, is_cut: bool) -> Result<Option
     };
     let keys = (0..DATABASES).map(|db| replica.key_count(db)).sum::<Result<_, _>>()?;
     Ok(Some(Share { start, end, keys, bytes: replica.data_bytes() }))
-}
-
-/// The key at a bound of a span; none at the two ends of the key space.
-pub(crate) fn cut(bound: &Bytes) -> Option<Cut> {
-    let named = key::named_like(bound);
-    key::decode(&named).ok().map(|decoded| Cut { db: decoded.db.into(), name: decoded.key.into() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bound_is_a_key_unless_it_ends_the_key_space() {
-        for (db, name) in [(0, &b"m"[..]), (3, b""), (15, b"\0\x01\xff\0")] {
-            let expected = Cut { db: db.into(), name: Bytes::from_static(name) };
-            assert_eq!(cut(&key::encode_prefix(db, name).into()), Some(expected));
-        }
-        let all = key::user_span();
-        assert_eq!([cut(&all.start.into()), cut(&all.end.into())], [None, None]);
-    }
 }

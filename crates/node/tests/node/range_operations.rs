@@ -242,6 +242,17 @@ fn a_survivor_commits_what_all_its_ranges_have_prepared_and_drops_the_rest() {
 }
 
 #[test]
+fn ranges_merge_after_a_recovery_that_has_kept_a_transaction() {
+    let mut scene = Scene::new();
+    let (node, (far, _, leader)) = (scene.node, scene.far);
+    scene.begin_stuck((leader, node), &format!("MSET a new {far} new"));
+    scene.recover(6 - node - leader);
+    scene.cluster.pass(500);
+    assert_eq!(scene.ask(&format!("MGET a {far}")), "*2 $3 new $3 new");
+    assert_eq!(scene.cluster.merge(far).error, "");
+}
+
+#[test]
 fn a_survivor_knows_of_half_a_transaction_even_if_that_is_forgotten() {
     for steps in [1, 100] {
         let mut scene = Scene::new();

@@ -66,7 +66,8 @@ pub(super) fn ignores(departed: EntryId, message: &Message) -> bool {
     message.term < departed.term
         || match &message.body {
             Body::PreVote { .. } | Body::Vote { .. } => true,
-            Body::Snapshot(meta) => meta.last.index <= departed.index,
+            // By term first: a recovered range may use an index again.
+            Body::Snapshot(meta) => meta.last <= departed,
             _ => false,
         }
 }

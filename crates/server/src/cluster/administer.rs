@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_node::{
-    Administer, Administered, Check, HandOver, Invite, Move, Policy, PolicyChange, Remove, SYSTEM_RANGE, USER_RANGE,
+    Administer, Administered, Cancel, Check, HandOver, Invite, ListOperations, Move, NOBODY_LEADS, NodeNames,
+    Operations, Policy, PolicyChange, Recover, Remove, SYSTEM_RANGE, USER_RANGE,
 };
 use dstore_rpc::Secrets;
 
@@ -22,8 +23,8 @@ use crate::config::PeerAddress;
 use crate::console::printable;
 use crate::exit::complain;
 use crate::non_member::{NonMember, Silence};
-use crate::secrets;
 use crate::token::JoinToken;
+use crate::{random, secrets};
 
 /// A node as given by the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,6 +33,13 @@ pub struct NodeName {
     id: u64,
     /// If `id` is 0: the start of its id, or its address in all possible forms.
     names: Vec<String>,
+}
+
+impl NodeName {
+    /// Its id, or else its other names.
+    fn texts(&self) -> Vec<String> {
+        if self.id == 0 { self.names.clone() } else { vec![format!("{:016x}", self.id)] }
+    }
 }
 
 impl FromStr for NodeName {
@@ -64,7 +72,7 @@ const SILENT_ROUNDS_MAX: usize = 50;
 /// Rounds to wait for a new leader if the reported one does not answer.
 const ELECTION_ROUNDS_MAX: usize = 50;
 
-/// How long a comparison waits for a range to have a leader.
+/// How long a comparison waits for a range to have a leader. Other requests wait twice as long for the system range.
 const LEADERLESS_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum number of redirections in a row.
@@ -183,8 +191,7 @@ impl Operator {
         to: &NodeName,
         tell: impl FnMut(&str),
     ) -> anyhow::Result<String> {
-        let names = |node: &NodeName| if node.id == 0 { node.names.clone() } else { vec![format!("{:016x}", node.id)] };
-        let wanted = Move { range, from: names(from), to: names(to) };
+        let wanted = Move { range, from: from.texts(), to: to.texts() };
         let mut tell = without_repeats(tell);
         let mut has_waited = false;
         let request = Administer { relocate: Some(wanted), ..Administer::default() };
@@ -196,6 +203,50 @@ impl Operator {
             Ok(())
         })?)?;
         Ok(if has_waited { text } else { format!("nothing had to move: {text}") })
+    }
+
+    /// The unfinished operations, and the transactions in doubt.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the user is refused.
+    pub fn operations(&mut self) -> anyhow::Result<Operations> {
+        let operations = Some(ListOperations { id: random::nonzero_u64()? });
+        let answer = self.until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
+        done(&answer).map(|_| answer.operations.unwrap_or_default())
+    }
+
+    /// Cancels the split, the merge or the move of a range. Returns a description of the result.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, the system range has no leader, or there is nothing to cancel.
+    pub fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
+        let request = Administer { cancel: Some(Cancel { range }), ..Administer::default() };
+        done(&self.until_done(request, |_, _| Ok(()))?)
+    }
+
+    /// Recovers the ranges that have no majority without the `lost` nodes. Unless it `is_confirmed`, it only returns what it would do.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or the cluster refuses.
+    pub fn recover(
+        &mut self,
+        lost: &[NodeName],
+        give_up: &[u64],
+        is_confirmed: bool,
+        tell: impl FnMut(&str),
+    ) -> anyhow::Result<String> {
+        let nodes = lost.iter().map(|node| NodeNames { names: node.texts() }).collect();
+        let recover = Some(Recover { id: random::nonzero_u64()?, nodes, give_up: give_up.to_vec(), is_confirmed });
+        let mut tell = without_repeats(tell);
+        done(&self.until_done(Administer { recover, ..Administer::default() }, |pending, _| {
+            if !pending.done.is_empty() {
+                tell(&pending.done);
+            }
+            Ok(())
+        })?)
     }
 
     /// Changes some fields of the policy, or none. Returns the whole policy. `tell` is called with each note on it.
@@ -286,12 +337,17 @@ impl Operator {
         mut request: Administer,
         mut on_pending: impl FnMut(Administered, &mut Administer) -> anyhow::Result<()>,
     ) -> anyhow::Result<Administered> {
-        let mut silent = None;
+        let (mut silent, mut led_at) = (None, Instant::now());
         loop {
             match (self.ask(&request), silent) {
                 (Ok(answer), _) if !answer.pending => return Ok(answer),
                 (Ok(answer), _) => {
                     silent = Some(0);
+                    if answer.done != NOBODY_LEADS {
+                        led_at = Instant::now();
+                    } else if led_at.elapsed() >= 2 * LEADERLESS_MAX {
+                        bail!("the system range has no leader; see `dstore cluster status`");
+                    }
                     on_pending(answer, &mut request)?;
                 }
                 (Err(error), None) => return Err(error),

@@ -1,5 +1,6 @@
 //! The command line of `dstore cluster`.
 
+use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -13,6 +14,7 @@ use super::access::{ConnectArgs, Credentials};
 use super::administer::{Consent, NodeName, Operator};
 use super::churn::Churn;
 use super::link::Link;
+use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
@@ -116,6 +118,25 @@ pub enum ClusterCommand {
             dstore cluster move 7 --from 4be1 --to 10.0.0.4:6379 --connect 10.0.0.1:6379"
     )]
     Move(MoveReplica),
+
+    /// List unfinished splits, merges, moves and removals, and transactions in doubt
+    #[command(after_help = "Example:\n  dstore cluster operations --connect 10.0.0.1:6379")]
+    Operations(ShowOperations),
+
+    /// Cancel the split, merge or move of a range
+    #[command(after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
+            dstore cluster cancel 7 --connect 10.0.0.1:6379")]
+    Cancel(CancelOperation),
+
+    /// Recover the ranges that have lost their majority for good; may lose writes
+    #[command(
+        long_about = "Recover the ranges that have lost their majority for good, while the rest of the cluster serves.\n\n\
+            Removes the lost nodes, and lets each such range continue from its best surviving replica. Writes that only the lost \
+            nodes had are gone. Shows what it would do, and asks first. If it is interrupted, run it again.",
+        after_help = "Exit codes:\n  0  every range has a leader\n  1  refused, not confirmed, or nobody answers\n  2  wrong usage\n\n\
+            Example:\n  dstore cluster recover 4be1 10.0.0.5:6379 --connect 10.0.0.1:6379"
+    )]
+    Recover(RecoverRanges),
 
     /// Show or change how the cluster places its ranges; pause or resume that
     #[command(after_help = "Examples:\n  dstore cluster placement --connect 10.0.0.1:6379\n  \
@@ -249,6 +270,47 @@ pub struct MoveReplica {
     access: Access,
 }
 
+/// `dstore cluster operations`.
+#[derive(Args)]
+pub struct ShowOperations {
+    #[command(flatten)]
+    access: Access,
+
+    /// Print JSON instead of tables
+    #[arg(long)]
+    json: bool,
+}
+
+/// `dstore cluster cancel`.
+#[derive(Args)]
+pub struct CancelOperation {
+    /// The range's id, as shown by `dstore cluster operations`
+    #[arg(value_name = "RANGE")]
+    range: u64,
+
+    #[command(flatten)]
+    access: Access,
+}
+
+/// `dstore cluster recover`.
+#[derive(Args)]
+pub struct RecoverRanges {
+    /// Each lost node: its id or the start of its id, or one of its addresses
+    #[arg(value_name = "NODE", required = true)]
+    lost: Vec<NodeName>,
+
+    #[command(flatten)]
+    access: Access,
+
+    /// Let these ranges become empty if they have no usable replica left
+    #[arg(long, value_name = "RANGES", value_delimiter = ',')]
+    give_up: Vec<u64>,
+
+    /// Do not ask
+    #[arg(long)]
+    yes: bool,
+}
+
 /// `dstore cluster placement`.
 #[derive(Args)]
 pub struct SetPolicy {
@@ -324,6 +386,12 @@ impl ClusterCommand {
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
                 access.operator()?.relocate(range, &from, &to, progress)?
             }
+            ClusterCommand::Operations(ShowOperations { access, json }) => {
+                let all = access.operator()?.operations()?;
+                if json { format!("{:#}", operations::json(&all)) } else { operations::text(&all) }
+            }
+            ClusterCommand::Cancel(CancelOperation { range, access }) => access.operator()?.cancel(range)?,
+            ClusterCommand::Recover(recover) => recover.run()?,
             ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
                 let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
@@ -362,6 +430,24 @@ impl RemoveNode {
             (false, true) => Consent::FewerCopies,
             (false, false) => Consent::Nothing,
         }
+    }
+}
+
+impl RecoverRanges {
+    fn run(&self) -> anyhow::Result<String> {
+        let mut operator = self.access.operator()?;
+        let preview = operator.recover(&self.lost, &self.give_up, false, progress)?;
+        say("If you go on:\n");
+        for line in preview.lines() {
+            say(&format!("  {}\n", printable(line)));
+        }
+        let mut answer = String::new();
+        if !self.yes && std::io::stdin().is_terminal() {
+            say("This cannot be undone. Type yes to go on:\n");
+            std::io::stdin().read_line(&mut answer)?;
+        }
+        anyhow::ensure!(self.yes || answer.trim() == "yes", "nothing was changed: to go on, say --yes");
+        operator.recover(&self.lost, &self.give_up, true, progress)
     }
 }
 

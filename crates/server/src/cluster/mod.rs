@@ -12,6 +12,7 @@ pub mod crossings;
 mod drain;
 pub mod info;
 pub mod link;
+mod operations;
 pub mod placement;
 mod policy;
 mod quorum;

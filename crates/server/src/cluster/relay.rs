@@ -15,9 +15,13 @@ pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Admin
         Administer { policy: Some(it), .. } => ("PLACEMENT", it.encode_to_vec()),
         Administer { remove: Some(it), .. } => ("REMOVE", it.encode_to_vec()),
         Administer { hand_over: Some(it), .. } => ("TRANSFER-LEADER", it.encode_to_vec()),
+        Administer { operations: Some(it), .. } => ("OPERATIONS", it.encode_to_vec()),
+        Administer { cancel: Some(it), .. } => ("CANCEL", it.encode_to_vec()),
+        Administer { recover: Some(it), .. } => ("RECOVER", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };
-    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], request.check.is_none())?;
+    let continues = request.check.is_none() && request.operations.is_none() && request.recover.is_none();
+    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues)?;
     let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
     let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
     Administered::decode(&answer[..]).context("the node's answer is malformed")

@@ -66,13 +66,13 @@ pub(super) fn is_known(node: NodeId, registry: &Registry, ranges: &Ranges<impl E
     registry.get(node.0).is_some() || ranges.iter().any(|replica| replica.may_belong(node))
 }
 
-/// Whether this node accepts messages from another.
+/// Whether this node accepts messages from another. A node that was declared lost may have entries that its ranges have given up.
 pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
     let known = is_known(node, registry, ranges);
     if !known {
         mark!(StrangerNotHeard);
     }
-    known || planted!(ranges, HearStrangers)
+    (known && !registry.is_lost(node.0)) || planted!(ranges, HearStrangers)
 }
 
 #[cfg(test)]

@@ -105,7 +105,8 @@ impl Membership {
         if self.registry.is_removed(ranges.me().0) && !std::mem::replace(&mut self.is_leaving, true) {
             tracing::warn!("this node is being removed from its cluster and accepts no more clients");
         }
-        self.has_left_all |= ranges.known().all(|range| self.left.contains(range));
+        let has_left = |range: &RangeId| self.left.contains(range) || ranges.is_stalled_without(*range, ranges.me().0);
+        self.has_left_all |= ranges.known().all(has_left) || self.registry.is_lost(ranges.me().0);
         self.has_left_all |= planted!(ranges, LeaveAtOnce) && self.is_leaving;
         let mut needed = ranges.nodes();
         if ranges.iter().any(|replica| ranges.is_everywhere(replica.id()) && !replica.members().is_member(ranges.me()))
@@ -115,6 +116,36 @@ impl Membership {
         }
         let changes = self.registry.peer_changes(&needed).into_iter();
         out.extend(changes.map(|(node, address)| Output::Peer { node: NodeId(node), address }));
+    }
+
+    /// Ignores these nodes from now on. Greetings spread that, also while the system range has no leader.
+    pub(super) fn declare_lost(
+        &mut self,
+        now: Now,
+        lost: &[u64],
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
+        for &node in lost {
+            if let Some(known) = self.registry.get(node).filter(|known| !known.is_lost).cloned() {
+                tracing::warn!("{} is declared lost: its messages are ignored from now on", self.registry.name(node));
+                self.registry.update(&NodeRecord { removed_at_ms: now.wall_ms().max(1), is_lost: true, ..known });
+            }
+        }
+        self.sync_peers(ranges, out);
+        self.store_lost(now, ranges)
+    }
+
+    /// Writes the records of the nodes that were declared lost, if this node leads the system range.
+    pub(super) fn store_lost(&self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+        for record in self.registry.all().filter(|record| record.is_lost) {
+            let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { break };
+            let key = system::node_key(record.node);
+            if metadata::decode(leader.get(&key)?).is_none_or(|logged: NodeRecord| !logged.is_lost) {
+                leader.put(now, metadata::put(key, record));
+            }
+        }
+        Ok(())
     }
 
     /// Whether this node's copy of the system range has its current record.
@@ -190,6 +221,9 @@ impl Membership {
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<usize, NodeError> {
+        if self.registry.is_lost(node) {
+            return Ok(0);
+        }
         let (mut count, mut asked) = (0, BTreeSet::new());
         for range in among {
             let is_known =
@@ -254,6 +288,7 @@ impl Membership {
     ) -> Result<(Greeted, bool), NodeError> {
         let proof = std::mem::take(&mut record.proof);
         let is_admitted = record.is_own(from)
+            && !self.registry.is_lost(from.node.0)
             && (admission::is_known(from.node, &self.registry, ranges)
                 || self.pass.verify(from.node, ranges.me(), &proof)
                 || planted!(ranges, BelieveGreetings));
@@ -267,7 +302,11 @@ impl Membership {
             left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
         }
         let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.described().horizon());
-        Ok((Greeted { left, nodes, horizon, ranges: ranges.known().map(|range| range.0).collect() }, is_admitted))
+        let children = ranges.described().open_plans().map(|plan| plan.right);
+        Ok((
+            Greeted { left, nodes, horizon, ranges: ranges.known().map(|range| range.0).chain(children).collect() },
+            is_admitted,
+        ))
     }
 
     /// Takes in the answer to a greeting: the peer's node records, and the ranges that the node in question has left.

@@ -69,6 +69,7 @@ impl Registry {
     pub(crate) fn update(&mut self, record: &NodeRecord) {
         let known = self.nodes.entry(record.node).or_insert_with(|| record.clone());
         let removed_at_ms = if known.is_removed() { known.removed_at_ms } else { record.removed_at_ms };
+        let is_lost = known.is_lost || record.is_lost;
         // A node joins before it listens for clients, so one start can have two records.
         let recency = |record: &NodeRecord| (record.incarnation, !record.client_address.is_empty());
         if recency(record) >= recency(known) {
@@ -82,6 +83,7 @@ impl Registry {
             }
         }
         known.removed_at_ms = removed_at_ms;
+        known.is_lost = is_lost;
     }
 
     pub(crate) fn own(&self) -> &NodeRecord {
@@ -116,6 +118,16 @@ impl Registry {
         self.nodes.get(&node).is_some_and(NodeRecord::is_removed)
     }
 
+    /// Whether a recovery has removed a node.
+    pub(crate) fn is_lost(&self, node: u64) -> bool {
+        self.nodes.get(&node).is_some_and(|record| record.is_lost)
+    }
+
+    /// Whether all members have reported at least this feature level.
+    pub(crate) fn all_support(&self, level: u32) -> bool {
+        self.members().all(|record| record.level >= level)
+    }
+
     /// All nodes, including removed ones.
     pub(crate) fn all(&self) -> impl Iterator<Item = &NodeRecord> {
         self.nodes.values()
@@ -130,7 +142,7 @@ impl Registry {
     /// nodes that still belong to a range, removed or not.
     pub(crate) fn peer_changes(&mut self, needed: &BTreeSet<u64>) -> Vec<(u64, Option<String>)> {
         let is_peer = |record: &&NodeRecord| {
-            let wanted = !record.is_removed() || needed.contains(&record.node);
+            let wanted = !record.is_removed() || (needed.contains(&record.node) && !record.is_lost);
             wanted && record.node != self.own.node && !record.peer_address.is_empty()
         };
         let peers = self.nodes.values().filter(is_peer);

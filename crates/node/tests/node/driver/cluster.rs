@@ -324,6 +324,13 @@ impl Cluster {
         }
     }
 
+    /// Makes the writes so far durable on a disk that stands still.
+    pub(crate) fn sync_once(&mut self, id: u64) {
+        self.machine(id).disk_stands_still = false;
+        self.sync(id);
+        self.machine(id).disk_stands_still = true;
+    }
+
     /// Holds back the messages from one node to another.
     pub(crate) fn delay(&mut self, from: u64, to: u64) {
         self.delayed_link = Some((from, to));

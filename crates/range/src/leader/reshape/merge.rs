@@ -94,9 +94,7 @@ impl Leader {
             "range {}: a merge is declined, since a node lags or work on the keys does not end",
             at.replica.id()
         );
-        self.proposals.seal(at.replica);
-        self.log_shape(&Shape { generation: plan, phase: None, ..at.shape() }, at);
-        self.reshaper.is_paused.then_some(Job::Resume)
+        self.log_declined(plan, at)
     }
 
     /// Absorbs the right range once that is ready, if each member here has its seal; else declines.

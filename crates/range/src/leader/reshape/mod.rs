@@ -139,12 +139,37 @@ impl Leader {
         if !self.may_step(at) || at.replica.state().shape().is_some_and(|shape| shape.generation >= plan.number) {
             return Ok(false);
         }
+        if plan.is_cancelled && self.may_decline(plan.number, at) {
+            tracing::info!("range {}: its split or merge is cancelled", at.replica.id());
+            at.replica.state_mut().end_division();
+            self.reshaper.job = self.log_declined(plan.number, at);
+            return Ok(true);
+        }
         match (plan.kind(), at.replica.id().0 == plan.left) {
             (ReshapeKind::Split, true) => Ok(self.begin_split(plan, at)),
             (ReshapeKind::Merge, true) => self.follow_merge_as_left(plan, at),
             (ReshapeKind::Merge, false) => Ok(self.follow_merge_as_right(plan, left, at)),
             (ReshapeKind::Split, false) | (ReshapeKind::Allow, _) => Ok(false),
         }
+    }
+
+    /// Whether the range may decline its plan now. Once the right range of a merge is ready, only the left one decides.
+    fn may_decline(&self, plan: u64, at: &Around<'_, impl Engine>) -> bool {
+        let is_undecided = |shape: &Shape| match &shape.phase {
+            None => true,
+            // This node's copy of the system range may lag, and the phase be that of a later plan.
+            Some(Phase::Dividing(child)) => *child == plan,
+            Some(Phase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
+            Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) => false,
+        };
+        !matches!(self.reshaper.job, Some(Job::Resume)) && at.replica.state().shape().is_some_and(is_undecided)
+    }
+
+    /// Takes the plan's number as the generation, and keeps the span. So no later leader carries the plan out. Returns the next job.
+    fn log_declined(&mut self, plan: u64, at: &mut Around<'_, impl Engine>) -> Option<Job> {
+        self.proposals.seal(at.replica);
+        self.log_shape(&Shape { generation: plan, phase: None, ..at.shape() }, at);
+        self.reshaper.is_paused.then_some(Job::Resume)
     }
 
     fn may_step(&self, at: &Around<'_, impl Engine>) -> bool {

@@ -21,7 +21,7 @@ use crate::format::spans::LIBRARY_RANGE;
 use crate::job::Read;
 use crate::tally::Tally;
 
-/// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and all later plans wait too.
+/// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and later plans wait too.
 const YIELD_TIMEOUTS: u32 = 30;
 
 /// A split until its entry is logged.

@@ -1,0 +1,228 @@
+//! [`Diagnosis`]: from the reports of all surviving nodes, which ranges have lost their majority and how each can continue. It changes nothing.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_raft::{Configuration, NodeId};
+use dstore_range::{LIBRARY_RANGE, Phase, SYSTEM_RANGE, Shape};
+use dstore_storage::RangeId;
+use dstore_storage::layout::tag;
+use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
+use dstore_wire::plan::ReshapeKind;
+
+use crate::directory::Described;
+use crate::metadata::USER_RANGE;
+
+/// A revived range skips so many terms. The lost nodes may have reached later terms than any survivor knows, and transactions name those.
+const TERM_LEAP: u64 = 1 << 20;
+
+/// How a range stands.
+#[derive(Debug)]
+pub(super) enum Finding {
+    /// A survivor leads it, and has a majority.
+    Led,
+    /// It gets a leader by itself.
+    Electing,
+    /// Its replica appears when its parent has applied their split.
+    Unborn,
+    /// It can continue from a replica with this last stamp.
+    Recoverable(Revival, u64),
+    /// It can only continue without keys. With whether a replica is left that has missed a split or a merge.
+    Lost(Revival, bool),
+}
+
+/// What the survivors know of one range.
+#[derive(Default)]
+struct Facts<'a> {
+    /// By their nodes.
+    replicas: BTreeMap<u64, &'a ReplicaReport>,
+    /// The newest shape, and the highest term.
+    shape: Option<Shape>,
+    term: u64,
+    is_unborn: bool,
+}
+
+impl<'a> Facts<'a> {
+    /// Of two shapes with the same generation, the first one stays.
+    fn note_shape(&mut self, shape: Option<Shape>) {
+        if shape.as_ref().map(|it| it.generation) > self.shape.as_ref().map(|it| it.generation) {
+            self.shape = shape;
+        }
+    }
+
+    /// The replica whose log is the most up to date, and its node.
+    fn best(&self) -> Option<(u64, &'a ReplicaReport)> {
+        let with_data = self.replicas.iter().filter(|(_, replica)| replica.last_index > 0);
+        with_data.max_by_key(|(_, replica)| last(replica)).map(|(node, replica)| (*node, *replica))
+    }
+
+    /// Whether a replica has the votes of a majority among the survivors.
+    fn has_majority(&self, node: u64, replica: &ReplicaReport) -> bool {
+        let members = members(replica);
+        let grants = |voter: &&NodeId| {
+            self.replicas.get(&voter.0).is_some_and(|other| replica.leads || last(other) <= last(replica))
+        };
+        let wins = |voters: &[NodeId]| voters.is_empty() || 2 * voters.iter().filter(grants).count() > voters.len();
+        members.is_voter(NodeId(node)) && wins(members.voters()) && wins(members.outgoing())
+    }
+}
+
+/// See the [module](self).
+pub(super) struct Diagnosis<'a> {
+    replies: &'a BTreeMap<u64, Inspected>,
+    described: &'a Described,
+    ranges: BTreeMap<RangeId, Facts<'a>>,
+}
+
+impl<'a> Diagnosis<'a> {
+    pub(super) fn new(replies: &'a BTreeMap<u64, Inspected>, described: &'a Described) -> Diagnosis<'a> {
+        let mut ranges = BTreeMap::from([SYSTEM_RANGE, USER_RANGE].map(|id| (id, Facts::default())));
+        for (id, it) in described.ranges.iter().filter(|(_, it)| !it.end.is_empty()) {
+            let start = if it.start.is_empty() { Bytes::from_static(&[tag::USER]) } else { it.start.clone() };
+            let shape = Shape { span: start..it.end.clone(), generation: it.generation, phase: None };
+            ranges.entry(*id).or_default().note_shape(Some(shape));
+        }
+        for (node, reply) in replies {
+            for heard in &reply.heard {
+                let facts = ranges.entry(RangeId(heard.range)).or_default();
+                facts.note_shape(shape(heard));
+                facts.term = facts.term.max(heard.term);
+            }
+            for replica in &reply.replicas {
+                let facts = ranges.entry(RangeId(replica.of.range)).or_default();
+                facts.replicas.insert(*node, replica);
+                facts.term = facts.term.max(replica.of.term);
+            }
+        }
+        // The ends of logs come last, because they may not be committed.
+        for (_, best) in Vec::from_iter(ranges.values().filter_map(Facts::best)) {
+            ranges.entry(RangeId(best.of.range)).or_default().note_shape(shape(&best.of));
+            for child in &best.children {
+                let facts = ranges.entry(RangeId(child.range)).or_default();
+                facts.note_shape(shape(child));
+                facts.is_unborn = true;
+            }
+        }
+        // A split may have happened without any survivor hearing from its child.
+        for plan in described.open_plans().filter(|plan| plan.right == plan.number) {
+            let parent = ranges.get(&RangeId(plan.left)).and_then(|facts| facts.shape.as_ref());
+            let has_split = parent.is_some_and(|parent| parent.span.end == plan.cut);
+            if let Some(before) = described.ranges.get(&RangeId(plan.left)).filter(|_| has_split) {
+                let child = Shape { span: plan.cut.clone()..before.end.clone(), generation: plan.number, phase: None };
+                ranges.entry(RangeId(plan.right)).or_default().note_shape(Some(child));
+            }
+        }
+        ranges.retain(|id, facts| !described.is_gone(*id) && (*id <= USER_RANGE || facts.shape.is_some()));
+        Diagnosis { replies, described, ranges }
+    }
+
+    /// The finding for each range that has not been absorbed.
+    pub(super) fn findings(&self) -> BTreeMap<RangeId, Finding> {
+        self.ranges.iter().filter_map(|(id, facts)| Some((*id, self.finding(*id, facts)?))).collect()
+    }
+
+    /// The newest known shape of a range.
+    pub(super) fn shape(&self, id: RangeId) -> Option<&Shape> {
+        self.ranges.get(&id)?.shape.as_ref()
+    }
+
+    /// Whether a range has taken part in a plan that no replica of the system range has. Its number would be used again.
+    pub(super) fn has_lost_plan(&self) -> bool {
+        let known = self.ranges[&SYSTEM_RANGE].best().map_or(0, |(_, system)| system.plan).max(1);
+        let logged = self.ranges.values().filter_map(|facts| shape(&facts.best()?.1.of));
+        let mut shapes = logged.chain(self.ranges.values().filter_map(|facts| facts.shape.clone()));
+        shapes.any(|shape| unfinished_plan(&shape).unwrap_or(shape.generation) > known)
+    }
+
+    /// The newest version of the library, if a leader lacks it.
+    pub(super) fn missing_library_version(&self) -> Option<u64> {
+        let replicas = self.ranges.values().flat_map(|facts| facts.replicas.values());
+        let newest = replicas.clone().map(|replica| replica.library_version).max()?;
+        let mut leaders = replicas.filter(|replica| replica.leads && replica.of.shape.is_some());
+        leaders.any(|leader| leader.library_version < newest).then_some(newest)
+    }
+
+    fn finding(&self, id: RangeId, facts: &Facts<'_>) -> Option<Finding> {
+        let electable = Vec::from_iter(facts.replicas.iter().filter(|(node, it)| facts.has_majority(**node, it)));
+        if electable.iter().any(|(_, replica)| replica.leads) {
+            return Some(Finding::Led);
+        }
+        let wanted = match &facts.shape {
+            Some(newest) => Some(self.unclaimed(id, newest)?),
+            None => None,
+        };
+        if !electable.is_empty() || self.replies.values().any(|reply| reply.given_up.contains(&id.0)) {
+            return Some(Finding::Electing);
+        }
+        let order = |node| {
+            let (last_term, last_index) = facts.replicas.get(&node).map_or((0, 0), |replica| last(replica));
+            let term = facts.term.saturating_add(TERM_LEAP);
+            Revival { range: id.0, node, last_term, last_index, term, ..Revival::default() }
+        };
+        let fits = |best: &ReplicaReport| shape(&best.of).map(|it| it.span) == wanted.clone().map(|it| it.span);
+        Some(match facts.best() {
+            Some((node, best)) if fits(best) => {
+                let others = members(best).members().into_iter().map(|member| member.0).filter(|other| *other != node);
+                let learners = others.filter(|other| facts.replicas.contains_key(other)).collect();
+                let settled = shape(&best.of).zip(wanted).and_then(|(own, it)| self.settled(id, &own, it.generation));
+                let order = Revival { learners, shape: settled.as_ref().map(Shape::encode), ..order(node) };
+                Finding::Recoverable(order, best.stamp)
+            }
+            None if facts.is_unborn => Finding::Unborn,
+            outdated => {
+                // Always the same node, so that a repeated order creates no second range.
+                let node = *self.replies.keys().nth(id.0 as usize % self.replies.len().max(1))?;
+                let shape = wanted.filter(|_| id != LIBRARY_RANGE).as_ref().map(Shape::encode);
+                Finding::Lost(Revival { shape, is_given_up: true, ..order(node) }, outdated.is_some())
+            }
+        })
+    }
+
+    /// A range's shape without the keys that later ranges have. None if one of them has absorbed it.
+    fn unclaimed(&self, id: RangeId, newest: &Shape) -> Option<Shape> {
+        let mut rest = Shape { phase: None, ..newest.clone() };
+        for (other, facts) in self.ranges.iter().filter(|(other, _)| **other != id) {
+            let Some(shape) = facts.shape.as_ref().filter(|shape| shape.overlaps(&rest)) else { continue };
+            if shape.span.start <= rest.span.start && shape.generation > newest.generation {
+                return None;
+            } else if shape.span.start > rest.span.start && shape.generation >= newest.generation {
+                // A child's id is the generation that its parent got.
+                rest.span.end = shape.span.start.clone();
+                rest.generation = rest.generation.max(other.0.min(shape.generation));
+            }
+        }
+        Some(rest)
+    }
+
+    /// The shape that a replica needs, if it may have lost the entry that declined a plan. `generation` is the highest that any node knows.
+    fn settled(&self, id: RangeId, own: &Shape, generation: u64) -> Option<Shape> {
+        let (open, mut new) = (self.described.plan_of(id), Shape { generation, ..own.clone() });
+        let has_ended = |number: &u64| *number <= generation || open.is_none_or(|plan| plan.number != *number);
+        let absorbing = open.filter(|it| it.kind() == ReshapeKind::Merge && it.left == id.0 && own.phase.is_none());
+        if let Some(number) = unfinished_plan(own).filter(has_ended).or(absorbing.map(|plan| plan.number)) {
+            new = Shape { generation: generation.max(number), phase: None, ..new };
+        }
+        (new != *own).then_some(new)
+    }
+}
+
+/// The plan that a range has begun, and neither carried out nor declined.
+fn unfinished_plan(shape: &Shape) -> Option<u64> {
+    match shape.phase.as_ref()? {
+        Phase::Dividing(child) => Some(*child),
+        Phase::Sealed(sealed) => Some(sealed.plan),
+        Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_) => None,
+    }
+}
+
+fn shape(of: &RangeShape) -> Option<Shape> {
+    Shape::decode(of.shape.as_ref()?)
+}
+
+fn members(replica: &ReplicaReport) -> Configuration {
+    Configuration::decode(&replica.members).unwrap_or_default()
+}
+
+fn last(replica: &ReplicaReport) -> (u64, u64) {
+    (replica.last_term, replica.last_index)
+}

@@ -1,0 +1,144 @@
+//! Recovers the ranges that have lost their majority for good, while the others serve. See `docs/internals/recovery.md`.
+//!
+//! Any node can direct it, since the system range may be among them. Each repetition of the operator's request evaluates one round of
+//! [inspections](super::inspections), and begins the next. Every step follows from the reports, so an interrupted recovery can begin again.
+
+mod diagnosis;
+mod preview;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_range::{ISOLATION, SYSTEM_RANGE};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::Now;
+use dstore_wire::operations::{Inspect, Recover, Revival};
+
+use self::diagnosis::{Diagnosis, Finding};
+use super::Controller;
+use super::admin::{Answer, Failure, done, pending, refuse};
+use super::inspections::Inspection;
+use crate::metadata;
+use crate::output::Outbox;
+use crate::ranges::Ranges;
+
+/// The time between two rounds. The reports of a round are not of one moment, so an order needs two rounds that agree on it.
+const ROUND_INTERVAL: Duration = Duration::from_millis(300);
+
+/// The request fails after this time. It can be made again.
+const DURATION_MAX: Duration = Duration::from_secs(120);
+
+/// The recovery that this node directs.
+#[derive(Debug, Default)]
+pub(super) struct OnlineRecovery {
+    deadline: Time,
+    next_round: Time,
+    /// The orders that followed from the last round.
+    proposed: Vec<Revival>,
+    /// Whether the last round had an objection. A refusal needs two such rounds.
+    has_objected: bool,
+}
+
+impl Controller {
+    /// Takes the next step of a recovery.
+    pub(super) fn recover(
+        &mut self,
+        now: Now,
+        wanted: &Recover,
+        ranges: &mut Ranges<impl Engine>,
+        out: &mut Outbox,
+    ) -> Answer {
+        let lost = self.find_lost(wanted)?;
+        if self.inspections.is_running(wanted.id) || now.mono < self.recovery.next_round {
+            return Ok(pending(""));
+        }
+        let mut next = Inspect { wants_replicas: true, ..Inspect::default() };
+        let Some(round) = self.inspections.take(wanted.id).filter(|round| round.request.wants_replicas) else {
+            self.inspect_all(now, wanted.id, next, ranges, out)?;
+            return Ok(pending(""));
+        };
+        self.check_attendance(&round, &lost)?;
+        let diagnosis = Diagnosis::new(&round.replies, &round.described);
+        let findings = diagnosis.findings();
+        let objection = preview::objection(&diagnosis, &findings, &wanted.give_up);
+        let has_objected = std::mem::replace(&mut self.recovery.has_objected, objection.is_some());
+        if let Some(why) = objection {
+            if has_objected {
+                return refuse(why);
+            }
+            self.inspect_all(now, wanted.id, Inspect { lost: round.request.lost, ..next }, ranges, out)?;
+            return Ok(pending(""));
+        }
+        let mut progress = String::new();
+        if round.request.lost == lost && wanted.is_confirmed {
+            let stored = metadata::nodes(ranges.engine())?;
+            let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == *node && it.is_lost));
+            let waiting = findings.iter().find(|(_, finding)| !matches!(finding, Finding::Led));
+            progress = match (waiting, diagnosis.missing_library_version()) {
+                (Some((id, _)), _) => format!("range {id} has no leader yet"),
+                _ if !is_stored => "the system range records the lost nodes".to_owned(),
+                (None, Some(version)) => {
+                    next.library_version = version;
+                    "the ranges agree on users and settings".to_owned()
+                }
+                (None, None) => {
+                    return Ok(done("every range has a leader; the cluster now replaces the lost replicas"));
+                }
+            };
+            if now.mono >= self.recovery.deadline {
+                return refuse(format!("the recovery has not ended ({progress}): run the command again"));
+            }
+            next.revivals = self.recovery.confirm(findings, is_stored);
+        } else {
+            let is_needed = findings.values().any(|it| matches!(it, Finding::Recoverable(..) | Finding::Lost(..)));
+            if !is_needed && !lost.iter().all(|node| self.registry().is_lost(*node)) {
+                return refuse("every range has a majority without these nodes: use `dstore cluster remove`");
+            } else if !wanted.is_confirmed {
+                return Ok(done(preview::text(now, &diagnosis, &findings, &lost, self.registry())));
+            }
+            tracing::info!(target: "audit", event = "recovery begun", what = format!("without the nodes {lost:016x?}"));
+            self.recovery = OnlineRecovery { deadline: now.mono + DURATION_MAX, ..OnlineRecovery::default() };
+        }
+        self.recovery.next_round = now.mono + ROUND_INTERVAL;
+        self.inspect_all(now, wanted.id, Inspect { lost, ..next }, ranges, out)?;
+        Ok(pending(progress))
+    }
+
+    /// The nodes that a request names, in ascending order.
+    fn find_lost(&self, wanted: &Recover) -> Result<Vec<u64>, Failure> {
+        // After a restart, the entry that raised the level may wait for the very majority that is lost.
+        if self.level < ISOLATION && !self.registry().all_support(ISOLATION) {
+            return refuse("not all nodes run a version that can recover while it serves: use `dstore debug recover`");
+        }
+        let found = wanted.nodes.iter().map(|node| self.registry().find(0, &node.names).map_err(Failure::Refused));
+        let lost = found.collect::<Result<BTreeSet<u64>, _>>()?;
+        if lost.is_empty() || lost.contains(&0) { refuse("name the lost nodes") } else { Ok(Vec::from_iter(lost)) }
+    }
+
+    /// Exactly the lost nodes must be silent. Any other node may have a better replica, and must learn to ignore them.
+    fn check_attendance(&self, round: &Inspection, lost: &[u64]) -> Result<(), Failure> {
+        if let Some(node) = lost.iter().find(|node| round.replies.contains_key(node)) {
+            return refuse(format!("{} answers, so it is not lost", self.registry().name(*node)));
+        }
+        match round.silent.iter().find(|node| !lost.contains(node)).map(|node| self.registry().name(*node)) {
+            Some(node) => refuse(format!("{node} does not answer: bring it back, or name it as lost too")),
+            None => Ok(()),
+        }
+    }
+}
+
+impl OnlineRecovery {
+    /// The orders on which this round agrees with the last. Only the system range gets one until the lost nodes are stored: before that,
+    /// a restart could admit them again, and the descriptors may be outdated.
+    fn confirm(&mut self, findings: BTreeMap<RangeId, Finding>, are_lost_stored: bool) -> Vec<Revival> {
+        let due = findings.into_iter().filter(|(id, _)| are_lost_stored || *id == SYSTEM_RANGE);
+        let orders = due.filter_map(|(_, finding)| match finding {
+            Finding::Recoverable(order, _) | Finding::Lost(order, _) => Some(order),
+            Finding::Led | Finding::Electing | Finding::Unborn => None,
+        });
+        let mut confirmed = std::mem::replace(&mut self.proposed, orders.collect());
+        confirmed.retain(|order| self.proposed.contains(order));
+        confirmed
+    }
+}

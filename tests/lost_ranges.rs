@@ -1,0 +1,79 @@
+//! An operator's commands while a range has no majority: `dstore cluster operations`, `cancel` and `recover`.
+
+#![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
+
+use std::process::{Command, Stdio};
+
+use dstore_e2e::{ask, refused};
+use dstore_testkit::client::Reply;
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::process::{SMALL, run, run_to_end, until};
+use dstore_testkit::{ranges, spread};
+use serde_json::Value;
+
+fn tool(cluster: &Cluster, words: &[&str]) -> Command {
+    ranges::command(&[cluster.address(0)], words)
+}
+
+fn value(cluster: &Cluster, key: &str) -> Reply {
+    until("the key is served", || Some(ask(cluster, 0, &["GET", key])).filter(|it| !matches!(it, Reply::Error(_))))
+}
+
+/// The keys below `m` are on the nodes 0 to 2, the others on the nodes 2 to 4. Returns the id of that second range too.
+fn five_nodes(name: &str) -> (Cluster, String) {
+    let mut cluster = spread::start(Plan::new(name).flags(&SMALL), "m");
+    spread::join_empty(&mut cluster);
+    spread::join_empty(&mut cluster);
+    let (ids, range) = (spread::ids(&cluster), spread::list(&cluster, 0)[1].id);
+    for (from, to) in [(0, 3), (1, 4)] {
+        spread::move_replica(&cluster, 0, range, &ids[from], &ids[to]);
+    }
+    ask(&cluster, 0, &["MSET", "a", "1", "z", "1"]);
+    cluster.check();
+    (cluster, range.to_string())
+}
+
+#[test]
+fn a_stuck_split_is_listed_and_cancelled_and_its_range_is_recovered() {
+    let (mut cluster, range) = five_nodes("lost-majority");
+    let ids = spread::ids(&cluster);
+    [3, 4].into_iter().for_each(|node| cluster.kill(node));
+    spread::wait(&cluster, 0, "the range has no leader", |ranges| ranges[1].leader.is_empty());
+    let split = tool(&cluster, &["split", "x\\x1b\""]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let listed = until("the split waits", || {
+        Some(run(&mut tool(&cluster, &["operations"]), b"")).filter(|text| text.contains("waits for range"))
+    });
+    assert!(listed.contains(r#""x\x1b\x22""#), "{listed}");
+    run(&mut tool(&cluster, &["split", "c"]), b"");
+    run(&mut tool(&cluster, &["cancel", &range]), b"");
+    refused(&split.wait_with_output().unwrap(), "cancelled");
+    let listed: Value = serde_json::from_str(&run(&mut tool(&cluster, &["operations", "--json"]), b"")).unwrap();
+    assert_eq!(listed["operations"][0]["cancelled"], true);
+
+    let preview = run_to_end(&mut tool(&cluster, &["recover", &ids[3], &ids[4]]), b"");
+    refused(&preview, "nothing was changed");
+    assert!(String::from_utf8_lossy(&preview.stdout).contains(&format!("continues from node {}", ids[2])));
+    run(&mut tool(&cluster, &["recover", &ids[3], &ids[4], "--yes"]), b"");
+    assert_eq!(value(&cluster, "z"), Reply::Bulk("1".into()));
+    spread::wait(&cluster, 0, "the replicas are replaced", |ranges| {
+        ranges.len() == 3 && ranges.iter().all(|range| range.has_three_of(&ids[..3]))
+    });
+    let returned = run_to_end(&mut cluster.dstore(3).command(), b"");
+    assert_eq!(returned.status.code(), Some(4), "{returned:?}");
+    run(&mut tool(&cluster, &["status", "--wait=30"]), b"");
+}
+
+#[test]
+fn the_clusters_own_ranges_are_recovered_and_a_range_without_replicas_is_given_up() {
+    let (mut cluster, range) = five_nodes("lost-replicas");
+    let ids = spread::ids(&cluster);
+    (1..5).for_each(|node| cluster.kill(node));
+    let words = ["recover", &ids[1], &ids[2], &ids[3], &ids[4], "--give-up", &range, "--yes"];
+    let printed = spread::administer(&cluster, 0, &words);
+    assert!(["range 0 (", "range 2 (", "ALL ITS KEYS ARE LOST"].iter().all(|it| printed.contains(it)), "{printed}");
+    assert_eq!(value(&cluster, "a"), Reply::Bulk("1".into()));
+    ask(&cluster, 0, &["APPEND", "z", "new"]);
+    cluster.kill(0);
+    cluster.restart(0);
+    assert_eq!(value(&cluster, "z"), Reply::Bulk("new".into()));
+}
