@@ -3,6 +3,7 @@
 use dstore_node::Planted as CoreBug;
 
 use crate::nemesis::{KINDS, Kind, Temper};
+use crate::outage::Trouble;
 use crate::planted::Bug;
 use crate::time::{MILLI, SECOND, Stopped};
 
@@ -58,12 +59,21 @@ impl Bug {
 
     /// Whether it shows only with splits and merges. These are the last of those.
     pub(crate) fn needs_churn(self) -> bool {
-        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::SilenceAllWriters as u32)
+        matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::NeverForgetLeader as u32)
     }
 
     /// Whether it shows only with more nodes than replicas.
     pub(crate) fn needs_moves(self) -> bool {
         matches!(self, Bug::Core(bug) if bug as u32 > CoreBug::KeepLeftStamp as u32)
+    }
+
+    /// The outage that it needs, if any.
+    pub(crate) fn trouble(self) -> Option<Trouble> {
+        match self {
+            Bug::Core(CoreBug::KeepHoldsWhileQueued) => Some(Trouble::LongWork),
+            Bug::Core(CoreBug::NeverRevoke | CoreBug::NeverForgetLeader) => Some(Trouble::Mute),
+            _ => None,
+        }
     }
 
     /// Whether it shows only if rights are revoked.

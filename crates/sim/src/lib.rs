@@ -20,6 +20,7 @@
 mod aim;
 pub mod asker;
 pub mod audit;
+pub mod availability;
 pub mod checker;
 pub mod churn;
 pub mod fleet;
@@ -31,6 +32,7 @@ pub mod narrow;
 pub mod nemesis;
 pub mod network;
 pub mod non_member;
+mod outage;
 pub mod peers;
 mod placement;
 #[cfg(feature = "planted")]

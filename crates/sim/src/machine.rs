@@ -167,6 +167,8 @@ pub struct Machine {
     pub working: bool,
     /// No sync completes before this time.
     pub stalled_until: Moment,
+    /// No background job runs before this time.
+    pub jobs_wait_until: Moment,
     /// Syncs take this many times longer than normal.
     pub slowness: u64,
     /// Free space on its disk.
@@ -224,6 +226,7 @@ impl Machine {
             syncing: false,
             working: false,
             stalled_until: 0,
+            jobs_wait_until: 0,
             slowness: 1,
             space: Space::Ample,
             broken: false,
@@ -582,9 +585,14 @@ impl Machine {
         all.clone().into_iter().filter(|replica| !is_replaced(replica)).collect()
     }
 
+    /// The shape of one replica in its engine.
+    pub fn shape(&self, range: RangeId) -> Option<Shape> {
+        stored_shape(&*self.data(), range).expect("it is a shape")
+    }
+
     /// The records of a range that are equal on all replicas at the same applied index, and that index.
     pub fn replica(&self, range: RangeId) -> Replica {
-        let (shape, mut records) = (stored_shape(&*self.data(), range).expect("it is a shape"), Vec::new());
+        let (shape, mut records) = (self.shape(range), Vec::new());
         for span in &spans_of(range, shape.as_ref()) {
             records.extend(self.records(&span.start[..]..&span.end[..]));
         }

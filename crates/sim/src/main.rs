@@ -72,6 +72,10 @@ struct Arguments {
     /// `--cuts` or `--churn` is given.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     moves: Option<String>,
+    /// Whether some ranges have one long outage, during which the others must serve. By default the seed decides, unless `--cuts`,
+    /// `--churn` or `--moves` is given.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    outage: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -97,6 +101,7 @@ impl Arguments {
         narrow.cuts = self.cuts.as_deref().map(|when| when == "always");
         narrow.churn = self.churn.as_deref().map(|when| when == "always");
         narrow.moves = self.moves.as_deref().map(|when| when == "always");
+        narrow.outage = self.outage.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }

@@ -24,6 +24,8 @@ pub struct Narrow {
     pub churn: Option<bool>,
     /// Whether an operator also moves replicas, among more nodes. If not set: never if one of those two is set, and otherwise the seed decides.
     pub moves: Option<bool>,
+    /// Whether one long outage replaces the other faults. If not set: never if one of those three is set, and otherwise the seed decides.
+    pub outage: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -39,6 +41,7 @@ impl Default for Narrow {
             cuts: None,
             churn: None,
             moves: None,
+            outage: None,
             io_threads: None,
         }
     }
@@ -70,7 +73,9 @@ impl Narrow {
         if self.faults_max != Moment::MAX {
             text += &format!(" --seconds {}", self.faults_max.div_ceil(SECOND));
         }
-        for (name, choice) in [("cuts", self.cuts), ("churn", self.churn), ("moves", self.moves)] {
+        for (name, choice) in
+            [("cuts", self.cuts), ("churn", self.churn), ("moves", self.moves), ("outage", self.outage)]
+        {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }
         text.extend(self.io_threads.map(|count| format!(" --io-threads {count}")));

@@ -13,7 +13,8 @@ use dstore_driver::{Job, Mail, Platform, SnapshotJob, Step};
 use dstore_net::{Address, Mailbox, Target};
 use dstore_node::{Entry, Now, Output, Shape, Witnessed};
 use dstore_rpc::NodeId;
-use dstore_storage::{LogOp, MemoryEngine};
+use dstore_storage::{LogOp, MemoryEngine, RangeId};
+use prost::Message as _;
 
 use crate::lossy::LossyPost;
 use crate::trace::Digest;
@@ -23,6 +24,13 @@ const SAID_MAX: usize = 8;
 
 /// A message is lost by giving it this method, which no node knows.
 const LOST_METHOD: u32 = 60_002;
+
+/// The first field of a consensus message.
+#[derive(prost::Message)]
+struct Addressed {
+    #[prost(uint64, tag = "1")]
+    range: u64,
+}
 
 /// See the [module](self).
 pub struct SimPlatform {
@@ -34,6 +42,8 @@ pub struct SimPlatform {
     pub shapes_logged: Option<bool>,
     /// The last table of its peers' disks that the node has stored.
     pub witnessed: Option<Witnessed>,
+    /// The range whose consensus messages are lost.
+    pub muted: Option<RangeId>,
     /// Approximate size of a snapshot's chunks and of a job's steps.
     chunk_bytes: usize,
     jobs: Vec<Job<Arc<MemoryEngine>>>,
@@ -55,6 +65,7 @@ impl SimPlatform {
             newer,
             shapes_logged: None,
             witnessed: None,
+            muted: None,
             chunk_bytes,
             jobs: Vec::new(),
             mailbox: None,
@@ -119,6 +130,13 @@ impl SimPlatform {
         }
     }
 
+    /// Whether a message to a peer is lost.
+    fn loses(&mut self, to: NodeId, method: u32, body: &[u8]) -> bool {
+        let muted = self.muted.filter(|_| method == dstore_node::RAFT_METHOD);
+        muted.is_some_and(|range| Addressed::decode(body).is_ok_and(|it| it.range == range.0))
+            || self.lossy.as_mut().is_some_and(|lossy| lossy.loses(self.now.mono.as_nanos(), to, method))
+    }
+
     /// Records a message to a peer. A later version adds unknown fields to it.
     fn say(&mut self, method: u32, body: &mut Bytes) {
         self.extend(body);
@@ -181,7 +199,7 @@ impl Platform for SimPlatform {
                 if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {
                     *body = lossy.pass(self.now.mono.as_nanos(), *to, body.clone());
                 }
-                if self.lossy.as_mut().is_some_and(|lossy| lossy.loses(self.now.mono.as_nanos(), *to, *method)) {
+                if self.loses(*to, *method, body) {
                     *method = LOST_METHOD;
                 }
                 self.say(*method, body);

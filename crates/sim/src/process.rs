@@ -222,6 +222,11 @@ impl Process {
         self.event_loop.app().platform_mut().witnessed.take()
     }
 
+    /// From now on, it loses the consensus messages that it sends for this range.
+    pub fn mute(&mut self, range: Option<RangeId>) {
+        self.event_loop.app().platform_mut().muted = range;
+    }
+
     /// The latest messages to peers since the last call.
     pub fn said_lately(&mut self) -> VecDeque<(u32, Bytes)> {
         self.event_loop.app().platform_mut().said_lately()

@@ -20,6 +20,7 @@ use crate::machine::ClusterSettings;
 use crate::mover::Mover;
 use crate::narrow::Narrow;
 use crate::nemesis::{Kind, Temper};
+use crate::outage::Outage;
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
 use crate::workload::{Habits, Role, all_places, draw_cuts};
@@ -117,6 +118,8 @@ pub struct Outcome {
     pub rot_noticed: u64,
     /// Number of operations in all transactions.
     pub operations: usize,
+    /// Number of requests that were judged for availability during an outage.
+    pub timed: usize,
     /// The history of the registers, for another checker.
     pub registers: String,
     /// Number of faults drawn.
@@ -158,31 +161,21 @@ fn run_here(options: Options) -> Outcome {
     outcome
 }
 
-fn run_to_verdict(options: Options) -> Outcome {
+fn run_to_verdict(mut options: Options) -> Outcome {
+    let outage = draw_outage(&options);
+    if outage.is_some() {
+        options.narrow.cuts = Some(true);
+    }
     let mut random = Random::new(options.seed);
-    let lives = random.one_in(2) && !needs_odd_clock(&options);
+    let lives = random.one_in(2) && !needs_odd_clock(&options) && outage.is_none();
     let founders = draw_founders(&options, lives, &mut random);
     let lease_reads = !random.one_in(4) || needs_odd_clock(&options);
-    let mut temper = Temper::draw(&mut random, DRIFT_PPM_MAX, lives);
-    temper.faults_until = temper.faults_until.min(options.narrow.faults_max);
-    // Without leases, correctness does not depend on clocks, so all of them may have large errors.
-    let clocks_lie = !lease_reads && random.one_in(2);
-    if clocks_lie {
-        (temper.drift_ppm, temper.wall_error_us) = (CLOCKS_LIE_DRIFT_PPM, CLOCKS_LIE_WALL_US);
-    }
-    temper.stopped_clocks = stopped_clocks(&options, clocks_lie);
-    let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
-    if lives && has_rollbacks(&options, &temper) {
-        temper.weights[Kind::RollBack as usize] = 20;
-    }
-    #[cfg(feature = "planted")]
-    options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
+    let (mut temper, dates_are_bounded) = draw_temper(&options, outage.as_ref(), lives, lease_reads, &mut random);
     let wardens = if dates_are_bounded { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
-    #[allow(unused_mut, reason = "only the feature `planted` changes it")]
     let mut settings = ClusterSettings {
         founders,
         machines: founders + if lives { NEWCOMERS_MAX } else { 0 },
@@ -204,10 +197,13 @@ fn run_to_verdict(options: Options) -> Outcome {
         #[cfg(feature = "planted")]
         planted: options.planted,
     };
-    if dates_are_bounded && !lives && founders >= 3 {
+    if dates_are_bounded && !lives && founders >= 3 && outage.is_none() {
         temper.odd_clock = draw_odd_clock(founders, &mut random);
         #[cfg(feature = "planted")]
         options.planted.iter().for_each(|bug| bug.choose_clock(&mut temper, &mut settings.limits));
+    }
+    if let Some(outage) = &outage {
+        outage.adjust_cluster(&mut settings, &mut habits);
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
@@ -222,10 +218,55 @@ fn run_to_verdict(options: Options) -> Outcome {
     world.begin_trace(options.trace);
     churn.into_iter().for_each(|churn| world.begin_churn(churn));
     mover.into_iter().for_each(|mover| world.begin_moves(mover));
-    world.run(faults_until, |_| false);
+    match &outage {
+        Some(outage) => world.run_outage(outage),
+        None => world.run(faults_until, |_| false),
+    }
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
+}
+
+/// The faults and clocks of a seed, and whether the error of its dates is bounded.
+fn draw_temper(
+    options: &Options,
+    outage: Option<&Outage>,
+    lives: bool,
+    lease_reads: bool,
+    random: &mut Random,
+) -> (Temper, bool) {
+    let mut temper = Temper::draw(random, DRIFT_PPM_MAX, lives);
+    if let Some(outage) = outage {
+        outage.adjust_temper(&mut temper);
+    }
+    temper.faults_until = temper.faults_until.min(options.narrow.faults_max);
+    // Without leases, correctness does not depend on clocks, so all of them may have large errors.
+    let clocks_lie = !lease_reads && random.one_in(2) && outage.is_none();
+    if clocks_lie {
+        (temper.drift_ppm, temper.wall_error_us) = (CLOCKS_LIE_DRIFT_PPM, CLOCKS_LIE_WALL_US);
+    }
+    temper.stopped_clocks = stopped_clocks(options, clocks_lie).filter(|_| outage.is_none());
+    let dates_are_bounded = !clocks_lie && temper.stopped_clocks.is_none();
+    if lives && has_rollbacks(options, &temper) {
+        temper.weights[Kind::RollBack as usize] = 20;
+    }
+    #[cfg(feature = "planted")]
+    options.planted.iter().for_each(|bug| bug.choose_faults(&mut temper));
+    (temper, dates_are_bounded)
+}
+
+/// The long outage of a seed, if it has one. Uses a separate generator.
+fn draw_outage(options: &Options) -> Option<Outage> {
+    let drawn = Outage::draw(&mut Random::new(!options.seed.rotate_left(29)));
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        return bug.trouble().map(|trouble| Outage { trouble, restart: None, ..drawn });
+    }
+    let Narrow { cuts, churn, moves, outage, .. } = options.narrow;
+    // No other choice depends on the remainder by 41.
+    let by_seed =
+        cuts.or(churn).or(moves).is_none() && options.seed >= CUTS_SEED_MIN && matches!(options.seed % 41, 1..4);
+    outage.unwrap_or(by_seed).then_some(drawn)
 }
 
 /// Whether disks go back in time, in a cluster that can replace their nodes.
@@ -493,6 +534,8 @@ fn judge(mut world: World) -> Outcome {
     failures.extend(world.recorder.problems().iter().cloned());
     failures.extend(world.recorder.jobs.judge().into_iter().take(VIOLATIONS_SHOWN_MAX));
     failures.extend(world.recorder.sightings.judge().into_iter().take(VIOLATIONS_SHOWN_MAX));
+    let (timed, unserved) = world.recorder.availability.judge();
+    failures.extend(unserved.into_iter().take(VIOLATIONS_SHOWN_MAX));
     let violations = checker::check(world.recorder.history());
     failures.extend(violations.iter().take(VIOLATIONS_SHOWN_MAX).map(ToString::to_string));
     if violations.len() > VIOLATIONS_SHOWN_MAX {
@@ -509,6 +552,7 @@ fn judge(mut world: World) -> Outcome {
         drops: world.drops,
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
+        timed,
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]

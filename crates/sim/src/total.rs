@@ -14,6 +14,7 @@ pub struct Total {
     simulated: u128,
     transactions: (usize, usize, usize),
     operations: usize,
+    timed: usize,
     /// How often each kind of fault occurred, and in how many seeds.
     faults: BTreeMap<Kind, (u64, u64)>,
     snapshots: u64,
@@ -35,6 +36,7 @@ impl Total {
         self.transactions.1 += outcome.transactions.1;
         self.transactions.2 += outcome.transactions.2;
         self.operations += outcome.operations;
+        self.timed += outcome.timed;
         for (kind, count) in &outcome.faults {
             let (times, seeds) = self.faults.entry(*kind).or_default();
             (*times, *seeds) = (*times + count, *seeds + 1);
@@ -106,6 +108,7 @@ impl fmt::Display for Total {
         }
         writeln!(f, "{} snapshots installed; {} nodes ended over a rotten disk", self.snapshots, self.rot_noticed)?;
         writeln!(f, "{} splits and {} merges; {} replicas moved away", self.reshapes.0, self.reshapes.1, self.drops)?;
+        writeln!(f, "{} requests judged for availability during outages", self.timed)?;
         write!(f, "trace hash {:016x}", self.hash)
     }
 }

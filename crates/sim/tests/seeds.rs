@@ -14,6 +14,7 @@ const SEEDS_DEFAULT: u64 = 300;
 const CUT_SEEDS_DEFAULT: u64 = 60;
 const CHURN_SEEDS_DEFAULT: u64 = 40;
 const MOVE_SEEDS_DEFAULT: u64 = 15;
+const OUTAGE_SEEDS: u64 = 10;
 
 fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
@@ -68,6 +69,20 @@ fn seeds_with_moves_are_strictly_serializable_and_come_to_rest() {
     println!("DSTORE_SEED={first} SIM_MOVE_SEEDS={seeds}");
     let (.., drops) = assert_all_good(first, seeds, Narrow { moves: Some(true), ..Narrow::default() });
     assert!(drops >= 5 * seeds, "only {drops} replicas moved away in {seeds} seeds");
+}
+
+#[test]
+fn healthy_ranges_serve_during_an_outage_of_others() {
+    let first = number("DSTORE_SEED").unwrap_or(1);
+    println!("DSTORE_SEED={first}");
+    let options = Options { narrow: Narrow { outage: Some(true), ..Narrow::default() }, ..options(first, epoch()) };
+    let mut timed = 0;
+    fleet::run(&options, OUTAGE_SEEDS, 2, |seed, outcome| {
+        assert_good(seed, "--outage always", &outcome);
+        timed += outcome.timed as u64;
+        true
+    });
+    assert!(timed > 50 * OUTAGE_SEEDS, "only {timed} requests were judged");
 }
 
 #[test]

@@ -19,6 +19,9 @@ pub trait Errand {
     /// The mean pause between an answer and the next request.
     const THINK_MEAN: Moment = 60 * MILLI;
 
+    /// Whether it connects only to the nodes that it was created with.
+    const KEEPS_NODE: bool = false;
+
     /// The next encoded request, and how long it asks the store to wait.
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment);
 
@@ -109,7 +112,9 @@ impl<T: Errand> Caller<T> {
 
 impl<T: Errand> Visitor for Caller<T> {
     fn set_nodes(&mut self, nodes: &[Machine]) {
-        nodes.clone_into(&mut self.nodes);
+        if !T::KEEPS_NODE {
+            nodes.clone_into(&mut self.nodes);
+        }
     }
 
     fn recover(&mut self, now: Moment) {

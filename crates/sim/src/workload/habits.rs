@@ -74,6 +74,8 @@ pub struct Habits {
     pub flooders: usize,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
+    /// The clients that time their requests during an outage.
+    pub probes: Vec<super::Probe>,
     /// Number of transactions that all clients begin before the end of the faults.
     pub transactions_max: usize,
 }
@@ -140,6 +142,7 @@ impl Habits {
             wardens: 0,
             flooders: 0,
             pollers: Vec::new(),
+            probes: Vec::new(),
             transactions_max: usize::MAX,
         }
     }

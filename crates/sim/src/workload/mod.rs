@@ -8,7 +8,7 @@
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
 //! [`Flooder`]s overfill a cache database. [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
-//! Their results are checked separately.
+//! [`Prober`]s time their requests during an outage. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -24,6 +24,7 @@ mod flooder;
 mod habits;
 mod jobs;
 mod poller;
+mod prober;
 mod producer;
 mod publisher;
 mod recorder;
@@ -48,6 +49,7 @@ pub use flooder::{Flood, Flooder};
 pub use habits::Habits;
 pub use jobs::Jobs;
 pub use poller::{Poll, Poller, Role};
+pub use prober::{Probe, Prober, Reach};
 pub use producer::{Produce, Producer};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;

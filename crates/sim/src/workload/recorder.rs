@@ -21,6 +21,7 @@ pub struct Recorder {
     pub jobs: Jobs,
     /// The writes and observations of watchers.
     pub sightings: Sightings,
+    pub(crate) availability: crate::availability::Availability,
     pub(super) polls: super::poller::Polls,
     pub(super) revocations: super::warden::Revocations,
     pub(super) contest: super::contender::Contest,

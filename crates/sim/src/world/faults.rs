@@ -67,7 +67,7 @@ impl World {
         }
     }
 
-    fn strike(&mut self, fault: Fault, until: Moment) {
+    pub(super) fn strike(&mut self, fault: Fault, until: Moment) {
         self.trace.note(self.now, format_args!("fault until {}: {fault:?}", crate::time::seconds(until)));
         match fault {
             Fault::Partition(pairs) => {

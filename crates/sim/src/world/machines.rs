@@ -173,8 +173,8 @@ impl World {
     /// Runs a background job of a process, unless that is paused or gone.
     pub(super) fn work(&mut self, number: MachineId) {
         let machine = &mut self.machines[number];
-        if machine.stalled_until > self.now {
-            let until = machine.stalled_until;
+        let until = machine.stalled_until.max(machine.jobs_wait_until);
+        if until > self.now {
             return self.push(until, Event::Work(number));
         }
         if machine.pauses > 0 {

@@ -10,6 +10,7 @@ mod machines;
 mod members;
 mod moves;
 mod non_member;
+mod outage;
 mod reshapes;
 mod rollback;
 
@@ -34,9 +35,9 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller,
-    Produce, Producer, Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work,
-    Worker,
+    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller, Probe,
+    Prober, Produce, Producer, Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher,
+    Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -196,7 +197,7 @@ impl World {
         let readers = machines + 1;
         let mut network = Network::new(
             random.fork(),
-            machines + clients + others.iter().sum::<usize>() + habits.pollers.len() + readers,
+            machines + clients + others.iter().sum::<usize>() + habits.pollers.len() + habits.probes.len() + readers,
         );
         for from in 0..machines {
             for to in (0..machines).filter(|to| *to != from) {
@@ -218,6 +219,8 @@ impl World {
         clients.extend(visitors(others, &founders, cache, random));
         let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.clone(), Poll::new(*role)));
         clients.extend(habits.pollers.iter().map(poller));
+        let prober = |it: &Probe| Connected::new(Prober::new(random.fork(), vec![it.machine], it.clone()));
+        clients.extend(habits.probes.iter().map(prober));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),
