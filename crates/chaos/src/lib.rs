@@ -14,12 +14,13 @@
 //!
 //! Read first: [`run`] (a run from start to verdict), [`world`] (the operations on nodes), [`nemesis`], then [`judge`].
 //! `docs/internals/chaos.md` explains how to use it, and what it cannot show. [`redis`] runs the same clients and judge on a
-//! Redis primary with a replica.
+//! Redis primary with a replica. [`outage`] measures how healthy ranges serve while others have no quorum.
 
 pub mod clients;
 pub mod crew;
 pub mod judge;
 pub mod nemesis;
+pub mod outage;
 pub mod redis;
 pub mod report;
 pub mod run;

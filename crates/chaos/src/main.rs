@@ -10,6 +10,8 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::Parser;
+use dstore_chaos::outage::{self, Target};
+use dstore_chaos::report::Report;
 use dstore_chaos::run::{Options, run};
 
 /// Runs real nodes under real faults, and checks everything that their clients saw.
@@ -47,6 +49,9 @@ struct Arguments {
     /// over each other's data.
     #[arg(long, value_name = "PROGRAM")]
     other: Option<PathBuf>,
+    /// Run one long outage instead: two of nine nodes die, these ranges lose their quorum, and the others must go on serving.
+    #[arg(long, value_name = "RANGES", conflicts_with_all = ["redis", "lie", "other", "tls", "churn"])]
+    outage: Option<Target>,
 }
 
 fn fresh_seed() -> u64 {
@@ -71,14 +76,18 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     }
-    let outcome =
-        if arguments.redis { dstore_chaos::redis::run(&options, &interrupted) } else { run(&options, &interrupted) };
-    match outcome {
-        Ok(report) => {
-            println!("{report}");
-            let is_as_it_should_be = if arguments.lie { report.verdict.lost > 0 } else { report.is_clean() };
-            if is_as_it_should_be || arguments.redis { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-        }
+    let conclude = |report: Report| {
+        println!("{report}");
+        arguments.redis || if arguments.lie { report.verdict.lost > 0 } else { report.is_clean() }
+    };
+    let has_passed = match arguments.outage {
+        Some(target) => outage::run(target, &options, &interrupted),
+        None if arguments.redis => dstore_chaos::redis::run(&options, &interrupted).map(conclude),
+        None => run(&options, &interrupted).map(conclude),
+    };
+    match has_passed {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("dstore-chaos: {error:#}; seed {}", options.seed);
             ExitCode::from(2)

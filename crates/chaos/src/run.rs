@@ -218,7 +218,7 @@ fn plan_of(options: &Options, means: Means) -> Plan {
     Plan { setting, steps }
 }
 
-fn stop_if(interrupted: &AtomicBool) -> Result<()> {
+pub(crate) fn stop_if(interrupted: &AtomicBool) -> Result<()> {
     if interrupted.load(Ordering::Relaxed) {
         bail!("interrupted");
     }
