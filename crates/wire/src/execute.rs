@@ -89,6 +89,9 @@ pub struct Hint {
     /// The batch is a blocking command, and was waiting.
     #[prost(bool, tag = "3")]
     pub has_waited: bool,
+    /// Whether many writes of its node meet conflicts, each on another key.
+    #[prost(bool, tag = "4")]
+    pub is_crowded: bool,
 }
 
 /// Why a leader refused a batch.
@@ -120,6 +123,9 @@ const QUESTION: u32 = 4;
 
 /// A fetched reply up to this size is joined into one piece, so that the gateway can look into it.
 const JOINED_BYTES_MAX: usize = 64 << 10;
+
+/// Enough for an encoded number, or for what surrounds a string.
+const FRAME_BYTES: usize = 32;
 
 /// The most common [`Executed`], encoded.
 const ONLY_OK: &[u8] = b"\x0a\x09\x08\x01\x12\x05+OK\r\n";
@@ -276,7 +282,8 @@ fn encoded(reply: &Reply, version: ProtocolVersion) -> Bytes {
         Reply::Encoded(bytes) => bytes.clone(),
         Reply::Simple("OK") => Bytes::from_static(b"+OK\r\n"),
         _ => {
-            let mut out = Vec::new();
+            let mut out =
+                Vec::with_capacity(FRAME_BYTES + if let Reply::Bulk(value) = reply { value.len() } else { 0 });
             encode(reply, version, &mut out);
             Bytes::from(out)
         }

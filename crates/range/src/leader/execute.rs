@@ -157,7 +157,7 @@ impl Leader {
             return Some(Ran::Joins);
         }
         let (key, home) = self.awaited_at_home(task.batch(), replica.id(), scheduler)?;
-        let hint = Hint { contended: Some(key), home: Some(home.0), has_waited: false };
+        let hint = Hint { contended: Some(key), home: Some(home.0), ..Hint::default() };
         Some(if home == replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
     }
 
