@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{anyhow, ensure};
-use dstore_range::Entry;
+use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::snapshot::Records;
 
 use crate::archive::Sequence;
@@ -17,10 +17,6 @@ use crate::ledger::Ledger;
 use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYet};
 use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
 use crate::take::has_code;
-
-/// A recovered range skips so many terms behind the last one that a survivor knows.
-/// Its log may continue the archive, and still not tell that it has lost keys.
-const RECOVERY_TERM_LEAP: u64 = 1 << 20;
 
 /// See the [module](self). After a failure it goes on with any later point.
 #[derive(Debug)]
@@ -162,6 +158,7 @@ impl Logs {
         'log: while let Some(end) = self.end_of(range).filter(|end| end.index < goal) {
             let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
+            // The log of a recovered range may continue the archive, and still lack keys.
             ensure!(term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2, "{DIVERGED} range {range} was recovered");
             let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {

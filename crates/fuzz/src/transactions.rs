@@ -53,7 +53,9 @@ pub(crate) fn record(stored: &[u8]) {
 }
 
 pub(crate) fn records() -> Vec<Vec<u8>> {
-    [false, true].map(|is_committed| Record { part: part(), is_committed }.encode_to_vec()).into()
+    [false, true]
+        .map(|is_committed| Record { part: part(), is_committed, is_confirmed: !is_committed }.encode_to_vec())
+        .into()
 }
 
 /// Decodes a shape. One that is accepted can be stored again, and a snapshot can hold it.

@@ -11,8 +11,6 @@ use dstore_range::{SYSTEM_RANGE, Shape};
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::placement::RangeNews;
 
-use crate::libraries::Libraries;
-
 /// More ranges than any cluster has: a peer that tells of more is faulty.
 const SIGHTINGS_MAX: usize = 100_000;
 
@@ -71,7 +69,6 @@ pub(crate) struct Atlas {
     sightings: BTreeMap<RangeId, Sighting>,
     /// Ranges with another leader, shape, size or set of voters since [`Atlas::take_changed`].
     changed: Vec<RangeId>,
-    pub(crate) libraries: Libraries,
 }
 
 impl Atlas {

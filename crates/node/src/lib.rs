@@ -49,14 +49,12 @@ mod directory;
 mod group_commit;
 mod host;
 mod invalidations;
-mod libraries;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod metadata;
 mod node;
 pub mod offline;
 mod operator_calls;
-mod outages;
 mod output;
 mod ranges;
 mod status;

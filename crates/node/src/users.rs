@@ -13,9 +13,8 @@ use dstore_range::{LIBRARY_RANGE, NodeError, SYSTEM_RANGE};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
 
-use crate::libraries;
 use crate::metadata::{self, USER_RANGE};
-use crate::ranges::Ranges;
+use crate::ranges::{Ranges, libraries};
 
 /// This node's contact with the leader of the range that stores the users.
 pub(crate) fn library_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryContact> {

@@ -84,3 +84,6 @@ pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;
 pub use scratch::{MemoryScratch, Scratch, ScratchFile};
 pub use shares::{Allowance, divide};
+
+/// A revived range skips so many terms. The lost nodes may have reached later terms than any survivor knows, and transactions name those.
+pub const RECOVERY_TERM_LEAP: u64 = 1 << 20;

@@ -40,6 +40,11 @@ impl Locks {
         self.reads.is_within(span) && self.writes.is_within(span)
     }
 
+    /// Whether these are the locks of a change of the library, in a range whose keys it does not use.
+    fn only_pause_range(&self) -> bool {
+        self.reads.is_empty() && self.writes == KeySet::everything()
+    }
+
     /// Whether two owners cannot have these locks at the same time.
     pub fn conflict_with(&self, other: &Locks) -> bool {
         self.writes.meets(&other.writes) || self.writes.meets(&other.reads) || self.reads.meets(&other.writes)
@@ -117,6 +122,8 @@ pub struct LockTable {
     /// Those of all owners but turns.
     all: LockBag,
     turns: LockBag,
+    /// The prepared parts whose outcome is overdue, in order.
+    in_doubt: Vec<Id>,
     has_released: bool,
 }
 
@@ -159,6 +166,11 @@ impl LockTable {
         if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
     }
 
+    /// Whether a woken client has its turn at a key.
+    pub fn has_turn(&self, data_key: &[u8]) -> bool {
+        self.turns.reads.has(data_key)
+    }
+
     /// Whether these locks would take a woken client's turn.
     pub fn takes_turn(&self, locks: &Locks) -> bool {
         self.turns.conflicts_with(locks)
@@ -167,6 +179,29 @@ impl LockTable {
     /// Whether these locks cannot be granted now.
     pub fn conflicts_with(&self, locks: &Locks) -> bool {
         self.all.conflicts_with(locks)
+            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.is_in_the_way(*owner, locks)))
+    }
+
+    /// A change of the library passes the parts in doubt: they were evaluated before it, and have their keys until they end.
+    fn is_in_the_way(&self, owner: LockOwner, locks: &Locks) -> bool {
+        self.of(owner).is_some_and(|held| match owner {
+            LockOwner::Turn(_) => false,
+            LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
+                held.writes.covers(&locks.writes)
+            }
+            _ => held.conflict_with(locks),
+        })
+    }
+
+    /// Sets the prepared parts whose outcome is overdue, in order.
+    pub fn set_in_doubt(&mut self, in_doubt: Vec<Id>) {
+        self.has_released |= self.in_doubt != in_doubt;
+        self.in_doubt = in_doubt;
+    }
+
+    /// One of them that these locks would wait for.
+    pub fn in_doubt_before(&self, locks: &Locks) -> Option<Id> {
+        self.in_doubt.iter().copied().find(|id| self.is_in_the_way(LockOwner::Prepared(*id), locks))
     }
 
     /// Whether one key of these locks is the reason.
@@ -176,7 +211,7 @@ impl LockTable {
 
     /// Whether the key that a record belongs to is locked.
     pub fn has(&self, data_key: &[u8]) -> bool {
-        self.all.has(data_key) || self.turns.reads.has(data_key)
+        self.all.has(data_key) || self.has_turn(data_key)
     }
 
     /// Whether the locks of others forbid `writer` to make these changes.

@@ -301,7 +301,7 @@ pub struct LibraryNews {
     /// Its version.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// The highest version in the node's ranges, or in its log of the library.
+    /// The highest version in the node's ranges, in its log of the library, or in the library of a peer that it hears.
     #[prost(uint64, tag = "4")]
     pub latest_version: u64,
 }

@@ -1,6 +1,6 @@
 //! [`Closed`]: the closed connections that leaders may still have request records or blocked commands of.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use dstore_storage::RangeId;
 use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
@@ -8,8 +8,8 @@ use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 use super::Router;
 use crate::output::{Notice, Outbox, Output};
 
-/// So many are kept for ranges without a leader. The records of further ones stay until this node restarts.
-const UNTOLD_MAX: usize = 1 << 16;
+/// So many are kept for ranges without a leader, in equal shares. The records of further ones stay until this node restarts.
+const MISSED_MAX: usize = 1 << 20;
 
 /// See the [module](self).
 #[derive(Default)]
@@ -17,24 +17,24 @@ pub(super) struct Closed {
     pub(super) new: Vec<u64>,
     /// Whether one of the new ones was blocked: leaders must learn quickly that it takes no more data.
     pub(super) is_urgent: bool,
-    /// The ranges that had no leader when the others were told, and the connections that they have missed.
-    missed_by: BTreeSet<RangeId>,
-    untold: Vec<u64>,
+    /// Those that each range has missed while it had no leader.
+    missed: BTreeMap<RangeId, Vec<u64>>,
 }
 
 impl Router {
     /// Tells the leaders which connections are closed. A range without a leader is told when it has one again.
     pub(crate) fn send_forgets(&mut self, out: &mut Outbox) {
-        let Closed { new, missed_by, mut untold, .. } = std::mem::take(&mut self.closed);
-        let (epoch, incarnation) = (self.epoch, self.incarnation);
+        let Closed { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
+        let (epoch, incarnation, ranges) = (self.epoch, self.incarnation, self.map.ranges());
         // Any range may have inherited the records of one that is gone.
-        let is_any_gone = missed_by.iter().any(|range| !self.map.ranges().contains(range));
-        for &range in self.map.ranges() {
+        new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
+        for &range in ranges {
+            let mut missed = missed.remove(&range).unwrap_or_default();
             let Some((leader, term)) = self.map.route(range).leader else {
-                self.closed.missed_by.insert(range);
+                missed.extend(new.iter().take((MISSED_MAX / ranges.len()).saturating_sub(missed.len())));
+                self.closed.missed.insert(range, missed);
                 continue;
             };
-            let missed = if is_any_gone || missed_by.contains(&range) { &untold[..] } else { &[] };
             for closed in missed.chunks(FORGET_MAX).chain(new.chunks(FORGET_MAX)) {
                 let forget = Forget { range: range.0, term: term.0, epoch, incarnation, connections: closed.to_vec() };
                 if leader == self.node {
@@ -43,10 +43,6 @@ impl Router {
                     out.send(leader, FORGET.number, &forget);
                 }
             }
-        }
-        if !self.closed.missed_by.is_empty() {
-            untold.extend(new.iter().take(UNTOLD_MAX - untold.len()));
-            self.closed.untold = untold;
         }
     }
 }
@@ -74,8 +70,8 @@ mod tests {
             }
             told
         };
-        assert_eq!([UNTOLD_MAX, 7].map(|count| close(&mut router, count)), [[UNTOLD_MAX, 0], [7, 0]]);
+        assert_eq!([MISSED_MAX / 2, 7].map(|count| close(&mut router, count)), [[MISSED_MAX / 2, 0], [7, 0]]);
         router.set_route(now, RangeId(3), led);
-        assert_eq!([1, 1].map(|count| close(&mut router, count)), [[1, UNTOLD_MAX + 1], [1, 1]]);
+        assert_eq!([1, 1].map(|count| close(&mut router, count)), [[1, MISSED_MAX / 2 + 1], [1, 1]]);
     }
 }

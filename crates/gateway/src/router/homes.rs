@@ -3,7 +3,6 @@
 //! Transactions of different nodes on one key can only fail or wait for each other. So all gateways send them to the leader of that key's
 //! range, which runs them in batches. Nothing is agreed on: each gateway learns from its own conflicts, and tries without a home now and then.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -20,10 +19,6 @@ const USED_FOR: Duration = Duration::from_secs(10);
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// Ranges are *crowded* if one write in so many meets a conflict, although no single key is hot; after at least so many conflicts.
-const CROWDED_ONE_IN: u64 = 12;
-const CROWDED_CONFLICTS_MIN: u64 = 4;
-
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Homes {
@@ -36,20 +31,13 @@ pub(super) struct Homes {
     crowded_until: Option<Time>,
     /// The data keys whose blocked clients have their home in another range, with that range and the time at which they are forgotten.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
-    /// The writes across ranges since `counted_from`, and those of their conflicts that were the first on a key.
-    writes: Cell<u64>,
-    conflicts: u64,
-    counted_from: Time,
+    /// The same for the keys that this node's own clients wait for at a home.
+    requested: BTreeMap<Box<[u8]>, (RangeId, Time)>,
 }
 
 impl Homes {
-    /// Counts a write across ranges.
-    pub(super) fn count_write(&self) {
-        self.writes.update(|writes| writes + 1);
-    }
-
-    /// A request with keys in these ranges has met a conflict on one key.
-    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>) {
+    /// A request with keys in these ranges has met a conflict on one key. They are *crowded* if that is frequent, although no key is hot.
+    pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>, is_crowded: bool) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
             self.hot.insert(data_key.into(), now + USED_FOR);
             return;
@@ -58,8 +46,7 @@ impl Homes {
             self.warm.insert(data_key.into(), now + COUNTED_FOR);
         }
         self.ranges.extend(ranges.into_iter().map(|range| (range, now + COUNTED_FOR)));
-        self.conflicts += 1;
-        if self.conflicts >= CROWDED_CONFLICTS_MIN && self.conflicts * CROWDED_ONE_IN >= self.writes.get() {
+        if is_crowded {
             self.crowded_until.get_or_insert(now + USED_FOR);
         }
     }
@@ -71,6 +58,17 @@ impl Homes {
         }
     }
 
+    /// A blocking command for a key is on its way to this home. Writes across ranges follow it, so that one batch serves all clients in order.
+    pub(super) fn note_requested(&mut self, now: Time, data_key: &[u8], home: RangeId) {
+        if self.requested.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
+            self.requested.insert(data_key.into(), (home, now + USED_FOR));
+        }
+    }
+
+    pub(super) fn of_requested(&self, data_key: &[u8]) -> Option<RangeId> {
+        self.requested.get(data_key).map(|(home, _)| *home)
+    }
+
     pub(super) fn has_awaited(&self) -> bool {
         !self.awaited.is_empty()
     }
@@ -80,20 +78,16 @@ impl Homes {
     }
 
     pub(super) fn expire(&mut self, now: Time) {
-        self.awaited.retain(|_, (_, until)| now < *until);
+        [&mut self.awaited, &mut self.requested].into_iter().for_each(|keys| keys.retain(|_, (_, until)| now < *until));
         [&mut self.warm, &mut self.hot].into_iter().for_each(|keys| keys.retain(|_, until| now < *until));
         self.crowded_until.take_if(|until| *until <= now);
         if self.crowded_until.is_none() {
             self.ranges.retain(|_, until| now < *until);
         }
-        if now.since(self.counted_from) >= COUNTED_FOR / 4 {
-            (self.conflicts, self.counted_from) = (self.conflicts / 2, now);
-            self.writes.update(|writes| writes / 2);
-        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.hot.is_empty() && self.crowded_until.is_none() && self.awaited.is_empty()
+        self.hot.is_empty() && self.crowded_until.is_none() && self.awaited.is_empty() && self.requested.is_empty()
     }
 
     pub(super) fn is_hot(&self, data_key: &[u8]) -> bool {

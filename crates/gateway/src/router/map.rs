@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_kv::Wait;
+use dstore_raft::Time;
 use dstore_storage::layout::key;
 use dstore_storage::{RangeId, Term};
 use dstore_wire::{Batch, COORDINATOR, Command, Item, Work, joining, publishes};
@@ -115,10 +116,18 @@ impl RangeMap {
             let home = names.iter().map(|name| self.range_at(&key::encode_buf(taker.db, name))).min();
             return home.filter(|home| self.route(*home).leader.is_some());
         }
-        if batch.writes() {
-            self.homes.count_write();
-        }
+
         self.home_of(batch, None)
+    }
+
+    /// A batch is sent to a home. Remembers the keys that it may wait for.
+    #[inline(never)]
+    pub(super) fn note_guest(&mut self, now: Time, batch: &Batch, home: RangeId) {
+        if let Some(taker) = batch.taker()
+            && let Some(wait) = Wait::of(taker.spec, &taker.args)
+        {
+            wait.keys.iter().for_each(|name| self.homes.note_requested(now, &key::encode_buf(taker.db, name), home));
+        }
     }
 
     /// The home for work across ranges, if it has one with a leader. Of several, the lowest range wins.
@@ -126,7 +135,11 @@ impl RangeMap {
         let writes = batch.writes();
         let home_for = |data_key: &[u8]| {
             let range = self.range_at(data_key);
-            let of_writes = self.homes.of_awaited(data_key).or_else(|| self.homes.of_crowded(range));
+            let of_writes = self
+                .homes
+                .of_requested(data_key)
+                .or_else(|| self.homes.of_awaited(data_key))
+                .or_else(|| self.homes.of_crowded(range));
             of_writes.filter(|_| writes).or(self.homes.is_hot(data_key).then_some(range))
         };
         let known = (!self.homes.is_empty()).then(|| batch.data_keys().filter_map(|key| home_for(&key)));

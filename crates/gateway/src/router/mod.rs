@@ -155,6 +155,9 @@ impl Router {
         let queue = self.queues.get_mut(id)?;
         let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
         let Route { leader, is_served_here, is_remote, is_down, generation } = self.map.route(part.range);
+        if part.way == Way::ToHome {
+            self.map.note_guest(now, &part.batch, part.range);
+        }
         let may_follow =
             self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
         if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
@@ -431,9 +434,10 @@ impl Router {
 
     pub(crate) fn time_out(&mut self, now: Time, id: SessionId, out: &mut Outbox) -> Option<Finished> {
         // The requests behind it may be for a healthy range. They get a timeout of their own.
-        let range = self.part(id)?.range;
-        if self.map.leaders().any(|(other, _)| other != range) {
-            self.queues.get_mut(id)?.answered = now;
+        let (range, queue) = (self.part(id)?.range, self.queues.get_mut(id)?);
+        let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.map.range_of(&next.work) != range);
+        if is_for_other && self.map.leaders().any(|(other, _)| other != range) {
+            queue.answered = now;
         }
         let (part, timeout_ms) = (self.part(id)?, self.timeout.as_millis());
         let under_way = part.place != Place::Held && part.batch.writes();

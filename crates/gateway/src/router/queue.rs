@@ -63,7 +63,7 @@ impl Part {
             Some(home) => map.homes.note_awaited(now, data_key, RangeId(home)),
             None => {
                 let ranges = Vec::from_iter(self.batch.data_keys().map(|key| map.range_at(&key)));
-                map.homes.note_conflict(now, data_key, ranges);
+                map.homes.note_conflict(now, data_key, ranges, hint.is_crowded);
             }
         }
     }

@@ -14,8 +14,8 @@ use dstore_wire::{DATABASES, Now};
 use prost::Message as _;
 
 use crate::output::{Outbox, Output};
-use crate::ranges::Ranges;
-use crate::{NodeError, libraries, metadata};
+use crate::ranges::{Ranges, libraries};
+use crate::{NodeError, metadata};
 
 /// Interval between two rounds, unless the election timeout is shorter. The planner takes a silence of a few seconds for a failure.
 const ROUND_INTERVAL: Duration = Duration::from_millis(700);
@@ -103,7 +103,7 @@ impl Gossip {
             is_complete,
             system_index: system_index(ranges),
             free_bytes,
-            library: libraries::own_news(ranges),
+            library: libraries::own_news(now.mono, ranges),
         };
         for replica in ids.into_iter().filter_map(|id| ranges.get(id)) {
             news.ranges.extend(news_of(now, replica, ranges)?);

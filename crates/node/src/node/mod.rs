@@ -51,9 +51,8 @@ use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
-use crate::outages::Outages;
 use crate::output::{Caller, Outbox, Output};
-use crate::ranges::{Ranges, Resources};
+use crate::ranges::{Ranges, Resources, libraries};
 use crate::status::view::NodeView;
 use crate::transactions::{ForNode, Transactions};
 
@@ -108,7 +107,6 @@ pub struct Node<E> {
     transactions: Transactions,
     cluster: Controller,
     directory: Directory,
-    outages: Outages,
     subscribers: Subscribers,
     streams: Streams,
     backups: Backups,
@@ -144,7 +142,7 @@ impl<E: Engine> Node<E> {
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
         let mut ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
-        crate::libraries::open(&mut ranges)?;
+        libraries::open(&mut ranges)?;
         let own = NodeRecord {
             node: identity.node.0,
             incarnation: identity.incarnation.0,
@@ -169,7 +167,6 @@ impl<E: Engine> Node<E> {
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
             ranges,
             directory: Directory::default(),
-            outages: Outages::default(),
             subscribers: Subscribers::default(),
             streams: Streams::default(),
             backups: Backups::default(),

@@ -9,8 +9,9 @@ use dstore_wire::placement::{Invalidation, Writers};
 use dstore_wire::{AppliedChanges, Now, Told, Touched};
 
 use super::Node;
+use crate::NodeError;
 use crate::invalidations::with_writer;
-use crate::{NodeError, libraries};
+use crate::ranges::libraries;
 
 impl<E: Engine> Node<E> {
     /// Takes in the state of a range after its turn, or its news.
@@ -38,7 +39,7 @@ impl<E: Engine> Node<E> {
             return;
         }
         let is_known = local.is_some() || remote.is_some();
-        let is_down = self.outages.note(now.mono, range, is_known && leader.is_none());
+        let is_down = is_known && leader.is_none() && self.ranges.is_down(range);
         self.transactions.coordinator.set_down(range, is_down);
         if is_known {
             let is_served_here = is_served_here && local.is_some_and(|replica| replica.generation() >= generation);
@@ -57,15 +58,11 @@ impl<E: Engine> Node<E> {
         self.drop_caches_if(all);
     }
 
-    /// Once a second: finds the ranges that are down, and those that this node cannot serve.
+    /// Once a second: passes on which ranges are down, and hands over those that this node cannot serve.
     pub(super) fn tick_outages(&mut self, now: Now) {
         let hears_majority = libraries::hears_majority(now.mono, &self.ranges);
         self.transactions.coordinator.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
-        let has_any_leader = self.ranges.known().any(|range| self.transactions.coordinator.leader(*range).is_some());
-        let limits = &self.ranges.resources().limits;
-        // By then, a node that is cut off with such a range no longer trusts its users.
-        let grace = limits.request_timeout.max(5 * limits.election_timeout);
-        self.outages.tick(now.mono, grace, has_any_leader).into_iter().for_each(|range| self.update_route(now, range));
+        self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
         libraries::tick(now, &mut self.ranges);
     }
 

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_range::LIBRARY_RANGE;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_transaction::balance_of;
@@ -131,11 +132,16 @@ impl Ledger {
         let ended = self.records.iter().filter(|((id, _), record)| !self.will_commit(*id, record));
         let mut ops: Vec<_> =
             ended.map(|((id, range), _)| WriteOp::Delete { key: local::transaction_key(*range, *id) }).collect();
+        let put = |key, number| WriteOp::Put { key, value: local::encode_count(number) };
         if self.imbalance() != 0 {
-            let put = |key, number| WriteOp::Put { key, value: local::encode_count(number) };
             ops.push(put(local::balance_key(USER_RANGE), self.balance(USER_RANGE).wrapping_sub(self.imbalance())));
-            // A range runs nothing while its version differs from the library's.
-            let version = self.library_versions.values().copied().max().unwrap_or(0);
+        }
+        // A range runs nothing while its version is ahead of the library's. One that was down has taken its version without a transaction.
+        let version = self.library_versions.values().copied().max().unwrap_or(0);
+        let library_will_change = self.records.iter().any(|((id, range), record)| {
+            *range == LIBRARY_RANGE && !record.is_committed && self.will_commit(*id, record)
+        });
+        if self.imbalance() != 0 || (self.library_version(LIBRARY_RANGE) < version && !library_will_change) {
             let ranges = self.library_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);
             ops.extend(ranges.map(|range| put(local::library_version_key(*range), version)));
         }

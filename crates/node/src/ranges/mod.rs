@@ -1,6 +1,7 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
 mod leftovers;
+pub(crate) mod libraries;
 mod lifecycle;
 mod quotas;
 mod residence;
@@ -24,6 +25,7 @@ use dstore_storage::{Engine, EngineError, Log, RangeId};
 use dstore_wire::{NodeLimits, Now};
 
 use self::leftovers::Leftovers;
+use self::libraries::Libraries;
 use self::lifecycle::Lifecycle;
 use self::quotas::Quotas;
 use self::residence::Residence;
@@ -57,6 +59,7 @@ pub(crate) struct Ranges<E> {
     leftovers: Leftovers,
     quotas: Quotas,
     stalls: Leaderless,
+    libraries: Libraries,
     revivals: Revivals,
     /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
@@ -167,6 +170,7 @@ impl<E: Engine> Ranges<E> {
             leftovers: Leftovers::default(),
             quotas: Quotas::default(),
             stalls: Leaderless::default(),
+            libraries: Libraries::default(),
             revivals: Revivals::default(),
             reshaped: Vec::new(),
             reports_changes: false,

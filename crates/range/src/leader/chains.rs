@@ -34,7 +34,12 @@ impl Leader {
             return Vec::new();
         }
         let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
-        filled.filter(|key| self.blocked.next(key, None).is_some() && !part.served.contains(key)).cloned().collect()
+        // A client that has its turn already may be waiting for this one.
+        filled
+            .filter(|key| !self.locks.has_turn(key))
+            .filter(|key| self.blocked.next(key, None).is_some() && !part.served.contains(key))
+            .cloned()
+            .collect()
     }
 
     /// Holds the answer to a Finish back while these keys are locked.

@@ -154,7 +154,7 @@ impl Leader {
     /// Ends the holds of silent coordinators, and has their transactions recovered.
     pub(super) fn end_overdue(&mut self, now: Time, timeout: Duration, scheduler: &mut Scheduler) {
         self.holds.expired(now, timeout).into_iter().for_each(|id| drop(self.end_hold(id)));
-        self.participant.report_overdue(now, scheduler);
+        self.locks.set_in_doubt(self.participant.report_overdue(now, scheduler));
     }
 
     /// Puts a client that is blocked at a coordinator in line, if its draft is current.

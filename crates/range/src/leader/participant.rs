@@ -32,8 +32,6 @@ pub(super) struct Participant {
     aborting: VecDeque<(Stamp, Guest)>,
     /// The stamp of the last Finish that has woken blocked clients. Nobody may see its changes without what those have taken.
     woke_at: Stamp,
-    /// The prepared ones that were overdue when it last looked.
-    in_doubt: Vec<Id>,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
     /// only, so a No is final without being logged.
     fences: BTreeMap<u64, Id>,
@@ -154,21 +152,20 @@ impl Participant {
         is_first
     }
 
-    /// Asks the node to recover the transactions that are overdue.
-    pub(super) fn report_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
-        self.in_doubt.clear();
+    /// Asks the node to recover the transactions that are overdue. Returns those that are only prepared.
+    pub(super) fn report_overdue(&self, now: Time, scheduler: &mut Scheduler) -> Vec<Id> {
+        let mut in_doubt = Vec::new();
         for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
-            self.in_doubt.extend((!is_committed).then_some(id));
+            in_doubt.extend((!is_committed).then_some(id));
             let (parties, is_revocable) = (part.parties.clone(), part.is_revocable);
             scheduler.push(Output::Overdue(Overdue { id, parties, is_committed: *is_committed, is_revocable }));
         }
+        in_doubt
     }
 
     /// An overdue transaction that these locks would wait for.
     pub(super) fn in_doubt(&self, wanted: &Locks, locks: &LockTable) -> Option<InDoubt> {
-        let is_in_the_way =
-            |id: &&Id| locks.of(LockOwner::Prepared(**id)).is_some_and(|held| held.conflict_with(wanted));
-        let id = *self.in_doubt.iter().find(is_in_the_way)?;
+        let id = locks.in_doubt_before(wanted)?;
         Some(InDoubt { id, parties: self.records.get(&id)?.0.part.parties.clone() })
     }
 

@@ -105,7 +105,7 @@ impl Leader {
                 let response = self.finish(now, id, commits, replica, executor)?;
                 self.proposals.set_writer(None);
                 self.wake_blocked(now, replica, executor, scheduler)?;
-                let is_chained = !chained.is_empty() && !matches!(response, Response::Nothing);
+                let is_chained = commits && !chained.is_empty() && !matches!(response, Response::Nothing);
                 if is_chained { self.await_chain(now, (from, subject), chained) } else { response }
             }
             Action::Forget(()) => self.forget_record(now, id, replica),
@@ -160,12 +160,17 @@ impl Leader {
     }
 
     /// The node is congested. Returns the refusal of a step that would add to that, or lead to such a step.
-    pub(crate) fn refuse_for_load(&mut self, from: u64, step: &Step) -> Option<Output> {
+    /// If the range `is_stalled`, it also refuses those whose transactions would wait for it with keys of other ranges.
+    pub(crate) fn refuse_for_load(&mut self, from: u64, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
+            Action::Prepare(part) if is_stalled && part.portions == 0 => {
+                self.end_hold(Id { number: part.hold, ..id });
+                self.participant.raise_fence(id)
+            }
             // It was admitted with its hold, if it has one. The fence makes the No final.
             Action::Prepare(part) => part.hold == 0 && !part.changes.is_empty() && self.participant.raise_fence(id),
-            Action::Hold(locks) => locks.writes != WireKeys::default() && self.holds.accepts(id),
+            Action::Hold(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.holds.accepts(id),
             action => matches!(action, Action::Stage(_)),
         };
         is_refused.then(|| answer(from, subject, Why::Busy(range).into()))

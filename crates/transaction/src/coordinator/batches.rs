@@ -17,6 +17,7 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_wire::{Hint, Refused, Request, Way};
 
+use super::conflicts::Conflicts;
 use super::holding::BatchHolds;
 use super::line::{Line, RESERVING};
 use super::post::{Output, Post};
@@ -37,15 +38,8 @@ const WAITING_MAX: usize = 16_384;
 /// A member that was in so many refused batches runs alone. Then it holds all its keys, so it cannot starve.
 const REFUSALS_MAX: u32 = 5;
 
-/// A member whose batch meets another member's conflict adds so much waste, and each new write takes 1 away.
-const WASTE_PER_MEMBER: usize = 4;
-
-/// Batches reserve their keys from this much waste on.
-const WASTE_MIN: usize = 48;
-const WASTE_MAX: usize = 512;
-
-/// If more than one in so many members find a key taken, they are better off at a home.
-const TAKEN_ONE_IN: usize = 4;
+/// A member whose key is taken goes home from so many conflicts on.
+const TAKEN_MAX: u32 = 3;
 
 /// Batches are numbered from here on. Their numbers stand where other transactions have a connection, and no connection has such an id.
 const FIRST_NUMBER: u64 = 0x1ff << 55;
@@ -61,14 +55,23 @@ enum Kind {
     TrackedWrites,
 }
 
+impl Kind {
+    fn of(seat: &Seat) -> Kind {
+        match &seat.member.request.batch {
+            batch if !batch.writes() => Kind::Reads,
+            batch if batch.is_tracking() => Kind::TrackedWrites,
+            _ => Kind::Writes,
+        }
+    }
+}
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     gathered: BTreeMap<Kind, VecDeque<Seat>>,
     /// By how many members the batches of gathered requests are smaller than they could be. A large batch meets more conflicts.
     shrinkage: usize,
-    /// The work that conflicts have lately cost other members, or would have without reservations.
-    waste: usize,
+    conflicts: Conflicts,
     lines: BTreeMap<RangeId, Line>,
     /// The lines that may be ready for their next batch.
     due: BTreeSet<RangeId>,
@@ -89,16 +92,9 @@ impl Batches {
 
     /// Adds a request of this node's gateway.
     pub(super) fn gather(&mut self, seat: Seat) {
-        let kind = match &seat.member.request.batch {
-            batch if !batch.writes() => Kind::Reads,
-            batch if batch.is_tracking() => Kind::TrackedWrites,
-            _ => Kind::Writes,
-        };
-        if kind == Kind::Writes {
-            self.waste = self.waste.saturating_sub(1);
-            if self.waste >= WASTE_MIN {
-                return self.line(RESERVING).waiting.push_back(seat);
-            }
+        let kind = Kind::of(&seat);
+        if kind == Kind::Writes && self.conflicts.need_reservations() {
+            return self.line(RESERVING).waiting.push_back(seat);
         }
         self.gathered.entry(kind).or_default().push_back(seat);
     }
@@ -230,6 +226,9 @@ impl Batches {
             }
         }
         self.resize(&attempt);
+        if attempt.writes && attempt.line.is_none_or(|range| range == RESERVING) {
+            self.count_conflicts(&attempt, post);
+        }
         let mut seats = std::mem::take(&mut attempt.seats);
         attempt.postponed.retain(|seat| !seat.has_left);
         self.handle_taken(now, &mut attempt, post);
@@ -257,22 +256,26 @@ impl Batches {
         self.retry(attempt.line, seats);
     }
 
-    fn add_waste(&mut self, members: usize) {
-        self.waste = (self.waste + members * WASTE_PER_MEMBER).min(WASTE_MAX);
+    /// Counts the conflicts of a batch of this node's own writes.
+    fn count_conflicts(&mut self, attempt: &Attempt, post: &Post) {
+        let (mut met, mut is_refused) =
+            (Vec::from_iter(attempt.postponed.iter().filter_map(|seat| seat.taken.clone())), false);
+        if let Some(Setback::Refused(Refusal { why: None, keys })) = &attempt.setback {
+            met.extend(causes(&attempt.seats, keys, post).into_iter().flatten());
+            is_refused = true;
+        }
+        let spared = if post.has_isolation && (is_refused || !met.is_empty()) { attempt.size - met.len() } else { 0 };
+        self.conflicts.note_batch(attempt.size, spared, met.iter().map(|(_, key)| key));
     }
 
     /// The members whose keys were taken join the next batch. If that is no rare accident, they go home.
     fn handle_taken(&mut self, now: Time, attempt: &mut Attempt, post: &mut Post) {
-        let count = attempt.postponed.iter().filter(|seat| seat.taken.is_some()).count();
-        if count == 0 {
-            return;
-        }
-        self.add_waste(attempt.size - count);
-        let are_many = count * TAKEN_ONE_IN > attempt.size.max(MEMBERS_MIN);
         for mut seat in std::mem::take(&mut attempt.postponed) {
             seat.refusals += u32::from(seat.taken.is_some());
             match seat.taken.take() {
-                Some(cause) if are_many || seat.refusals > 2 => self.send_home(now, seat, cause, post),
+                Some(cause) if self.conflicts.are_crowded() || seat.refusals >= TAKEN_MAX => {
+                    self.send_home(now, seat, cause, post)
+                }
                 _ => attempt.postponed.push(seat),
             }
         }
@@ -326,14 +329,9 @@ impl Batches {
     ) -> Vec<Seat> {
         let is_repeated = attempt.line.is_none_or(|range| self.note_refusal(now, range, attempt, (&why, &keys), post));
         let (causes, mut staying) = (causes(&seats, &keys, post), Vec::new());
-        let is_gathered_write = |seat: &Seat| {
-            attempt.line.is_none() && seat.member.request.batch.writes() && !seat.member.request.batch.is_tracking()
-        };
-        let could_reserve = post.has_isolation && why.is_none() && seats.first().is_some_and(is_gathered_write);
-        if could_reserve {
-            self.add_waste(causes.iter().filter(|cause| cause.is_none()).count());
-        }
-        let reserves = could_reserve && self.waste >= WASTE_MIN;
+        let reserves = attempt.line.is_none()
+            && seats.first().map(Kind::of) == Some(Kind::Writes)
+            && self.conflicts.need_reservations();
         for (mut seat, cause) in seats.into_iter().zip(causes) {
             seat.refusals += 1;
             let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
@@ -346,6 +344,7 @@ impl Batches {
                 }
                 _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, post),
                 (Some(Why::Dismissed(_)), _) => staying.push(seat),
+                (None, _) if reserves && seat.refusals == 1 && !self.conflicts.are_crowded() => staying.push(seat),
                 (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
                     self.send_home(now, seat, cause, post)
                 }
@@ -388,7 +387,12 @@ impl Batches {
         let request = &seat.member.request;
         if seat.member.ticket.is_some() || (self.has_homes && request.way == Way::Direct) {
             mark!(MemberSentHome);
-            post.refuse(seat.member.request, Refused::Contended, Hint { contended: Some(key), ..Hint::default() });
+            let is_crowded = seat.member.ticket.is_none() && self.conflicts.are_crowded();
+            post.refuse(
+                seat.member.request,
+                Refused::Contended,
+                Hint { contended: Some(key), is_crowded, ..Hint::default() },
+            );
         } else {
             self.line(range).note_conflict(now, &key, post);
             self.line_up(range, seat, post);

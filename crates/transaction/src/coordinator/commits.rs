@@ -93,13 +93,13 @@ impl Commit {
         }
     }
 
-    /// The range for whose sake it should be revoked: its vote is late and it has no leader, or no client waits any more.
+    /// The range for whose sake it should be revoked: its vote is late and it has no leader, or those who wait for the keys would soon time out.
     fn silent_range(&self, now: Time, request_timeout: Duration, post: &Post) -> Option<u64> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
         self.pending
             .iter()
             .map(|party| party.range)
-            .find(|range| late >= request_timeout || post.party(RangeId(*range)).is_none())
+            .find(|range| late >= request_timeout / 2 || post.party(RangeId(*range)).is_none())
     }
 
     fn is_undecided(&self) -> bool {

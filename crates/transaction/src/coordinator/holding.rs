@@ -226,6 +226,14 @@ impl Holding {
         {
             return Some(Awaits::Replica(range));
         }
+        let lags = |range: &&RangeId| {
+            post.replicas.get(range).is_some_and(|it| it.applied.is_some_and(|at| at.as_u64() < it.missed))
+        };
+        if self.asked.is_empty()
+            && let Some(range) = self.wanted.keys().find(lags)
+        {
+            return Some(Awaits::Replica(*range));
+        }
         let Some(range) = self.first_missing() else {
             let after = self.batch.iter().flat_map(|batch| &batch.after).map(|(range, stamp)| (*range, *stamp));
             let mut needed = self.grants().map(|(range, grant, _)| (range, grant.changed_at)).chain(after);
@@ -326,15 +334,22 @@ impl Holding {
     }
 
     /// Counts an interval of waiting for this node's replica of a range. They must not keep others from the keys for long, so the holds are
-    /// given up after 2, 4, 8 ... intervals. An interval does not count if the wait has got further, or is for a commit of this node.
-    pub(super) fn has_lagged_too_long(&mut self, range: RangeId, post: &Post) -> bool {
+    /// given up after 2, 4, 8 ... intervals. For a commit of this node, that begins at 8. An interval does not count if the wait has got further.
+    pub(super) fn has_lagged_too_long(&mut self, range: RangeId, post: &mut Post) -> bool {
         let is_led_here =
             post.replicas.get(&range).and_then(|it| it.leader).is_some_and(|(node, _)| node == post.last_id.node);
-        if self.lagging.replace(range).is_some_and(|before| before < range) || is_led_here {
+        if self.lagging.replace(range).is_some_and(|before| before < range) {
             return false;
         }
         self.lags += 1;
-        self.lags > 1 && self.lags.is_power_of_two()
+        let gives_up = self.lags >= if is_led_here { 8 } else { 2 } && self.lags.is_power_of_two();
+        if gives_up
+            && let Some(replica) = post.replicas.get_mut(&range)
+            && let Some((_, Some((grant, _)))) = self.asked.get(&range)
+        {
+            replica.missed = grant.changed_at;
+        }
+        gives_up
     }
 
     /// Keeps the holds alive. False if one has ended with its term.

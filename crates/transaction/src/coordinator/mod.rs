@@ -3,6 +3,7 @@
 mod batches;
 mod blocked;
 mod commits;
+mod conflicts;
 mod crossings;
 mod divide;
 mod following;
@@ -117,6 +118,10 @@ impl Coordinator {
     ) {
         let replica = self.context.post.replicas.entry(range).or_default();
         let (has_applied, is_reshaped) = (replica.applied != applied, replica.span != *span);
+        if replica.leader != leader {
+            // That entry may be lost.
+            replica.missed = 0;
+        }
         (replica.leader, replica.applied) = (leader, applied);
         if is_reshaped {
             replica.span = span.clone();

@@ -39,6 +39,8 @@ pub(super) struct Replica {
     pub(super) applied: Option<Stamp>,
     /// The highest stamp that a leader has reported as applied.
     pub(super) heard: u64,
+    /// A transaction has waited in vain for this stamp. None takes holds that need the replica until it is applied.
+    pub(super) missed: u64,
     /// The latest answer of its leader about that, with the number of the question.
     pub(super) followers: Option<(u64, Followers)>,
 }

@@ -32,7 +32,7 @@ pub(crate) use self::disks::Disks;
 pub use self::disks::{DiskStatus, Space};
 use super::membership::Registry;
 use crate::output::{Outbox, Output};
-use crate::ranges::Ranges;
+use crate::ranges::{Ranges, libraries};
 
 /// A large write may take so much longer for each MiB. A healthy disk is faster than that, and another leader would need as long.
 const TIME_PER_MEBIBYTE: Duration = Duration::from_millis(25);
@@ -167,7 +167,7 @@ impl Health {
             replica.commit_index().0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
         };
         let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
-        let has_library = ranges.library().is_some_and(Range::has_data) && !crate::libraries::lags(now, ranges);
+        let has_library = ranges.library().is_some_and(Range::has_data) && !libraries::lags(now, ranges);
         self.balance.set_fit(now, is_healthy && has_library && !ranges.locals().any(lags));
     }
 

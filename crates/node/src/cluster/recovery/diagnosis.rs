@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, NodeId};
-use dstore_range::{LIBRARY_RANGE, Phase, SYSTEM_RANGE, Shape};
+use dstore_range::{LIBRARY_RANGE, Phase, RECOVERY_TERM_LEAP, SYSTEM_RANGE, Shape};
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
 use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
@@ -12,9 +12,6 @@ use dstore_wire::plan::ReshapeKind;
 
 use crate::directory::Described;
 use crate::metadata::USER_RANGE;
-
-/// A revived range skips so many terms. The lost nodes may have reached later terms than any survivor knows, and transactions name those.
-const TERM_LEAP: u64 = 1 << 20;
 
 /// How a range stands.
 #[derive(Debug)]
@@ -156,7 +153,7 @@ impl<'a> Diagnosis<'a> {
         }
         let order = |node| {
             let (last_term, last_index) = facts.replicas.get(&node).map_or((0, 0), |replica| last(replica));
-            let term = facts.term.saturating_add(TERM_LEAP);
+            let term = facts.term.saturating_add(RECOVERY_TERM_LEAP);
             Revival { range: id.0, node, last_term, last_index, term, ..Revival::default() }
         };
         let fits = |best: &ReplicaReport| shape(&best.of).map(|it| it.span) == wanted.clone().map(|it| it.span);

@@ -278,3 +278,15 @@ fn a_chain_of_moves_has_ended_when_its_push_is_answered() {
         assert_eq!(replies(cluster, 1, 3)[2], ":1", "{first} {second} {third}");
     }
 }
+
+#[test]
+fn clients_keep_their_order_when_one_transaction_fills_both_their_keys() {
+    let cluster = &mut cut_cluster();
+    ["RIGHT COUNT 1", "LEFT COUNT 9", "LEFT COUNT 1"]
+        .into_iter()
+        .for_each(|how| _ = begin(cluster, 3, &format!("BLMPOP 0 2 z a {how}")));
+    begin(cluster, 3, "MULTI; RPUSH z 1 2 3; RPUSH a 4; EXEC");
+    let mut all = replies(cluster, 3, 7);
+    all.sort();
+    assert_eq!(all[..3], ["*2 $1 a *1 $1 4", "*2 $1 z *1 $1 3", "*2 $1 z *2 $1 1 $1 2"]);
+}

@@ -66,6 +66,7 @@ fn a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent(cluster
     assert!(replies(cluster, 2, 1)[0].starts_with("-NOQUORUM not executed"));
     assert_eq!(at_once(cluster, 1, "GET d; EVAL return(redis.call('get','a')) 1 a"), ["$-1", "$1 1"]);
     heal(cluster);
+    cluster.until("it has a leader", |cluster| cluster.leader(RangeId(4)).is_some());
     assert_nothing_is_left(cluster);
     assert_eq!(run(cluster, 2, "MGET a b y z"), "*4 $1 1 $1 1 $-1 $-1");
 }
@@ -148,22 +149,22 @@ fn a_node_that_has_crashed_serves_while_the_library_has_no_quorum() {
     run(cluster, 1, "ACL SETUSER new on >secret +@all ~*");
     silence_library(cluster);
     cluster.pass(TEN_SECONDS);
-    cluster.restart(3, "three:1", false);
-    cluster.back(3);
+    cluster.restart(2, "two:1", false);
+    cluster.back(2);
     cluster.pass(5 * ELECTION_TIMEOUT);
-    hand_over(cluster, 1, 3);
-    assert_eq!(kinds(cluster, 3, "AUTH new secret; SET a 1; MSET a 1 z 1"), "+OK +OK +OK");
+    hand_over(cluster, 1, 2);
+    assert_eq!(kinds(cluster, 2, "AUTH new secret; SET a 1; MSET a 1 z 1"), "+OK +OK +OK");
 }
 
 #[test]
 fn a_leader_that_has_missed_a_change_of_the_library_hands_over() {
     let cluster = &mut cut_cluster();
-    cluster.withholds = |_, to, method, body| to == 3 && method == RAFT_METHOD && body.starts_with(&[8, 2]);
+    cluster.withholds = |_, to, method, body| to == 2 && method == RAFT_METHOD && body.starts_with(&[8, 2]);
     run(cluster, 1, "CONFIG SET maxmemory 1gb");
     silence_library(cluster);
     cluster.pass(TEN_SECONDS);
-    hand_over(cluster, 1, 3);
-    assert_eq!(run(cluster, 2, "SET a 1"), "+OK");
+    hand_over(cluster, 1, 2);
+    assert_eq!(run(cluster, 3, "SET a 1"), "+OK");
 }
 
 #[test]
@@ -178,4 +179,19 @@ fn deletes_commit_behind_a_transaction_that_was_prepared_before_the_disks_filled
     heal(cluster);
     cluster.pass(2 * ELECTION_TIMEOUT);
     assert_eq!(run(cluster, 2, "DEL a z"), ":2");
+}
+
+#[test]
+fn a_transaction_in_doubt_does_not_keep_a_user_from_being_deleted() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, "ACL SETUSER leaked on >secret");
+    silence_range_4(cluster);
+    begin(cluster, 3, "MSET a 1 z 1");
+    cluster.machine(3).away = true;
+    cluster.pass(TEN_SECONDS);
+    assert!(run(cluster, 2, "GET a").contains("has locked a key"));
+    assert_eq!(run(cluster, 2, "ACL DELUSER leaked"), ":1");
+    heal(cluster);
+    cluster.pass(TEN_SECONDS);
+    assert_eq!(run(cluster, 2, "GET a"), run(cluster, 2, "GET z"));
 }

@@ -97,6 +97,8 @@ pub(crate) struct Attempt {
     pub(crate) setback: Option<Setback>,
     /// The number of members that it began with.
     pub(crate) size: usize,
+    /// Whether the first of them may write.
+    pub(crate) writes: bool,
     began: Time,
 }
 
@@ -170,7 +172,14 @@ impl Transaction {
     ) -> Transaction {
         let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
         let first = Transaction::new(deadline, seats[0].member.request.clone());
-        let attempt = Some(Attempt { size: seats.len(), seats, line, began: now, ..Attempt::default() });
+        let attempt = Some(Attempt {
+            size: seats.len(),
+            writes: first.request.batch.writes(),
+            seats,
+            line,
+            began: now,
+            ..Attempt::default()
+        });
         Transaction { name: number, attempt, deadline, holding: Holding::for_batch(number, holds), ..first }
     }
 

@@ -106,6 +106,8 @@ pub(super) struct Transaction {
     changes_library: bool,
     /// Whether its client has closed its sending side.
     is_half_closed: bool,
+    /// Whether an attempt was revoked because a vote was slow. The next one waits until the deadline.
+    was_revoked: bool,
     timer: Time,
 }
 
@@ -135,6 +137,7 @@ impl Transaction {
             frozen_at: 0,
             changes_library: false,
             is_half_closed: false,
+            was_revoked: false,
             timer: Time::default(),
         }
     }
@@ -340,7 +343,7 @@ impl Transaction {
             self.request.sign(0, &mut draft.messages);
         }
         if draft.writes() && !(waits && self.blocking.has_found_nothing) {
-            let client = (self.name, context.election_timeout);
+            let client = (self.name, context.election_timeout + context.request_timeout / 2 * self.was_revoked.into());
             self.phase =
                 Phase::Voting(context.commits.prepare(context.now, client, parties, &mut draft, &mut context.post));
         } else if waits {
@@ -502,7 +505,10 @@ impl Transaction {
                 self.give_up(Setback::Outdated, context)
             }
             _ if self.attempt.is_some() => self.give_up(Setback::Refused(refusal), context),
-            Some(Why::Stalled(range)) => self.back_off(Obstacle::Range(range), context),
+            Some(Why::Stalled(range)) => {
+                self.was_revoked = context.post.party(RangeId(range)).is_some();
+                self.back_off(Obstacle::Range(range), context)
+            }
             Some(Why::WatchedKeyChanged(())) => self.answer(Ok(vec![Done::Block(None)]), context),
             Some(Why::TooLarge(())) => {
                 self.fail("ERR the changes are too large for one log entry; nothing was done", context)
@@ -576,7 +582,7 @@ impl Transaction {
             _ if is_late => self.time_out(context),
             Phase::Backoff | Phase::Following => self.begin_attempt(context),
             Phase::Blocked if context.now >= self.blocking.until => self.end_wait(context),
-            &Phase::Holding(Awaits::Replica(range)) if self.holding.has_lagged_too_long(range, &context.post) => {
+            &Phase::Holding(Awaits::Replica(range)) if self.holding.has_lagged_too_long(range, &mut context.post) => {
                 // A point holds all keys, and a backup can use another node.
                 if asks_for_point(&self.request.batch) {
                     return self.fail("TRYAGAIN this node does not have all data yet", context);

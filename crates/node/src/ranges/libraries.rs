@@ -13,8 +13,8 @@ use dstore_storage::{Engine, LogIndex, Term, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::placement::LibraryNews;
 
+use super::Ranges;
 use crate::metadata;
-use crate::ranges::Ranges;
 
 /// A node counts as heard for so many election timeouts.
 const HEARD_TIMEOUTS: u32 = 3;
@@ -24,7 +24,7 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(crate) struct Libraries {
+pub(super) struct Libraries {
     /// The latest news of each node, this one included, and when it came.
     told: BTreeMap<NodeId, (Time, LibraryNews)>,
     /// The highest version in this node's log at its start. A crash may have taken it from the data.
@@ -45,7 +45,7 @@ pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
             }
         }
     })?;
-    ranges.atlas_mut().libraries.logged = logged;
+    ranges.libraries.logged = logged;
     Ok(())
 }
 
@@ -54,16 +54,21 @@ fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
 }
 
 /// What this node tells.
-pub(crate) fn own_news(ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
+pub(crate) fn own_news(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
     let at = ranges.get(LIBRARY_RANGE)?.applied().position;
-    let latest_version =
-        ranges.user_ranges().map(Range::applied_library_version).fold(ranges.atlas().libraries.logged, u64::max);
+    // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
+    let of_peers = heard(now, ranges).map(|(_, news)| news.version);
+    let latest_version = ranges
+        .user_ranges()
+        .map(Range::applied_library_version)
+        .chain(of_peers)
+        .fold(ranges.libraries.logged, u64::max);
     Some(LibraryNews { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
 }
 
 /// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
 pub(crate) fn hear(now: Time, from: NodeId, news: LibraryNews, ranges: &mut Ranges<impl Engine>) {
-    ranges.atlas_mut().libraries.told.insert(from, (now, news));
+    ranges.libraries.told.insert(from, (now, news));
     let latest = heard(now, ranges).map(|(_, news)| news.latest_version).max();
     ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
     let entry = EntryId::new(Term(news.term), LogIndex(news.index));
@@ -79,7 +84,7 @@ pub(crate) fn hear(now: Time, from: NodeId, news: LibraryNews, ranges: &mut Rang
 /// The members of the library that were heard lately.
 fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryNews)> {
     let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
-    let recent = ranges.atlas().libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
+    let recent = ranges.libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
     recent.filter(|(node, _)| ranges.has_member(LIBRARY_RANGE, node.0)).map(|(node, (_, news))| (*node, *news))
 }
 
@@ -100,17 +105,13 @@ pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
 
 /// Whether this node has lacked a version for a while. It cannot run commands then.
 pub(crate) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
-    ranges
-        .atlas()
-        .libraries
-        .lacked
-        .is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
+    ranges.libraries.lacked.is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
 }
 
 /// Once a second: a node that lags hands its ranges to voters that do not.
 pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
     let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_library());
-    let lacked = &mut ranges.atlas_mut().libraries.lacked;
+    let lacked = &mut ranges.libraries.lacked;
     *lacked = (own < latest).then(|| lacked.filter(|(version, _)| own < *version).unwrap_or((latest, now.mono)));
     if !lags(now.mono, ranges) {
         return;
