@@ -2,14 +2,18 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
+use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
-use dstore_e2e::{ask, refused};
+use dstore_e2e::{ask, connect, refused};
 use dstore_testkit::client::Reply;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{SMALL, run, run_to_end, until};
 use dstore_testkit::{ranges, spread};
 use serde_json::Value;
+
+use crate::backup::{FILES, dstore, follow};
+use crate::backup_ranges::{Following, next_point, path, query, restore};
 
 fn tool(cluster: &Cluster, words: &[&str]) -> Command {
     ranges::command(&[cluster.address(0)], words)
@@ -76,4 +80,34 @@ fn the_clusters_own_ranges_are_recovered_and_a_range_without_replicas_is_given_u
     cluster.kill(0);
     cluster.restart(0);
     assert_eq!(value(&cluster, "z"), Reply::Bulk("new".into()));
+}
+
+#[test]
+fn the_archive_of_one_range_keeps_the_histories_before_and_after_a_recovery_apart() {
+    let mut cluster = Plan::new("lost-archive").flags(&FILES).start();
+    let (ids, address, backups) = (spread::ids(&cluster), cluster.address(2), path(&cluster, "backups"));
+    ask(&cluster, 0, &["MSET", "kept", "1", "a-ttl", ""]);
+    cluster.check();
+    assert_eq!(cluster.stop(2), Some(0));
+    value(&cluster, "kept");
+    let mut following = Following(follow(&backups, &format!("{},{address}", cluster.address(0))));
+    (0..50).for_each(|_| _ = ask(&cluster, 0, &["INCR", "lost"]));
+    let before = next_point(&cluster);
+    (0..2).for_each(|node| cluster.kill(node));
+    cluster.restart(2);
+    spread::administer(&cluster, 2, &["recover", &ids[0], &ids[1], "--yes"]);
+
+    until("a new backup", || (run(&mut dstore(&["backup", "list", &backups]), b"").lines().count() == 2).then_some(()));
+    let mut lines = BufReader::new(following.0.stdout.as_mut().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line.contains("was recovered")) && lines.any(|line| line.starts_with("archiving")));
+    (0..100).for_each(|_| _ = ask(&cluster, 2, &["INCR", "new"]));
+    following.stop();
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+    for (flags, expected) in [(&[][..], [Some(1), None, Some(100)]), (&["--to", &before], [Some(1), Some(50), None])] {
+        let node = restore(&cluster, flags);
+        assert_eq!(query::<Vec<Option<u64>>>(node.address(), &["MGET", "kept", "lost", "new"]), expected);
+    }
+    // An older program names no term.
+    let error = redis::cmd("KV.BACKUP").arg(("LOG", 1, 1)).exec(&mut connect(address)).unwrap_err();
+    assert!(error.to_string().contains("use a newer"), "{error}");
 }

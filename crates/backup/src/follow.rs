@@ -22,7 +22,7 @@ use self::points::Points;
 use crate::archive::{Archive, Sequence};
 use crate::files::lock;
 use crate::follow_ranges::Logs;
-use crate::log_source::{DIVERGED, GONE, entries, is_answer};
+use crate::log_source::{DIVERGED, GONE, LogEnd, check_not_recovered, entries, is_answer};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number};
@@ -90,7 +90,7 @@ pub fn follow(
     } else {
         let range = backup.ranges.first().context("the backup has no range")?;
         let archive = Archive::new(files, &backup.cluster, range.range, range.index);
-        Tail::Range(Log { range: range.range, stamp: range.stamp, archive })
+        Tail::Range(Log { range: range.range, term: range.term, stamp: range.stamp, archive })
     };
     follow_from(Taker::new(cluster, show), tail, backup, is_over)
 }
@@ -111,7 +111,7 @@ fn follow_from(
         {
             return Ok(None);
         }
-        let (node, followed) = taker.attempt(&mut tail, &backup.cluster, &mut watch)?;
+        let (node, followed) = taker.attempt(&mut tail, backup.cluster_id(), &mut watch)?;
         let end = tail.archive().last();
         lacking.retain(|(_, behind)| *behind == end);
         match followed {
@@ -151,6 +151,8 @@ impl Tail {
 /// The archived log of a cluster's only range.
 struct Log {
     range: u64,
+    /// The term of the backup.
+    term: u64,
     /// The last stamp of the last archived entry with effects.
     stamp: u64,
     archive: Archive,
@@ -199,15 +201,17 @@ impl Taker<'_> {
             // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
             let now_ms = time(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
+            if log.stamp >= stamp {
+                // A log that a recovery has shortened looks idle.
+                check_not_recovered(client, log.range, log.term)?;
+            }
             loop {
                 self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
                 if log.stamp >= stamp {
                     break;
                 }
-                log.add(
-                    &entries(client, "LOG", &[log.range, log.archive.last()], CATCH_UP_WITHIN)?.1,
-                    (stamp, now_ms),
-                )?;
+                let end = LogEnd { range: log.range, index: log.archive.last(), term: log.term };
+                log.add(&entries(client, "LOG", end, CATCH_UP_WITHIN)?.1, (stamp, now_ms))?;
             }
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));

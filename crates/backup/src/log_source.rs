@@ -1,4 +1,4 @@
-//! [`LogSource`]: where the logs of several ranges come from, and how a node is asked for them.
+//! [`LogSource`]: where the logs of ranges come from, and how a node is asked for them.
 
 use std::time::{Duration, Instant};
 
@@ -56,12 +56,9 @@ pub(crate) struct NodeLogs<'a> {
 }
 
 impl LogSource for NodeLogs<'_> {
-    fn entries(&mut self, archive: &Archive, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
-        match entries(self.client, "ENTRIES", &[range, index, term], self.patience) {
-            Err(error) if has_code(&error, "ERR") => entries(self.client, "ENTRIES", &[range, index], self.patience),
-            entries => entries,
-        }
+        entries(self.client, "ENTRIES", end, self.patience)
     }
 
     fn tip(&mut self, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<Tip> {
@@ -81,12 +78,16 @@ fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Resul
 pub(crate) fn entries(
     client: &mut Client,
     subcommand: &str,
-    numbers: &[u64],
+    LogEnd { range, index, term }: LogEnd,
     patience: Duration,
 ) -> anyhow::Result<(u64, Bytes)> {
     let until = Instant::now() + patience;
     loop {
-        match call(client, subcommand, numbers)? {
+        let reply = match call(client, subcommand, &[range, index, term]) {
+            Err(error) if has_code(&error, "ERR") => call(client, subcommand, &[range, index]),
+            reply => reply,
+        };
+        match reply? {
             Reply::Bulk(entries) => return Ok((0, entries)),
             Reply::Array(parts) => match &parts[..] {
                 [term, Reply::Bulk(entries)] => return Ok((number(term)?, entries.clone())),
@@ -96,6 +97,14 @@ pub(crate) fn entries(
             Reply::Null => bail!(NotYet),
             other => bail!("log entries are described by {other:?}"),
         }
+    }
+}
+
+/// Fails with [`DIVERGED`] if a cluster's only range was recovered since a term. A cluster with an older node cannot have been.
+pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
+    match call(client, "LOG", &[range, u64::MAX, term]) {
+        Err(error) if !has_code(&error, "ERR") => Err(error),
+        _ => Ok(()),
     }
 }
 

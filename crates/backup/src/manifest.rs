@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_range::RECOVERY_TERM_LEAP;
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ pub(crate) const FORMAT_WITH_POINTS: u32 = 2;
 /// Positions, stamps and sizes are far below this, so they can be added up.
 const NUMBER_MAX: u64 = 1 << 62;
 
+/// Stands between the id of a cluster and its epoch. Older programs accept only letters and digits there.
+const EPOCH: &str = "epoch";
+
 /// A backup.
 #[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
 pub struct Manifest {
@@ -25,7 +29,7 @@ pub struct Manifest {
     pub format: u32,
     /// When the backup began, in milliseconds since the Unix epoch.
     pub began_ms: u64,
-    /// The id of the cluster, to which archived logs belong.
+    /// The id of the cluster, to which archived logs belong. After the N-th recovery of its only range, `epochN` follows.
     pub cluster: String,
     /// The ranges, by their first keys.
     pub ranges: Vec<RangeBackup>,
@@ -98,7 +102,22 @@ impl Manifest {
         {
             return Err("no cluster has such a state".to_owned());
         }
-        Ok(manifest)
+        // An older program may have taken it.
+        Ok(manifest.with_epoch())
+    }
+
+    /// Gives the history behind a recovery an archive of its own, since it uses indexes again. Points have terms instead.
+    pub(crate) fn with_epoch(mut self) -> Manifest {
+        let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
+        if epoch > 0 && !self.has_points() {
+            self.cluster = format!("{}{EPOCH}{epoch}", self.cluster_id());
+        }
+        self
+    }
+
+    /// The id of the cluster, as its nodes tell it.
+    pub(crate) fn cluster_id(&self) -> &str {
+        self.cluster.split_once(EPOCH).map_or(&self.cluster, |(id, _)| id)
     }
 
     /// The time of its state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
@@ -220,6 +239,16 @@ mod tests {
             damaged[at] ^= 1;
             assert!(Manifest::decode(&damaged).is_err(), "byte {at}");
             assert!(Manifest::decode(&text[..at]).is_err(), "{at} bytes");
+        }
+    }
+
+    #[test]
+    fn a_backup_of_a_recovered_range_names_another_archive() {
+        let mut recovered = manifest();
+        recovered.ranges[0].term += 2 * RECOVERY_TERM_LEAP;
+        for written in [recovered.clone(), recovered.with_epoch()] {
+            let read = Manifest::decode(&written.encode()).unwrap();
+            assert_eq!((&read.cluster[..], read.cluster_id()), ("cepoch2", "c"));
         }
     }
 

@@ -1,7 +1,7 @@
 //! [`Standby`]: a spare connection to each node.
 //!
-//! While the library has no quorum, nodes admit no new clients, but go on serving those that they have. So the program can change to
-//! another node then only if it has logged in there before.
+//! While the library has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients, but go on serving those
+//! that they have. So the program can change to another node then only if it has logged in there before.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};

@@ -114,7 +114,7 @@ pub fn take(
         };
         taker.written_bytes += download.sum(|cut| cut.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let manifest = Manifest { format, began_ms, cluster, ranges };
+            let manifest = Manifest { format, began_ms, cluster, ranges }.with_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
             Ok(manifest)
         });

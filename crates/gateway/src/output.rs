@@ -8,7 +8,7 @@ use dstore_kv::Limits;
 use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{LogIndex, Position, RangeId};
+use dstore_storage::{LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::{Administer, Forget, Unblock};
 use dstore_wire::plan::Reshape;
 use dstore_wire::{Origin, ReplyBudget, SessionId};
@@ -106,7 +106,8 @@ pub enum BackupStep {
     /// Read the next chunk.
     Next,
     /// Read entries of the range's log that follow this one.
-    Log(RangeId, LogIndex),
+    /// The term is that of the backup which they continue. Older programs name none.
+    Log(RangeId, LogIndex, Option<Term>),
     /// The same with several ranges.
     Entries(RangeId, LogIndex),
     /// The same, from a log that has this entry. The reply names the term of the entries too.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_resp::{Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{LogIndex, Position, RangeId};
+use dstore_storage::{LogIndex, Position, RangeId, Term};
 use dstore_wire::{Command, Now};
 
 use crate::auth::{audit, text_of};
@@ -65,6 +65,7 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP BEGIN range stamp      freezes the range's data on this node, if it has everything up to the stamp: index, term, stamp
 ///  KV.BACKUP NEXT                   the next chunk, as snapshots have them; null behind the last one
 ///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
+///  KV.BACKUP LOG range index term   the same, but DIVERGED if the range was recovered since that term
 ///  KV.BACKUP END                    releases the data, like the end of the connection
 /// ```
 ///
@@ -110,7 +111,10 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
             return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
         }
         (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),
-        (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?)),
+        (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), None),
+        (b"LOG", [range, index, term]) => {
+            BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), Some(Term(number(term)?)))
+        }
         (b"NEXT", []) => BackupStep::Next,
         (b"END", []) => BackupStep::End,
         _ => return fail(SYNTAX),

@@ -13,12 +13,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_gateway::BackupStep;
 use dstore_raft::Time;
-use dstore_range::{Applied, ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE, backup_spans_of, decode_level};
+use dstore_range::{
+    Applied, ISOLATION, LIBRARY_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of, decode_level,
+};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Export;
-use dstore_storage::{Engine, LogError, Position, RangeId, Reader};
+use dstore_storage::{Engine, LogError, LogIndex, Position, RangeId, Reader, Term};
 use dstore_wire::SessionId;
 use prost::Message as _;
 
@@ -42,6 +44,9 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(18);
 const TIP_TIMEOUT: Duration = Duration::from_secs(1);
 
 const NO_TIPS: &str = "ERR not all nodes of the cluster are upgraded yet";
+const RECOVERED: &str = "DIVERGED the range was recovered after this backup";
+/// An older program would mix two histories in one archive. The last words make it exit.
+const NEEDS_TERM: &str = "DIVERGED this cluster was recovered: use a newer `dstore backup` (ERR unknown command)";
 const NO_ROOM: &str = "ERR this node hands out other backups already";
 const NOT_BEGUN: &str = "ERR no backup is begun here, or it was idle for too long";
 
@@ -99,17 +104,9 @@ impl Backups {
                 Some(export) => return read(PieceSource::Data(export)),
                 None => Reply::error(NOT_BEGUN),
             },
-            BackupStep::Log(range, after) => match ranges.get(range).filter(|_| range != SYSTEM_RANGE) {
-                None => missing(range),
-                // Behind the first split, this log lacks writes. The gateway is about to refuse it.
-                Some(replica) if replica.span().is_some() || ranges.is_cut() => {
-                    Reply::error("TRYAGAIN the range is being split")
-                }
-                Some(replica) if replica.applied().position.index <= after => Reply::Null,
-                Some(replica) => {
-                    let entries = after..replica.applied().position.index;
-                    return read(PieceSource::Log(ranges.resources().log.clone(), range, entries));
-                }
+            BackupStep::Log(range, after, term) => match only_log(range, after, term, ranges) {
+                Ok(source) => return read(source),
+                Err(reply) => reply,
             },
             BackupStep::Entries(range, after) => {
                 let wanted = Wanted { kind: Kind::Entries.into(), range: range.0, index: after.0, ..Wanted::default() };
@@ -141,8 +138,9 @@ impl Backups {
         let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
         let applied = replica.applied();
         let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
+        let is_recovering = epoch(applied.position.term) < epoch(replica.status().term);
         // A new node may have one of several ranges before its gateway knows of the others.
-        if is_behind || replica.span().is_some() || ranges.is_cut() {
+        if is_behind || is_recovering || replica.span().is_some() || ranges.is_cut() {
             return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
         } else if !self.open.have_room(session) {
             return Ok(Reply::error(NO_ROOM));
@@ -340,6 +338,32 @@ impl Backups {
         self.tell_interest(now, ranges, out);
         self.frozen.end_silent(now);
     }
+}
+
+/// The entries of a cluster's only range that continue a backup of this term, or the reply in their place.
+fn only_log<E: Engine>(
+    range: RangeId,
+    after: LogIndex,
+    term: Option<Term>,
+    ranges: &Ranges<E>,
+) -> Result<PieceSource, Reply> {
+    let replica = ranges.get(range).filter(|_| range != SYSTEM_RANGE).ok_or_else(|| missing(range))?;
+    let (applied, archived_epoch) = (replica.applied().position, term.map_or(0, epoch));
+    if replica.span().is_some() || ranges.is_cut() {
+        // Behind the first split, this log lacks writes. The gateway is about to refuse it.
+        Err(Reply::error("TRYAGAIN the range is being split"))
+    } else if epoch(replica.status().term) > archived_epoch {
+        Err(Reply::error(if term.is_some() { RECOVERED } else { NEEDS_TERM }))
+    } else if epoch(applied.term) < archived_epoch || applied.index <= after {
+        Err(Reply::Null)
+    } else {
+        Ok(PieceSource::Log(ranges.resources().log.clone(), range, after..applied.index))
+    }
+}
+
+/// The number of recoveries before a term. Within one epoch, a committed entry is never replaced.
+fn epoch(term: Term) -> u64 {
+    term.0 / RECOVERY_TERM_LEAP
 }
 
 fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wanted {
