@@ -128,7 +128,7 @@ pub struct Inspect {
     /// The replicas that continue without a majority.
     #[prost(message, repeated, tag = "3")]
     pub revivals: Vec<Revival>,
-    /// Leaders raise their ranges to this version of the library.
+    /// The library's leader raises it to this version.
     #[prost(uint64, tag = "4")]
     pub library_version: u64,
 }
@@ -180,6 +180,9 @@ pub struct Inspected {
     /// The number of such parts, listed or not.
     #[prost(uint64, tag = "5")]
     pub in_doubt_count: u64,
+    /// The peers that it has heard in the last seconds.
+    #[prost(fixed64, repeated, tag = "6")]
+    pub contacts: Vec<u64>,
 }
 
 /// A replica at the end of its log.
@@ -206,7 +209,7 @@ pub struct ReplicaReport {
     /// The ranges that its unapplied entries create.
     #[prost(message, repeated, tag = "7")]
     pub children: Vec<RangeShape>,
-    /// The version of the library that it has applied.
+    /// Its version of the library.
     #[prost(uint64, tag = "8")]
     pub library_version: u64,
     /// For the system range: the number of the latest plan.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_raft::Time;
 use dstore_range::ISOLATION;
 use dstore_rpc::Status;
 use dstore_storage::Engine;
@@ -20,6 +21,9 @@ use crate::ranges::Ranges;
 /// Time for a node's reply. It waits for nothing.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
+/// A peer counts as a contact for so long. It reports once a second.
+pub(super) const CONTACT_AGE_MAX: Duration = Duration::from_secs(3);
+
 /// So many operators can ask at a time. One more displaces the oldest, whose request then begins again.
 const ROUNDS_MAX: usize = 8;
 
@@ -27,7 +31,8 @@ const ROUNDS_MAX: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct Inspection {
     /// The id of the operator's request.
-    id: u64,
+    pub(super) id: u64,
+    pub(super) began_at: Time,
     pub(super) request: Inspect,
     /// The descriptors when it began. Later ones would name ranges that no reply has yet.
     pub(super) described: Described,
@@ -84,6 +89,7 @@ impl Controller {
         let (own, body) = (self.inspect(now, &request, ranges, out)?, INSPECT.encode(&request));
         let mut round = Inspection {
             id,
+            began_at: now.mono,
             request,
             described: ranges.described().clone(),
             replies: [(ranges.me().0, own)].into(),
@@ -132,6 +138,6 @@ impl Controller {
             }
             ranges.raise_library_version(now, request.library_version)?;
         }
-        ranges.report_replicas()
+        Ok(Inspected { contacts: self.health.contacts(now.mono, CONTACT_AGE_MAX), ..ranges.report_replicas()? })
     }
 }

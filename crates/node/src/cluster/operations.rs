@@ -105,14 +105,17 @@ impl Controller {
             return Ok(pending(""));
         }
         let plan = ranges.described().plan_of(range).cloned();
+        // The way back of a cancelled move is no new move.
+        let was_cancelled = self.timers.cancelled_moves.contains_key(&range);
+        let moves = move_of(range, ranges).is_some_and(|(to, _)| !was_cancelled || to.reason() != Reason::Operator);
         if let Some(plan) = plan.as_ref().filter(|plan| !plan.is_cancelled) {
             self.check_cancellable(plan)?;
             self.cancel_plan(now, plan, ranges);
-        } else if plan.is_some() || self.timers.cancelled_plans.contains_key(&range) {
+        } else if plan.is_some() || (self.timers.cancelled_plans.contains_key(&range) && !moves) {
             return Ok(done(format!(
                 "the split or merge of range {range} is cancelled, unless it had already taken effect"
             )));
-        } else if self.timers.cancelled_moves.contains_key(&range) {
+        } else if was_cancelled && !moves {
             return Ok(done(format!("the move of range {range} is cancelled")));
         } else {
             self.cancel_move(now, range, ranges)?;
@@ -157,6 +160,7 @@ impl Controller {
         let (voters, reason) = (news.voters.clone(), Reason::Operator.into());
         assign(now, range, Assignment { voters, learners, reason, since_ms: now.wall_ms() }, ranges);
         self.timers.cancelled_moves.insert(range, 0);
+        self.timers.cancelled_plans.remove(&range);
         tracing::info!(target: "audit", event = "operation cancelled", what = format!("move of range {range}"));
         Ok(())
     }

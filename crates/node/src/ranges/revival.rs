@@ -201,16 +201,13 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
-    /// Raises the ranges that are served here to a committed version of the library. A recovered range, or the library itself, may have
-    /// lost the entry with that version.
+    /// Raises the library to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
     pub(crate) fn raise_library_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
-        for id in self.served() {
-            let Some(leader) = self.get_mut(id).filter(|leader| leader.shape().is_some()) else { continue };
-            let key = local::library_version_key(id);
-            let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
-            if logged < version && !leader.prepared().any(|prepared| prepared.part.basis.changes_library) {
-                leader.put(now, WriteOp::Put { key, value: local::encode_count(version) });
-            }
+        let Some(leader) = self.served_mut(LIBRARY_RANGE) else { return Ok(()) };
+        let key = local::library_version_key(LIBRARY_RANGE);
+        let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
+        if logged < version && !leader.prepared().any(|prepared| prepared.part.basis.changes_library) {
+            leader.put(now, WriteOp::Put { key, value: local::encode_count(version) });
         }
         Ok(())
     }
@@ -224,10 +221,11 @@ fn add(report: &mut ReplicaReport, entry: &Entry) {
         report.children.extend(child);
         report.of.shape = Some(shape.encode());
     }
-    for op in entry.ops.iter().filter(|_| report.of.range == SYSTEM_RANGE.0) {
-        if let WriteOp::Put { key, value } = op
-            && *key == system::plan_key()
-        {
+    for op in &entry.ops {
+        let WriteOp::Put { key, value } = op else { continue };
+        if local::is_library_version(key) {
+            report.library_version = local::decode_count(value).unwrap_or(report.library_version);
+        } else if report.of.range == SYSTEM_RANGE.0 && *key == system::plan_key() {
             report.plan = metadata::decode(Some(value.clone())).map_or(report.plan, |plan: Plan| plan.number);
         }
     }

@@ -100,9 +100,23 @@ fn a_preview_or_a_refusal_changes_nothing() {
         preview.contains("range 4 (keys from \"p\" in db 0 to the end) continues from node 0000000000000003"),
         "{preview}"
     );
+    assert!(!preview.contains("MOST OF") && !preview.contains("password"), "{preview}");
     cluster.back(4);
     cluster.pass(300);
     assert_eq!(ask(&mut cluster, 4, "INCR z"), ":2");
+}
+
+#[test]
+fn a_node_that_another_survivor_hears_is_not_lost() {
+    let mut cluster = six_nodes();
+    [4, 5].into_iter().for_each(|node| cluster.cut_link(1, node));
+    cluster.pass(500);
+    let error = run(&mut cluster, &request(&[4, 5], &[], true)).error;
+    assert!(error.contains("(n2:1) still hears node 0000000000000004"), "{error}");
+    assert_eq!(ask(&mut cluster, 3, "INCR z"), ":2");
+    // Nodes that have only just died are waited for.
+    [4, 5].into_iter().for_each(|node| cluster.machine(node).away = true);
+    recover(&mut cluster, &[4, 5], &[]);
 }
 
 #[test]
@@ -154,7 +168,10 @@ fn ranges_serve_although_the_library_has_lost_a_change_that_they_know_of() {
         cluster.pass(100);
         lose(&mut cluster, &[1, 2]);
         heal(&mut cluster);
-        recover(&mut cluster, &[1, 2], &[]);
+        for is_confirmed in [false, true] {
+            let answer = run(&mut cluster, &request(&[1, 2], &[], is_confirmed));
+            assert!(answer.error.is_empty() && answer.done.contains("a revoked password may work again"), "{answer:?}");
+        }
         assert_whole(&mut cluster, 6);
         (3..=6).for_each(|node| assert_eq!(ask(&mut cluster, node, "ACL USERS"), "*1 $7 default"));
     }
@@ -167,6 +184,7 @@ fn the_last_node_of_a_cluster_with_one_range_goes_on_and_takes_new_nodes() {
     cluster.pass(200);
     lose(&mut cluster, &[1, 2]);
     cluster.restart(3, "three:1", false);
+    assert!(run(&mut cluster, &request(&[1, 2], &[], false)).done.contains("MOST OF THE CLUSTER"));
     recover(&mut cluster, &[1, 2], &[]);
     assert_eq!(ask(&mut cluster, 3, "INCR a"), ":2");
     cluster.join(4, "one:1");

@@ -163,6 +163,22 @@ fn a_move_is_cancelled_by_hand_or_when_its_range_is_down() {
 }
 
 #[test]
+fn a_move_is_cancelled_right_after_a_split_of_its_range_was() {
+    let mut cluster = six_nodes();
+    let leader = cluster.leader(LAST).unwrap();
+    cluster.machine(leader).reads_stand_still = true;
+    begin(&mut cluster, ReshapeKind::Split, "x");
+    assert_eq!(cancel(&mut cluster, 4), "");
+    cluster.read(leader);
+    cluster.pass(150);
+    cluster.withholds = |_, _, method, _| method == VACANCY.number;
+    assert!(ask_once(&mut cluster, &move_to_6(4)).pending);
+    assert_eq!(list(&mut cluster).operations[0].kind, "move");
+    assert_eq!(cancel(&mut cluster, 4), "");
+    assert_eq!(list(&mut cluster).operations, []);
+}
+
+#[test]
 fn a_removal_that_needs_a_dead_range_says_so_and_holds_up_no_split() {
     let mut cluster = six_nodes();
     lose(&mut cluster, &[4, 5]);

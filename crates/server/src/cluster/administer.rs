@@ -1,6 +1,6 @@
 //! Operator commands for a cluster: with a user's rights, or with the cluster's secret over the protocol between nodes.
 //!
-//! Any node can be asked; it names the node that is responsible. Long operations continue by themselves once they have
+//! Any node can be asked; it names the node that is responsible. Most changes continue by themselves once they have
 //! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
 
 use std::collections::BTreeSet;
@@ -354,6 +354,9 @@ impl Operator {
                 // A link has tried again by itself.
                 (Err(error), _) if matches!(self.0, Route::User(_)) => return Err(error),
                 (Err(_), Some(rounds)) if rounds < SILENT_ROUNDS_MAX => silent = Some(rounds + 1),
+                (Err(error), Some(_)) if !relay::continues_by_itself(&request) => {
+                    return Err(error.context("the command has not finished, because no node answers: run it again"));
+                }
                 (Err(error), Some(_)) => {
                     return Err(
                         error.context("the change has begun and continues by itself, but its progress is unknown, because no node answers")

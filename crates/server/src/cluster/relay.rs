@@ -7,6 +7,11 @@ use prost::Message as _;
 
 use super::link::Link;
 
+/// Whether the cluster goes on with a request that is no longer repeated.
+pub(super) fn continues_by_itself(request: &Administer) -> bool {
+    request.check.is_none() && request.operations.is_none() && request.recover.is_none()
+}
+
 pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Administered> {
     let (operation, body) = match request {
         Administer { check: Some(it), .. } => ("CHECK", it.encode_to_vec()),
@@ -20,8 +25,7 @@ pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Admin
         Administer { recover: Some(it), .. } => ("RECOVER", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };
-    let continues = request.check.is_none() && request.operations.is_none() && request.recover.is_none();
-    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues)?;
+    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_by_itself(request))?;
     let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
     let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
     Administered::decode(&answer[..]).context("the node's answer is malformed")

@@ -73,6 +73,11 @@ impl Clocks {
         report.heard_ms = heard.unwrap_or(0);
     }
 
+    /// When the last report of each node came.
+    pub(super) fn last_reports(&self) -> impl Iterator<Item = (u64, Time)> {
+        self.peers.iter().map(|(node, clock)| (*node, clock.received_at))
+    }
+
     /// Whether more time has passed for a node than here since its last report. Then this machine may have been paused.
     pub(super) fn suggests_pause(&self, now: Now, from: u64, report: &Report) -> bool {
         self.peers.get(&from).is_some_and(|other| {

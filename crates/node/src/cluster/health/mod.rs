@@ -70,6 +70,11 @@ impl Health {
         &self.disks
     }
 
+    /// The peers whose last report is not older than `age_max`.
+    pub(super) fn contacts(&self, now: Time, age_max: Duration) -> Vec<u64> {
+        self.clocks.last_reports().filter(|(_, at)| now.since(*at) <= age_max).map(|(node, _)| node).collect()
+    }
+
     pub(crate) fn disk_status(&self) -> DiskStatus {
         let mut served = self.served.iter().filter(|(range, _)| **range != SYSTEM_RANGE);
         self.disks.status(served.find_map(|(_, (_, refusal))| Some(refusal.as_ref()?.why.clone())))

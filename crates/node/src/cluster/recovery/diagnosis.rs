@@ -131,12 +131,30 @@ impl<'a> Diagnosis<'a> {
         shapes.any(|shape| unfinished_plan(&shape).unwrap_or(shape.generation) > known)
     }
 
-    /// The newest version of the library, if a leader lacks it.
-    pub(super) fn missing_library_version(&self) -> Option<u64> {
-        let replicas = self.ranges.values().flat_map(|facts| facts.replicas.values());
-        let newest = replicas.clone().map(|replica| replica.library_version).max()?;
-        let mut leaders = replicas.filter(|replica| replica.leads && replica.of.shape.is_some());
-        leaders.any(|leader| leader.library_version < newest).then_some(newest)
+    pub(super) fn survivor_count(&self) -> usize {
+        self.replies.len()
+    }
+
+    /// The newest version of the library that any replica has.
+    pub(super) fn newest_library_version(&self) -> u64 {
+        self.replicas().map(|replica| replica.library_version).max().unwrap_or(0)
+    }
+
+    /// Whether a leader lacks that version.
+    pub(super) fn has_leader_with_old_library(&self) -> bool {
+        let newest = self.newest_library_version();
+        self.replicas().any(|it| it.leads && it.of.shape.is_some() && it.library_version < newest)
+    }
+
+    /// Whether the library must continue from a replica that lacks that version.
+    pub(super) fn loses_library_change(&self) -> bool {
+        let Some(facts) = self.ranges.get(&LIBRARY_RANGE) else { return false };
+        matches!(self.finding(LIBRARY_RANGE, facts), Some(Finding::Recoverable(..)))
+            && facts.best().is_some_and(|(_, best)| best.library_version < self.newest_library_version())
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = &ReplicaReport> {
+        self.ranges.values().flat_map(|facts| facts.replicas.values().copied())
     }
 
     fn finding(&self, id: RangeId, facts: &Facts<'_>) -> Option<Finding> {

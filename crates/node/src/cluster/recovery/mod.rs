@@ -18,7 +18,7 @@ use dstore_wire::operations::{Inspect, Recover, Revival};
 use self::diagnosis::{Diagnosis, Finding};
 use super::Controller;
 use super::admin::{Answer, Failure, done, pending, refuse};
-use super::inspections::Inspection;
+use super::inspections::{CONTACT_AGE_MAX, Inspection};
 use crate::metadata;
 use crate::output::Outbox;
 use crate::ranges::Ranges;
@@ -38,6 +38,10 @@ pub(super) struct OnlineRecovery {
     proposed: Vec<Revival>,
     /// Whether the last round had an objection. A refusal needs two such rounds.
     has_objected: bool,
+    /// The request that waits for its nodes to fall silent, and since when.
+    listening: Option<(u64, Time)>,
+    /// Whether the library continues without a change that other ranges know of.
+    loses_library_change: bool,
 }
 
 impl Controller {
@@ -59,6 +63,10 @@ impl Controller {
             return Ok(pending(""));
         };
         self.check_attendance(&round, &lost)?;
+        if !self.are_silent_everywhere(now.mono, &round, &lost)? {
+            self.inspect_all(now, wanted.id, Inspect { lost: round.request.lost, ..next }, ranges, out)?;
+            return Ok(pending(""));
+        }
         let diagnosis = Diagnosis::new(&round.replies, &round.described);
         let findings = diagnosis.findings();
         let objection = preview::objection(&diagnosis, &findings, &wanted.give_up);
@@ -75,20 +83,17 @@ impl Controller {
             let stored = metadata::nodes(ranges.engine())?;
             let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == *node && it.is_lost));
             let waiting = findings.iter().find(|(_, finding)| !matches!(finding, Finding::Led));
-            progress = match (waiting, diagnosis.missing_library_version()) {
-                (Some((id, _)), _) => format!("range {id} has no leader yet"),
-                _ if !is_stored => "the system range records the lost nodes".to_owned(),
-                (None, Some(version)) => {
-                    next.library_version = version;
-                    "the ranges agree on users and settings".to_owned()
-                }
-                (None, None) => {
-                    return Ok(done("every range has a leader; the cluster now replaces the lost replicas"));
-                }
+            self.recovery.loses_library_change |= diagnosis.loses_library_change();
+            progress = match waiting {
+                Some((id, _)) => format!("range {id} has no leader yet"),
+                None if !is_stored => "the system range records the lost nodes".to_owned(),
+                None if diagnosis.has_leader_with_old_library() => "the ranges agree on users and settings".to_owned(),
+                None => return Ok(done(preview::result(self.recovery.loses_library_change))),
             };
             if now.mono >= self.recovery.deadline {
                 return refuse(format!("the recovery has not ended ({progress}): run the command again"));
             }
+            next.library_version = diagnosis.newest_library_version();
             next.revivals = self.recovery.confirm(findings, is_stored);
         } else {
             let is_needed = findings.values().any(|it| matches!(it, Finding::Recoverable(..) | Finding::Lost(..)));
@@ -125,6 +130,23 @@ impl Controller {
             Some(node) => refuse(format!("{node} does not answer: bring it back, or name it as lost too")),
             None => Ok(()),
         }
+    }
+
+    /// Whether no survivor has heard a named node lately. One that has only just died is waited for; one that goes on talking is refused.
+    fn are_silent_everywhere(&mut self, now: Time, round: &Inspection, lost: &[u64]) -> Result<bool, Failure> {
+        let since = self.recovery.listening.take().filter(|(id, _)| *id == round.id).map_or(now, |(_, since)| since);
+        for (survivor, reply) in &round.replies {
+            let Some(node) = lost.iter().find(|node| reply.contacts.contains(node)) else { continue };
+            if round.began_at > since + CONTACT_AGE_MAX {
+                let [survivor, node] = [survivor, node].map(|it| self.registry().name(*it));
+                return refuse(format!(
+                    "{survivor} still hears {node}, so that is not lost: repair the network, or stop it"
+                ));
+            }
+            self.recovery.listening = Some((round.id, since));
+            return Ok(false);
+        }
+        Ok(true)
     }
 }
 

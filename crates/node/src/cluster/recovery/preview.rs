@@ -17,6 +17,12 @@ const OFFLINE: &str = "stop all nodes and use `dstore debug recover`";
 const RISKS: &str = "Acknowledged writes that only the lost nodes had are gone, and unacknowledged writes may take effect.\n\
     A transaction across ranges may stay written in only some of them.";
 
+const MAJORITY_NAMED: &str = "These nodes are MOST OF THE CLUSTER. If they are only cut off from here, they still serve their clients.\n\
+    They will then stop when they reach this node, and their writes are lost.";
+
+const LIBRARY_CHANGE_LOST: &str =
+    "A recent change of users, scripts or settings is lost, and a revoked password may work again: repeat that change.";
+
 /// Why the recovery must not go on, if so.
 pub(super) fn objection(
     diagnosis: &Diagnosis<'_>,
@@ -67,7 +73,15 @@ pub(super) fn text(
         lines.push(format!("{} {fate}", name(*id, diagnosis)));
     }
     lines.push(RISKS.to_owned());
+    lines.extend(diagnosis.loses_library_change().then(|| LIBRARY_CHANGE_LOST.to_owned()));
+    lines.extend((lost.len() > diagnosis.survivor_count()).then(|| MAJORITY_NAMED.to_owned()));
     lines.join("\n")
+}
+
+/// What a recovery says at its end.
+pub(super) fn result(loses_library_change: bool) -> String {
+    let text = "every range has a leader; the cluster now replaces the lost replicas";
+    if loses_library_change { format!("{text}\n{LIBRARY_CHANGE_LOST}") } else { text.to_owned() }
 }
 
 /// A range's id, and what it stores.

@@ -301,6 +301,12 @@ impl Cluster {
         (!away && !machine.away && Some(&machine.address) == address.as_ref()).then_some(machine)
     }
 
+    /// Two nodes no longer reach each other.
+    pub(crate) fn cut_link(&mut self, one: u64, other: u64) {
+        self.machine(one).peers.remove(&other);
+        self.machine(other).peers.remove(&one);
+    }
+
     /// A node can be reached again, and everybody who knows where it is does so.
     pub(crate) fn back(&mut self, id: u64) {
         self.machine(id).away = false;
