@@ -6,6 +6,7 @@
 //!
 //! Several ranges are frozen together, at a [`Point`], and read in parallel through that node.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -45,6 +46,8 @@ pub struct Cluster<'a> {
     pub look: &'a dyn Fn(&str) -> anyhow::Result<Look>,
     /// Bytes of records to read per second; 0 for no limit.
     pub bytes_per_second: u64,
+    /// The nodes that the cluster has last named. Those of the target may all be lost by now.
+    pub seen: RefCell<Vec<String>>,
 }
 
 /// What a node tells of its cluster.
@@ -208,11 +211,14 @@ impl<'a> Taker<'a> {
     /// Connects to the best node: to one that has not failed, if there is any. Returns its address and the cluster's id too.
     pub(crate) fn connect(&mut self) -> anyhow::Result<(String, String, Client)> {
         let given = self.cluster.target.addresses.clone();
-        let (first, mut client) = self.connect_to_one_of(given.clone())?;
+        let seen = self.cluster.seen.borrow().clone();
+        let (first, mut client) =
+            self.connect_to_one_of(given.clone()).or_else(|error| self.connect_to_one_of(seen).map_err(|_| error))?;
         let Look { cluster, mut nodes } = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
         if !is_cluster(&cluster) {
             bail!("`{}` is no id of a cluster", cluster.escape_debug());
         }
+        self.cluster.seen.replace(nodes.clone());
         // Nodes may have addresses that cannot be reached from here.
         nodes.extend(given);
         let failures = |node: &String| self.failures.get(node).copied().unwrap_or(0);

@@ -234,7 +234,7 @@ fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
 /// The cluster to read from. Lowers this program's priority: on a machine with a node, its clients come first.
 pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
     let _ = rustix::process::nice(NICENESS);
-    Cluster { target, look: &look, bytes_per_second: rate.0 }
+    Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default() }
 }
 
 /// Takes a backup, and returns it with its name.

@@ -70,6 +70,7 @@ impl Taker<'_> {
             if Instant::now() >= look_at {
                 let look = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
                 ensure!(look.cluster == cluster, Stranger);
+                self.cluster.seen.replace(look.nodes.clone());
                 points.standby.keep(&self.cluster.target, look.nodes);
                 look_at = Instant::now() + LOOK_INTERVAL;
             }
