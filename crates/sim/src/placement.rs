@@ -126,7 +126,7 @@ fn voters(view: &Configuration) -> BTreeSet<u64> {
 /// Describes the first thing that a split, a merge or a move has left unfinished among the members of a cluster.
 pub(crate) fn unsettled(members: &[&Machine]) -> Option<String> {
     let catalog = Catalog::read(members[0]);
-    if let Some(plan) = catalog.plan.as_ref().filter(|plan| plan.is_running) {
+    if let Some(plan) = catalog.plan.as_ref().and_then(|plan| plan.open().next()) {
         return Some(format!("{plan:?} has not ended"));
     }
     let misplaced = |range: &RangeId| Some(format!("range {range}: {}", catalog.misplaced(*range, members)?));

@@ -114,7 +114,7 @@ impl RangeMap {
             // All workers of the same queues wait in one place. Each push can then serve one without asking other nodes.
             let names = Wait::of(taker.spec, &taker.args)?.keys;
             let home = names.iter().map(|name| self.range_at(&key::encode_buf(taker.db, name))).min();
-            return home.filter(|home| self.route(*home).leader.is_some());
+            return home.filter(|home| !self.route(*home).is_down);
         }
 
         self.home_of(batch, None)

@@ -377,8 +377,12 @@ impl Router {
         held.sort_unstable();
         held.dedup();
         held.retain(|id| self.part(*id).is_some_and(|part| part.place == Place::Held));
-        // Blocked clients get their places again before others can write to their keys.
-        held.sort_by_key(|id| self.blocking_command(*id).is_none());
+        // Blocked clients get their places again in their order, and before others can write to their keys.
+        held.sort_by_key(|id| {
+            self.part(*id)
+                .filter(|part| part.batch.waiting_command().is_some())
+                .map_or(Time::FAR_FUTURE, |part| part.batch.items[0].arrived)
+        });
         self.retries.due.extend(held);
     }
 

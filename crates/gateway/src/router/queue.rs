@@ -241,9 +241,14 @@ impl Queue {
         // After a split, the map names another range.
         let is_new = |range: &RangeId| *range != COORDINATOR && (*range != part.range || part.way == Way::ToHome);
         let range = Some(map.range_of(&items[0].work)).filter(is_new);
+        // A blocking command whose keys were parted joins the others at their home.
+        let is_parted =
+            part.way == Way::Direct && part.batch.taker().is_some() && map.range_of(&items[0].work) == COORDINATOR;
+        let home = is_parted.then(|| map.home_of_new(&part.batch)).flatten().map(|home| (home, Way::ToHome));
+        let (range, way) = range.map(|range| (range, Way::Direct)).or(home).unwrap_or((COORDINATOR, Way::Returned));
         self.part = Some(Part {
-            range: range.unwrap_or(COORDINATOR),
-            way: if range.is_some() { Way::Direct } else { Way::Returned },
+            range,
+            way,
             batch: Arc::new(Batch { first: part.batch.first, items: items.to_vec() }),
             place: Place::Held,
             deadline: part.deadline.max(now + timeout),

@@ -77,7 +77,7 @@ enum Begun {
     Ended(Evaluated),
     /// It is for another thread. A long draft has a new moment when its data was frozen just now.
     Elsewhere {
-        sources: Sources,
+        sources: Box<Sources>,
         data: FrozenEngine,
         is_new_moment: bool,
     },
@@ -224,7 +224,7 @@ impl Drafts {
                     Begun::Ended(evaluated) => (task, evaluated),
                     Begun::Elsewhere { sources, data, is_new_moment } => {
                         let news = (task.request.connection, Drafted::Frozen(sources.basis().clone()));
-                        spawn(self.job(task, sources, data));
+                        spawn(self.job(task, *sources, data));
                         if is_new_moment {
                             return Ok(Some(news));
                         }
@@ -263,7 +263,7 @@ impl Drafts {
     ) -> Result<Begun, NodeError> {
         if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
             let sources = sources.with_fetched(&task.request, &self.fetches);
-            return Ok(Begun::Elsewhere { sources, data, is_new_moment: false });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
         }
         let Some((bare, engine)) = Sources::of(now, ranges, coordinator, &task.request, self.passed) else {
             return Ok(Begun::Ended(Evaluated::Drafted(Drafted::Unavailable)));
@@ -278,7 +278,7 @@ impl Drafts {
                 return Ok(Begun::Ended(Evaluated::Missed(unasked, 0)));
             }
             let data = long.frozen.insert((bare, freeze(engine, &task.request.batch))).1.clone();
-            return Ok(Begun::Elsewhere { sources, data, is_new_moment: true });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
@@ -295,7 +295,7 @@ impl Drafts {
         let evaluated = sources.evaluate(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = evaluated {
-            return Ok(Begun::Elsewhere { sources, data: freeze(engine, batch), is_new_moment: false });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data: freeze(engine, batch), is_new_moment: false });
         } else if let (Ok(Evaluated::Drafted(_)), Some(twin)) = (&evaluated, twin) {
             self.cursors.join(twin);
         }

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use dstore_kv::ViewError;
 use dstore_raft::{NodeId, Time};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Engine, Term};
+use dstore_storage::{Engine, LogIndex, Term};
 use dstore_transaction::messages::Id;
 use dstore_transaction::{History, Holds, LockTable, PreparedPart};
 use dstore_wire::{Done, Now, Refused, Work, planted};
@@ -77,6 +77,8 @@ pub(crate) struct Leader {
     gateways: Gateways,
     guests: Guests,
     chains: Vec<ChainLink>,
+    /// While entries wait to be applied: the last one that was, and since when.
+    stall: Option<(LogIndex, Time)>,
     sweeper: Sweeper,
     eviction: Eviction,
     briefing: Briefing,
@@ -124,6 +126,7 @@ impl Leader {
             gateways: Gateways::default(),
             guests: Guests::default(),
             chains: Vec::new(),
+            stall: None,
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
             briefing: Briefing::default(),
@@ -245,6 +248,14 @@ impl Leader {
         }
     }
 
+    /// Whether entries have waited for two election timeouts, and none was applied. The log or the engine may be the cause.
+    pub(crate) fn check_stall(&mut self, now: Time, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+        let applied = replica.state().applied().position.index;
+        let (_, since) = self.stall.filter(|(index, _)| *index == applied).unwrap_or((applied, now));
+        self.stall = (applied < replica.raft().last_index()).then_some((applied, since));
+        now.since(since) > 2 * executor.settings().limits.election_timeout
+    }
+
     /// Applies committed entries.
     pub(crate) fn apply(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         self.proposals.apply(replica)
@@ -314,6 +325,7 @@ impl Leader {
         replica.raft_mut().set_log_cache_bytes_max(executor.pool().log_cache.share_bytes());
         self.end_overdue(now.mono, executor.settings().limits.election_timeout, scheduler);
         self.guests.expire(now.mono, executor.settings().limits.request_timeout);
+        self.check_stall(now.mono, replica, executor);
         self.follow_library(now, replica, executor)?;
         self.eviction.hold(holds_sweeps);
         let is_held_up = holds_sweeps || replica.state().is_behind() || self.locks.has_long_write();

@@ -164,6 +164,7 @@ impl Leader {
     pub(crate) fn refuse_for_load(&mut self, from: u64, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
+            Action::Probe(()) if is_stalled => return Some(answer(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
                 self.end_hold(Id { number: part.hold, ..id });
                 self.participant.raise_fence(id)

@@ -31,9 +31,6 @@ use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
 /// If the key space is cut, a batch waits so long for locks. Then it runs as a transaction, whose holds are granted in order.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
-/// A leader whose oldest entry has not committed for so many election timeouts takes no new transactions.
-const STALLED_TIMEOUTS: u32 = 2;
-
 impl<E: Engine> Range<E> {
     /// Executes a batch from a local gateway. The result follows as [`Output::Outcome`](crate::Output::Outcome), now or later.
     ///
@@ -87,16 +84,14 @@ impl<E: Engine> Range<E> {
     pub fn handle_step(&mut self, now: Now, from: u64, step: Step, is_congested: bool) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
         executor.note_step(now, &step, replica);
-        let stall_max = STALLED_TIMEOUTS * executor.settings().limits.election_timeout;
-        let is_stalled = replica.commits().first_proposed_at().is_some_and(|at| now.mono.since(at) > stall_max);
-        match serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) {
-            Some(leader) => {
-                match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
-                    Some(refusal) => scheduler.push(refusal),
-                    None => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
-                }
-            }
-            None => scheduler.push(not_leader(from, step.subject)),
+        let Some(leader) = serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) else {
+            scheduler.push(not_leader(from, step.subject));
+            return Ok(());
+        };
+        let is_stalled = leader.check_stall(now.mono, replica, executor);
+        match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
+            Some(refusal) => scheduler.push(refusal),
+            None => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
         }
         Ok(())
     }

@@ -69,6 +69,8 @@ struct Commit {
     vote_time: Option<Duration>,
     /// Whether another node may revoke it.
     must_confirm: bool,
+    /// A range whose leader has said that it cannot vote now.
+    stalled: Option<u64>,
     locks: Vec<Locks>,
     messages: Vec<Outgoing>,
 }
@@ -88,18 +90,18 @@ impl Commit {
             is_batch: false,
             vote_time: None,
             must_confirm: false,
+            stalled: None,
             locks,
             messages,
         }
     }
 
-    /// The range for whose sake it should be revoked: its vote is late and it has no leader, or those who wait for the keys would soon time out.
+    /// The range for whose sake it should be revoked: its vote is late and it is stalled or has no leader, or those who wait for the keys would soon time out.
     fn silent_range(&self, now: Time, request_timeout: Duration, post: &Post) -> Option<u64> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
-        self.pending
-            .iter()
-            .map(|party| party.range)
-            .find(|range| late >= request_timeout / 2 || post.party(RangeId(*range)).is_none())
+        self.pending.iter().map(|party| party.range).find(|range| {
+            late >= request_timeout / 2 || self.stalled == Some(*range) || post.party(RangeId(*range)).is_none()
+        })
     }
 
     fn is_undecided(&self) -> bool {
@@ -255,6 +257,10 @@ impl Commits {
             | (Phase::Forgetting, Verdict::Forgotten(())) => {
                 commit.pending.swap_remove(at);
                 commit.advanced_at = now;
+            }
+            (Phase::Voting, Verdict::Waiting(())) => {
+                commit.stalled = Some(range);
+                return None;
             }
             _ => return None,
         }

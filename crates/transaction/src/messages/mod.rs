@@ -165,7 +165,7 @@ pub enum Verdict {
     /// The keys are held.
     #[prost(message, tag = "10")]
     Granted(Grant),
-    /// The hold or the wait is in its queue.
+    /// The hold or the wait is in its queue. After a Probe: the range is stalled.
     #[prost(message, tag = "11")]
     Waiting(()),
     /// The outcome is committed.

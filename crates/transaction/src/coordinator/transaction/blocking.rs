@@ -11,7 +11,7 @@ use dstore_storage::layout::Kind;
 use dstore_wire::messages::UNBLOCKED;
 use dstore_wire::{Done, Hint, Refused};
 
-use super::{Phase, Transaction};
+use super::{Obstacle, Phase, Transaction};
 use crate::coordinator::Context;
 use crate::draft::{Draft, Member, awaited_keys};
 use crate::messages::{Action, Part, Party, Wait};
@@ -76,9 +76,25 @@ impl Transaction {
     /// The same for a guest for which a batch has found nothing. Its keys may have changed since, so their leaders look again.
     pub(in crate::coordinator) fn block_after_batch(&mut self, context: &mut Context) {
         self.timer = context.now + context.interval();
+        self.wait_again(context);
+    }
+
+    /// Whether it has waited, and lost its place to a split, a merge or a new leader. A draft could take an earlier client's element.
+    pub(super) fn only_lacks_place(&self, context: &Context) -> bool {
+        let Blocking { has_found_nothing, was_offered, until, .. } = self.blocking;
+        has_found_nothing
+            && !was_offered
+            && context.now < until
+            && context.post.has_isolation
+            && self.attempt.is_none()
+            && self.request.batch.taker().is_some()
+    }
+
+    /// Takes its places again, by the time of its arrival.
+    pub(super) fn wait_again(&mut self, context: &mut Context) {
         let (keys, wait) = self.begin_wait(context);
         if !self.wait_unchecked(&keys, &Wait { is_unchecked: true, ..wait }, context) {
-            self.begin_attempt(context);
+            self.back_off(Obstacle::Replicas, context);
         }
     }
 

@@ -191,7 +191,7 @@ impl Transaction {
         self.end_attempt(context);
         self.timer = context.now + context.interval();
         self.following.repeat();
-        self.advance_holds(context);
+        if self.only_lacks_place(context) { self.wait_again(context) } else { self.advance_holds(context) }
     }
 
     /// Takes the next hold, or begins the draft.
