@@ -4,10 +4,12 @@
 //! range, which runs them in batches. Nothing is agreed on: each gateway learns from its own conflicts, and tries without a home now and then.
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
+use dstore_storage::layout::key::KeyBuf;
 
 /// Conflicts within this time are counted together.
 const COUNTED_FOR: Duration = Duration::from_secs(1);
@@ -19,6 +21,9 @@ const USED_FOR: Duration = Duration::from_secs(10);
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
+/// In crowded ranges, a key is hot if so many requests write it before another key takes its slot.
+const HOT_WRITERS: u8 = 4;
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Homes {
@@ -29,6 +34,8 @@ pub(super) struct Homes {
     /// The same for the ranges of the requests that had the first.
     ranges: BTreeMap<RangeId, Time>,
     crowded_until: Option<Time>,
+    /// While they are crowded: the hashes of written keys, by their lowest byte, each with the number of requests.
+    written: BTreeMap<u8, (u64, u8)>,
     /// The data keys whose blocked clients have their home in another range, with that range and the time at which they are forgotten.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
     /// The same for the keys that this node's own clients wait for at a home.
@@ -48,6 +55,21 @@ impl Homes {
         self.ranges.extend(ranges.into_iter().map(|range| (range, now + COUNTED_FOR)));
         if is_crowded {
             self.crowded_until.get_or_insert(now + USED_FOR);
+        }
+    }
+
+    /// A request that writes these keys goes to a home. That of crowded ranges reports no conflicts, so hot keys are found by counting.
+    pub(super) fn note_written(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
+        if self.crowded_until.is_none() {
+            return;
+        }
+        let hashed = data_keys.map(|key| (BuildHasherDefault::<DefaultHasher>::default().hash_one(&key[..]), key));
+        for (hash, key) in BTreeMap::from_iter(hashed) {
+            let slot = self.written.entry(hash as u8).or_default();
+            *slot = (hash, if slot.0 == hash { slot.1.wrapping_add(1) } else { 1 });
+            if slot.1 == HOT_WRITERS && self.hot.len() < KEYS_MAX && key.len() <= KEY_BYTES_MAX {
+                self.hot.insert(key[..].into(), now + USED_FOR);
+            }
         }
     }
 
@@ -83,6 +105,7 @@ impl Homes {
         self.crowded_until.take_if(|until| *until <= now);
         if self.crowded_until.is_none() {
             self.ranges.retain(|_, until| now < *until);
+            self.written.clear();
         }
     }
 
@@ -97,5 +120,22 @@ impl Homes {
     /// The one home for all writes in the crowded ranges, if this is one of them. With two, every large batch would meet the other's locks.
     pub(super) fn of_crowded(&self, range: RangeId) -> Option<RangeId> {
         self.ranges.keys().next().copied().filter(|_| self.crowded_until.is_some() && self.ranges.contains_key(&range))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::layout::key::encode_buf;
+
+    use super::*;
+
+    #[test]
+    fn in_crowded_ranges_a_key_is_hot_if_many_requests_write_it() {
+        let (mut homes, now) = (Homes::default(), Time::default());
+        homes.note_conflict(now, b"any", vec![RangeId(1)], true);
+        for own in 0..20 {
+            homes.note_written(now, [99, own, own, own, own].into_iter().map(|name| encode_buf(0, &[name])));
+        }
+        assert_eq!((homes.hot.len(), homes.is_hot(&encode_buf(0, &[99]))), (1, true));
     }
 }

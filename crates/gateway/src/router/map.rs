@@ -120,9 +120,10 @@ impl RangeMap {
         self.home_of(batch, None)
     }
 
-    /// A batch is sent to a home. Remembers the keys that it may wait for.
+    /// A batch is sent to a home. Remembers the keys that it writes or may wait for.
     #[inline(never)]
     pub(super) fn note_guest(&mut self, now: Time, batch: &Batch, home: RangeId) {
+        self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
         if let Some(taker) = batch.taker()
             && let Some(wait) = Wait::of(taker.spec, &taker.args)
         {
@@ -134,16 +135,13 @@ impl RangeMap {
     pub(super) fn home_of(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
         let writes = batch.writes();
         let home_for = |data_key: &[u8]| {
-            let range = self.range_at(data_key);
-            let of_writes = self
-                .homes
-                .of_requested(data_key)
-                .or_else(|| self.homes.of_awaited(data_key))
-                .or_else(|| self.homes.of_crowded(range));
-            of_writes.filter(|_| writes).or(self.homes.is_hot(data_key).then_some(range))
+            let of_writes = self.homes.of_requested(data_key).or_else(|| self.homes.of_awaited(data_key));
+            of_writes.filter(|_| writes).or_else(|| self.homes.is_hot(data_key).then(|| self.range_at(data_key)))
         };
-        let known = (!self.homes.is_empty()).then(|| batch.data_keys().filter_map(|key| home_for(&key)));
-        let homes = known.into_iter().flatten().chain(contended);
+        let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
+        // All nodes find the same home for a hot key, but only some may find the ranges crowded.
+        let crowded = || keys().filter(|_| writes).find_map(|key| self.homes.of_crowded(self.range_at(&key)));
+        let homes = keys().filter_map(|key| home_for(&key)).min().or_else(crowded).into_iter().chain(contended);
         let may_join = || batch.may_join() || batch.taker().is_some();
         homes.min().filter(|home| self.ranges.contains(home) && self.route(*home).leader.is_some() && may_join())
     }

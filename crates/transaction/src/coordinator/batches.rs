@@ -270,12 +270,12 @@ impl Batches {
 
     /// The members whose keys were taken join the next batch. If that is no rare accident, they go home.
     fn handle_taken(&mut self, now: Time, attempt: &mut Attempt, post: &mut Post) {
+        let taken = attempt.postponed.iter().filter(|seat| seat.taken.is_some()).count();
+        let is_accident = self.conflicts.is_accident(taken, attempt.size);
         for mut seat in std::mem::take(&mut attempt.postponed) {
             seat.refusals += u32::from(seat.taken.is_some());
             match seat.taken.take() {
-                Some(cause) if self.conflicts.are_crowded() || seat.refusals >= TAKEN_MAX => {
-                    self.send_home(now, seat, cause, post)
-                }
+                Some(cause) if !is_accident || seat.refusals >= TAKEN_MAX => self.send_home(now, seat, cause, post),
                 _ => attempt.postponed.push(seat),
             }
         }
@@ -332,6 +332,7 @@ impl Batches {
         let reserves = attempt.line.is_none()
             && seats.first().map(Kind::of) == Some(Kind::Writes)
             && self.conflicts.need_reservations();
+        let is_accident = self.conflicts.is_accident(causes.iter().flatten().count(), seats.len());
         for (mut seat, cause) in seats.into_iter().zip(causes) {
             seat.refusals += 1;
             let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
@@ -344,7 +345,7 @@ impl Batches {
                 }
                 _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, post),
                 (Some(Why::Dismissed(_)), _) => staying.push(seat),
-                (None, _) if reserves && seat.refusals == 1 && !self.conflicts.are_crowded() => staying.push(seat),
+                (None, _) if reserves && seat.refusals == 1 && is_accident => staying.push(seat),
                 (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
                     self.send_home(now, seat, cause, post)
                 }

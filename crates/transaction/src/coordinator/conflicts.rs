@@ -42,6 +42,11 @@ impl Conflicts {
             (self.waste + spared * WASTED_ONE_IN).saturating_sub(members).min(10 * WASTED_EXCESS * WASTED_ONE_IN);
     }
 
+    /// Whether so many members of a batch have met a conflict by chance, so that they need no home.
+    pub(super) fn is_accident(&self, count: usize, members: usize) -> bool {
+        !self.are_crowded() && count <= members.div_ceil(2)
+    }
+
     pub(super) fn need_reservations(&self) -> bool {
         self.waste >= WASTED_EXCESS * WASTED_ONE_IN
     }
