@@ -58,7 +58,7 @@ impl Homes {
         }
     }
 
-    /// A request that writes these keys goes to a home. That of crowded ranges reports no conflicts, so hot keys are found by counting.
+    /// A request that writes these keys goes to a home. In crowded ranges such requests meet no conflicts, so hot keys are found by counting.
     pub(super) fn note_written(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
         if self.crowded_until.is_none() {
             return;

@@ -96,7 +96,8 @@ impl Commit {
         }
     }
 
-    /// The range for whose sake it should be revoked: its vote is late and it is stalled or has no leader, or those who wait for the keys would soon time out.
+    /// The range whose late vote is a reason to revoke the transaction. A range that is stalled or has no leader gets only `vote_time`.
+    /// Any other gets half a request timeout more.
     fn silent_range(&self, now: Time, request_timeout: Duration, post: &Post) -> Option<u64> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
         self.pending.iter().map(|party| party.range).find(|range| {

@@ -334,7 +334,8 @@ impl Holding {
     }
 
     /// Counts an interval of waiting for this node's replica of a range. They must not keep others from the keys for long, so the holds are
-    /// given up after 2, 4, 8 ... intervals. For a commit of this node, that begins at 8. An interval does not count if the wait has got further.
+    /// given up after 2, 4, 8 ... intervals. If this node leads the range, they are given up after 8, 16 ... intervals.
+    /// An interval does not count if the wait has got further.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, post: &mut Post) -> bool {
         let is_led_here =
             post.replicas.get(&range).and_then(|it| it.leader).is_some_and(|(node, _)| node == post.last_id.node);
