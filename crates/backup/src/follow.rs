@@ -8,6 +8,7 @@
 //! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
 mod points;
+mod resumption;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,6 +20,7 @@ use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
 use self::points::Points;
+pub use self::resumption::Resumption;
 use crate::archive::{Archive, Sequence};
 use crate::files::lock;
 use crate::follow_ranges::Logs;
@@ -58,7 +60,14 @@ pub enum Followed {
     Diverged,
     /// The cluster's only range was split: another backup is needed.
     Sharded,
+    /// A [`Resumption`] has caught up with all ranges: the backup that had to wait can be taken.
+    OutageOver,
 }
+
+/// A [`Resumption`] has archived a complete point.
+#[derive(Debug, thiserror::Error)]
+#[error("all ranges serve again")]
+struct OutageOver;
 
 /// The program is stopped while the backlog is full and the bucket fails.
 #[derive(Debug, thiserror::Error)]
@@ -117,6 +126,7 @@ fn follow_from(
         match followed {
             Ok(covered_ms) => Ok(Some(Followed::Stopped { covered_ms })),
             Err(error) if error.is::<Stuck>() => Ok(None),
+            Err(error) if error.is::<OutageOver>() => Ok(Some(Followed::OutageOver)),
             Err(error) if has_code(&error, SHARDED) => Ok(Some(Followed::Sharded)),
             Err(error) if error.is::<Stranger>() => Ok(Some(Followed::Lost)),
             Err(error) if has_code(&error, DIVERGED) => Ok(Some(Followed::Diverged)),

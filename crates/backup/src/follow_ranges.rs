@@ -12,10 +12,12 @@ use anyhow::{anyhow, ensure};
 use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::snapshot::Records;
 
-use crate::archive::Sequence;
+use crate::archive::{Archive, Sequence};
 use crate::ledger::Ledger;
 use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYet};
+use crate::manifest::Manifest;
 use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
+use crate::store::Store;
 use crate::take::has_code;
 
 /// See the [module](self). After a failure it goes on with any later point.
@@ -64,6 +66,25 @@ impl Logs {
     pub(crate) fn new(sequence: Sequence, backup: Point) -> Logs {
         let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
         Logs { sequence, reached, terms, written_ms: 0, pointed: backup, ledger: Ledger::default() }
+    }
+
+    /// Goes on where the archive of a backup ends. A restore changes writers only at complete points, so this one begins at the last of
+    /// these, and copies the entries behind it: the cluster may no longer have them.
+    pub(crate) fn resume(store: &Store, backup: &Manifest, make_room: impl Fn(&Archive)) -> anyhow::Result<Logs> {
+        let route = store.route_until_gap(backup, u64::MAX)?;
+        let complete = route.last_complete().cloned().unwrap_or_else(|| backup.point());
+        let sequence = Sequence::begin_at(store.place().open(false)?, &backup.cluster, &complete)?;
+        let mut logs = Logs::new(sequence, complete.clone());
+        let Some(end) = route.end().filter(|end| !end.is_complete()) else { return Ok(logs) };
+        logs.reached = store.replay_last_leg(&complete, &route, |at, payload, entry| {
+            make_room(&logs.sequence.archive);
+            logs.sequence.add_entry(at, payload)?;
+            entry.map_or(Ok(()), |entry| logs.ledger.note(at.0, &entry).map_err(anyhow::Error::msg))
+        })?;
+        // In some ranges, the backup may be ahead of the archive.
+        logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
+        (logs.written_ms, logs.pointed) = (end.at_ms, end.clone());
+        Ok(logs)
     }
 
     fn end_of(&self, range: u64) -> Option<LogEnd> {

@@ -62,7 +62,7 @@ pub use self::archive::Route;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
 pub use self::files::Use;
-pub use self::follow::{Followed, follow};
+pub use self::follow::{Followed, Resumption, follow};
 pub use self::hash::hash;
 pub use self::ledger::{OpenTransaction, Settlement};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};

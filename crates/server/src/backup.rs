@@ -1,6 +1,7 @@
 //! `dstore backup`: the command line of [`dstore_backup`], and its progress.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    Cluster, Followed, Look, Manifest, Place, Point, Progress, Store, StoreError, Taken, Use, follow, take,
+    Cluster, Followed, Look, Manifest, Place, Point, Progress, Resumption, Store, StoreError, Taken, Use, follow, take,
 };
 use dstore_import::Target;
 use dstore_storage::date::time;
@@ -115,22 +116,30 @@ fn list(store: &Store) -> anyhow::Result<()> {
     let archived = store.archived_until(&manifests);
     for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
         let from_ms = manifest.state_ms();
+        // Backups whose archives end at the same point share one note.
+        let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
+        let partial = (is_last && manifest.has_points()).then(|| partial_end(store, manifest)).flatten();
         let times = match archived.as_ref().map(|until| until[at]) {
             Ok(until_ms) if until_ms >= from_ms => {
                 format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
             }
+            Ok(_) if partial.is_some() => "only some ranges are archived after it".to_owned(),
             Ok(_) => "no log is archived after it".to_owned(),
             Err(error) => format!("the log is unreadable: {error}"),
         };
         say(&format!("{name}  {} keys, {}; {times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
-    }
-    if let Some(route) =
-        manifests.last().and_then(|newest| newest.has_points().then(|| store.route(newest, u64::MAX).ok())?)
-        && let Some(Point { at_ms, behind: Some(behind), .. }) = route.end()
-    {
-        complain(&format!("note: the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind)));
+        if let Some(end) = partial {
+            complain(&format!("note: after {name}, {end}"));
+        }
     }
     Ok(read?)
+}
+
+/// Describes the end of a backup's archive, if that is a partial point.
+fn partial_end(store: &Store, backup: &Manifest) -> Option<String> {
+    let route = store.route_until_gap(backup, u64::MAX).ok()?;
+    let Point { at_ms, behind, .. } = route.end()?;
+    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind.as_ref()?)))
 }
 
 /// What a partial point lacks.
@@ -170,6 +179,19 @@ impl Taking {
             flag::register_conditional_default(signal, is_taken.clone())?;
             flag::register(signal, is_over.clone())?;
         }
+        if self.follow
+            && let Some(resumption) = find_resumption(&place, &cluster)
+        {
+            is_taken.store(false, Ordering::Relaxed);
+            say("a range has no quorum, so the new backup must wait: continuing the archive of the last one\n");
+            let mut line = Line::new();
+            let followed = resumption.follow(&cluster, &is_over, &mut |progress| show(&mut line, progress))?;
+            drop(line);
+            if report_end(followed)?.is_break() {
+                return Ok(());
+            }
+            is_taken.store(true, Ordering::Relaxed);
+        }
         let (mut is_first, mut unconfirmed) = (true, None);
         loop {
             let (name, taken) = match resume_or_back_up(&place, &cluster, &mut unconfirmed) {
@@ -196,29 +218,38 @@ impl Taking {
             let followed =
                 follow(&place, &cluster, &taken.manifest, &is_over, &mut |progress| show(&mut line, progress))?;
             drop(line);
-            match followed {
-                Followed::Stopped { covered_ms } => {
-                    say(&format!("stopped: everything until {} UTC is archived\n", time(covered_ms)));
-                    return Ok(());
-                }
-                Followed::Incomplete { covered_ms } => {
-                    bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
-                }
-                Followed::Lost => {
-                    is_taken.store(true, Ordering::Relaxed);
-                    say("the cluster does not have the next part of its log any more: a new backup follows\n")
-                }
-                Followed::Diverged => {
-                    is_taken.store(true, Ordering::Relaxed);
-                    say("a range was recovered, and its log may not continue the archive: a new backup follows\n")
-                }
-                Followed::Sharded => {
-                    is_taken.store(true, Ordering::Relaxed);
-                    say("the cluster has several ranges now: a new backup follows\n")
-                }
+            if report_end(followed)?.is_break() {
+                return Ok(());
             }
+            is_taken.store(true, Ordering::Relaxed);
         }
     }
+}
+
+/// The archive to continue, if a range without a quorum prevents a new backup.
+fn find_resumption(place: &Place, cluster: &Cluster<'_>) -> Option<Resumption> {
+    Resumption::prepare(place, cluster)
+        .inspect_err(|error| say(&format!("the archive cannot be continued: {error:#}\n")))
+        .ok()?
+}
+
+/// Says why archiving has ended. Continues if a new backup is due.
+fn report_end(followed: Followed) -> anyhow::Result<ControlFlow<()>> {
+    let why = match followed {
+        Followed::Stopped { covered_ms } => {
+            say(&format!("stopped: everything until {} UTC is archived\n", time(covered_ms)));
+            return Ok(ControlFlow::Break(()));
+        }
+        Followed::Incomplete { covered_ms } => {
+            bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
+        }
+        Followed::Lost => "the cluster does not have the next part of its log any more",
+        Followed::Diverged => "a range was recovered, and its log may not continue the archive",
+        Followed::Sharded => "the cluster has several ranges now",
+        Followed::OutageOver => "all ranges serve again",
+    };
+    say(&format!("{why}: a new backup follows\n"));
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Whether `--follow` waits for the end of this failure. Until the first backup is complete, a refusal is a mistake in the setup.

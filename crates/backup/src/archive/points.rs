@@ -14,7 +14,7 @@
 //! Older releases take the details for an entry of an unknown range, and skip them. So they still restore the complete points.
 //!
 //! In place of an index, a frame has a *number*: its time as a stamp, or the number before it plus one if that is higher. A writer begins
-//! with the point of its backup.
+//! with the point of its backup, or with the last complete point of the writer that it continues.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -63,10 +63,14 @@ pub(crate) struct Sequence {
 impl Sequence {
     /// Begins behind a backup.
     pub(crate) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> Result<Sequence, StoreError> {
-        let point = backup.point();
-        let archive = Archive::of_points(files, &backup.cluster, number_behind(0, point.at_ms));
+        Sequence::begin_at(files, &backup.cluster, &backup.point())
+    }
+
+    /// Begins behind a complete point.
+    pub(crate) fn begin_at(files: Arc<dyn Files>, cluster: &str, point: &Point) -> Result<Sequence, StoreError> {
+        let archive = Archive::of_points(files, cluster, number_behind(0, point.at_ms));
         let mut sequence = Sequence { archive, records: Vec::new() };
-        sequence.add_point(&point)?;
+        sequence.add_point(point)?;
         Ok(sequence)
     }
 
@@ -133,7 +137,11 @@ impl Route {
 
     /// The time of its last complete point; none if that is the backup.
     pub fn complete_ms(&self) -> Option<u64> {
-        self.legs.iter().rfind(|leg| leg.end.is_complete()).map(|leg| leg.end.at_ms)
+        self.last_complete().map(|point| point.at_ms)
+    }
+
+    pub(crate) fn last_complete(&self) -> Option<&Point> {
+        self.legs.iter().map(|leg| &leg.end).rfind(|end| end.is_complete())
     }
 
     /// The point at which it ends.
@@ -276,9 +284,12 @@ impl Store {
     pub fn replay<E: From<StoreError>>(
         &self,
         (backup, route): (&Manifest, &Route),
-        take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_legs(&backup.point(), &route.legs, take).map(drop)
+        self.replay_legs(&backup.point(), &route.legs, |(range, _), _, entry| {
+            entry.map_or(Ok(()), |entry| take(RangeId(range), entry))
+        })
+        .map(drop)
     }
 
     /// What a restore must do and say behind [`Store::replay`]; none unless the route ends at a partial point.
@@ -291,8 +302,9 @@ impl Store {
         let Some(behind) = &last.end.behind else { return Ok(None) };
         let complete = earlier.last().map_or_else(|| backup.point(), |leg| leg.end.clone());
         let mut ledger = Ledger::default();
-        let reached = self.replay_legs(&complete, std::slice::from_ref(last), |range, entry| {
-            ledger.note(range.0, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
+        let reached = self.replay_last_leg(&complete, route, |(range, _), _, entry| {
+            let Some(entry) = entry else { return Ok(()) };
+            ledger.note(range, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
         })?;
         let complete_ms = complete.at_ms.max(backup.state_ms());
         // The backup may have a range that the writer has never seen.
@@ -301,11 +313,21 @@ impl Store {
         Ok(Some(ledger.settle(complete_ms, behind.chain(unseen.map(|range| (range, complete_ms))).collect())))
     }
 
+    /// Passes range and index, payload and effects of each entry of a route's last leg to `take`. Returns where the logs end.
+    pub(crate) fn replay_last_leg<E: From<StoreError>>(
+        &self,
+        start: &Point,
+        route: &Route,
+        take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
+    ) -> Result<Indexes, E> {
+        self.replay_legs(start, &route.legs[route.legs.len().saturating_sub(1)..], take)
+    }
+
     fn replay_legs<E: From<StoreError>>(
         &self,
         start: &Point,
         legs: &[Leg],
-        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+        mut take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
     ) -> Result<Indexes, E> {
         let mut reached = start.indexes.clone();
         let starts = std::iter::once(start).chain(legs.iter().map(|leg| &leg.end));
@@ -324,7 +346,7 @@ impl Store {
                         let entry = (!payload.is_empty()).then(|| Entry::decode(&payload)).transpose();
                         let entry = entry.map_err(|error| damaged(error.to_string()))?;
                         advance(&mut reached, (range, index), entry.as_ref()).map_err(damaged)?;
-                        entry.map_or(Ok(()), |entry| take(RangeId(range), entry))?;
+                        take((range, index), &payload, entry)?;
                     }
                     Ok::<_, E>(if frame.number < *to { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
                 })?;

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use dstore_import::Client;
 
-use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Stranger, Watch, time};
+use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, OutageOver, Stranger, Watch, time};
 use crate::archive::Archive;
 use crate::follow_ranges::Logs;
 use crate::log_source::{NodeLogs, is_answer};
@@ -34,11 +34,13 @@ pub(super) struct Points {
     failing_since: Option<Instant>,
     /// No complete point is asked for until then.
     retry_at: Instant,
+    /// Whether the first complete point ends the work.
+    pub(super) owes_backup: bool,
 }
 
 impl Points {
     pub(super) fn new(logs: Logs) -> Points {
-        Points { logs, standby: Standby::default(), failing_since: None, retry_at: Instant::now() }
+        Points { logs, standby: Standby::default(), failing_since: None, retry_at: Instant::now(), owes_backup: false }
     }
 
     /// A complete point has failed. True if partial ones take its place.
@@ -98,6 +100,7 @@ impl Taker<'_> {
             if ends {
                 return Ok(points.logs.sequence.archive.covered_ms());
             }
+            ensure!(!points.owes_backup, OutageOver);
             std::thread::sleep(pause);
         }
     }
