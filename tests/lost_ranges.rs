@@ -12,7 +12,7 @@ use dstore_testkit::process::{SMALL, run, run_to_end, until};
 use dstore_testkit::{ranges, spread};
 use serde_json::Value;
 
-use crate::backup::{FILES, dstore, follow};
+use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::backup_ranges::{Following, next_point, path, query, restore};
 
 fn tool(cluster: &Cluster, words: &[&str]) -> Command {
@@ -56,8 +56,16 @@ fn a_stuck_split_is_listed_and_cancelled_and_its_range_is_recovered() {
 
     let preview = run_to_end(&mut tool(&cluster, &["recover", &ids[3], &ids[4]]), b"");
     refused(&preview, "nothing was changed");
-    assert!(String::from_utf8_lossy(&preview.stdout).contains(&format!("continues from node {}", ids[2])));
-    run(&mut tool(&cluster, &["recover", &ids[3], &ids[4], "--yes"]), b"");
+    assert!(String::from_utf8_lossy(&preview.stdout).contains(&format!(
+        "continues from node {} ({})",
+        ids[2],
+        cluster.address(2)
+    )));
+    for is_first in [true, false] {
+        let said = run(&mut tool(&cluster, &["recover", &ids[3], &ids[4], "--yes"]), b"");
+        assert!(said.contains("are gone") == is_first && !said.contains("If you go on"), "{said}");
+    }
+    refused(&run_to_end(&mut tool(&cluster, &["cancel", "99"]), b""), "there is no range 99");
     assert_eq!(value(&cluster, "z"), Reply::Bulk("1".into()));
     spread::wait(&cluster, 0, "the replicas are replaced", |ranges| {
         ranges.len() == 3 && ranges.iter().all(|range| range.has_three_of(&ids[..3]))
@@ -72,6 +80,11 @@ fn the_clusters_own_ranges_are_recovered_and_a_range_without_replicas_is_given_u
     let (mut cluster, range) = five_nodes("lost-replicas");
     let ids = spread::ids(&cluster);
     (1..5).for_each(|node| cluster.kill(node));
+    let down = format!("quorum: 0 (the lists of nodes and ranges), 1, 2 (users, scripts and settings), {range}\n");
+    until("the status names the ranges and the way out", || {
+        let said = String::from_utf8(run_to_end(&mut tool(&cluster, &["status"]), b"").stdout).unwrap();
+        (said.contains(&down) && said.contains("dstore cluster recover")).then_some(())
+    });
     let words = ["recover", &ids[1], &ids[2], &ids[3], &ids[4], "--give-up", &range, "--yes"];
     let printed = spread::administer(&cluster, 0, &words);
     assert!(["range 0 (", "range 2 (", "ALL ITS KEYS ARE LOST"].iter().all(|it| printed.contains(it)), "{printed}");
@@ -110,4 +123,61 @@ fn the_archive_of_one_range_keeps_the_histories_before_and_after_a_recovery_apar
     // An older program names no term.
     let error = redis::cmd("KV.BACKUP").arg(("LOG", 1, 1)).exec(&mut connect(address)).unwrap_err();
     assert!(error.to_string().contains("use a newer"), "{error}");
+}
+
+/// Waits until `--follow` prints this.
+fn expect_line(following: &mut Following, text: &str) {
+    // A larger buffer would swallow the next lines.
+    let mut lines = BufReader::with_capacity(1, following.0.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains(text)), "{text}");
+}
+
+#[test]
+fn the_archive_is_continued_by_a_program_that_starts_during_an_outage() {
+    let (mut cluster, range) = five_nodes("lost-follower");
+    let (ids, address, backups) = (spread::ids(&cluster), cluster.address(0), path(&cluster, "backups"));
+    let notes = || String::from_utf8(run_to_end(&mut dstore(&["backup", "list", &backups]), b"").stderr).unwrap();
+    let mut following = Following(follow(&backups, &address.to_string()));
+    for (count, is_recovered) in [(2, false), (3, true)] {
+        [3, 4].into_iter().for_each(|node| cluster.kill(node));
+        expect_line(&mut following, &format!("range {range} is behind"));
+        drop(following);
+        query::<()>(address, &["INCR", "a"]);
+        let now = next_millisecond(&mut connect(address));
+        let mut again = dstore(&["backup", &backups, "--connect", &address.to_string(), "--follow"]);
+        following = Following(again.stdout(Stdio::piped()).spawn().unwrap());
+        expect_line(&mut following, "continuing the archive");
+        let partial = until("a later partial point", || {
+            Some(notes().split_once("until ")?.1.split_once(" UTC")?.0.to_owned()).filter(|time| *time > now)
+        });
+        if is_recovered {
+            spread::administer(&cluster, 0, &["recover", &ids[3], &ids[4], "--yes"]);
+        } else {
+            [3, 4].into_iter().for_each(|node| cluster.restart(node));
+        }
+        expect_line(&mut following, "archiving what is written");
+        assert_eq!(notes().contains("the archive goes on"), is_recovered);
+        assert_eq!(
+            query::<(u64, u64)>(restore(&cluster, &["--to", &partial]).address(), &["MGET", "a", "z"]),
+            (count, 1)
+        );
+    }
+    following.stop();
+    run(&mut dstore(&["backup", "verify", &backups]), b"");
+}
+
+#[test]
+fn a_new_backup_is_taken_although_the_only_given_node_is_lost() {
+    let mut cluster = Plan::new("lost-contact").flags(&FILES).start();
+    let (ids, backups) = (spread::ids(&cluster), path(&cluster, "backups"));
+    ask(&cluster, 0, &["SET", "a", "1"]);
+    cluster.check();
+    let mut following = Following(follow(&backups, &cluster.address(0).to_string()));
+    (0..2).for_each(|node| cluster.kill(node));
+    spread::administer(&cluster, 2, &["recover", &ids[0], &ids[1], "--yes"]);
+    until("a new backup", || (run(&mut dstore(&["backup", "list", &backups]), b"").lines().count() == 2).then_some(()));
+    expect_line(&mut following, "archiving what is written");
+    ask(&cluster, 2, &["INCR", "a"]);
+    following.stop();
+    assert_eq!(query::<u64>(restore(&cluster, &[]).address(), &["GET", "a"]), 2);
 }

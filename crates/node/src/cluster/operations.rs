@@ -117,6 +117,8 @@ impl Controller {
             )));
         } else if was_cancelled && !moves {
             return Ok(done(format!("the move of range {range} is cancelled")));
+        } else if !ranges.known().any(|known| *known == range) {
+            return refuse(format!("there is no range {range}; see `dstore cluster ranges`"));
         } else {
             self.cancel_move(now, range, ranges)?;
         }

@@ -93,7 +93,7 @@ fn a_preview_or_a_refusal_changes_nothing() {
     assert!(refusal(&mut cluster, &[4]).contains("every range has a majority"));
     assert!(refusal(&mut cluster, &[4, 5]).contains("answers, so it is not lost"));
     lose(&mut cluster, &[5]);
-    assert!(refusal(&mut cluster, &[4]).contains("(n5:1) does not answer"));
+    assert!(refusal(&mut cluster, &[4]).contains("(client5:1) does not answer"));
     assert!(refusal(&mut cluster, &[]).contains("name the lost nodes"));
     let preview = run(&mut cluster, &request(&[4, 5], &[4], false)).done;
     assert!(
@@ -112,7 +112,7 @@ fn a_node_that_another_survivor_hears_is_not_lost() {
     [4, 5].into_iter().for_each(|node| cluster.cut_link(1, node));
     cluster.pass(500);
     let error = run(&mut cluster, &request(&[4, 5], &[], true)).error;
-    assert!(error.contains("(n2:1) still hears node 0000000000000004"), "{error}");
+    assert!(error.contains("(client2:1) still hears node 0000000000000004"), "{error}");
     assert_eq!(ask(&mut cluster, 3, "INCR z"), ":2");
     // Nodes that have only just died are waited for.
     [4, 5].into_iter().for_each(|node| cluster.machine(node).away = true);

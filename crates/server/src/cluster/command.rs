@@ -437,7 +437,7 @@ impl RecoverRanges {
     fn run(&self) -> anyhow::Result<String> {
         let mut operator = self.access.operator()?;
         let preview = operator.recover(&self.lost, &self.give_up, false, progress)?;
-        say("If you go on:\n");
+        say(if self.yes { "Recovering:\n" } else { "If you go on:\n" });
         for line in preview.lines() {
             say(&format!("  {}\n", printable(line)));
         }

@@ -164,6 +164,14 @@ impl Registry {
         format!("node {}", with_address(node, self.address(node)))
     }
 
+    /// Describes a node for an operator: its id and its client address, or its peer address until that is known.
+    pub(crate) fn name_for_operators(&self, node: u64) -> String {
+        match self.get(node).filter(|record| !record.client_address.is_empty()) {
+            Some(it) => format!("node {}", with_address(node, &reachable(&it.client_address, &it.peer_address))),
+            None => self.name(node),
+        }
+    }
+
     /// Describes a node for an error reply: its id and its client address.
     pub(crate) fn name_for_clients(&self, node: u64) -> String {
         let record = if node == self.own.node { Some(&self.own) } else { self.get(node) };

@@ -99,6 +99,10 @@ impl Controller {
             let is_needed = findings.values().any(|it| matches!(it, Finding::Recoverable(..) | Finding::Lost(..)));
             if !is_needed && !lost.iter().all(|node| self.registry().is_lost(*node)) {
                 return refuse("every range has a majority without these nodes: use `dstore cluster remove`");
+            } else if !is_needed && !wanted.is_confirmed {
+                return Ok(done(
+                    "these nodes are already removed, and every range has a majority: nothing more is lost",
+                ));
             } else if !wanted.is_confirmed {
                 return Ok(done(preview::text(now, &diagnosis, &findings, &lost, self.registry())));
             }
@@ -124,9 +128,14 @@ impl Controller {
     /// Exactly the lost nodes must be silent. Any other node may have a better replica, and must learn to ignore them.
     fn check_attendance(&self, round: &Inspection, lost: &[u64]) -> Result<(), Failure> {
         if let Some(node) = lost.iter().find(|node| round.replies.contains_key(node)) {
-            return refuse(format!("{} answers, so it is not lost", self.registry().name(*node)));
+            return refuse(format!("{} answers, so it is not lost", self.registry().name_for_operators(*node)));
         }
-        match round.silent.iter().find(|node| !lost.contains(node)).map(|node| self.registry().name(*node)) {
+        match round
+            .silent
+            .iter()
+            .find(|node| !lost.contains(node))
+            .map(|node| self.registry().name_for_operators(*node))
+        {
             Some(node) => refuse(format!("{node} does not answer: bring it back, or name it as lost too")),
             None => Ok(()),
         }
@@ -138,7 +147,7 @@ impl Controller {
         for (survivor, reply) in &round.replies {
             let Some(node) = lost.iter().find(|node| reply.contacts.contains(node)) else { continue };
             if round.began_at > since + CONTACT_AGE_MAX {
-                let [survivor, node] = [survivor, node].map(|it| self.registry().name(*it));
+                let [survivor, node] = [survivor, node].map(|it| self.registry().name_for_operators(*it));
                 return refuse(format!(
                     "{survivor} still hears {node}, so that is not lost: repair the network, or stop it"
                 ));

@@ -59,14 +59,15 @@ pub(super) fn text(
     lost: &[u64],
     registry: &Registry,
 ) -> String {
-    let mut lines = Vec::from_iter(lost.iter().map(|node| format!("{} is removed for good", registry.name(*node))));
+    let mut lines =
+        Vec::from_iter(lost.iter().map(|node| format!("{} is removed for good", registry.name_for_operators(*node))));
     for (id, finding) in findings {
         let fate = match finding {
             Finding::Led | Finding::Electing => continue,
             Finding::Unborn => "continues as it was when it was split off".to_owned(),
             Finding::Recoverable(order, stamp) => {
                 let age_s = now.wall_ms().saturating_sub(Stamp::from_u64(*stamp).ms()) / 1000;
-                format!("continues from {}, whose last write is {age_s} s old", registry.name(order.node))
+                format!("continues from {}, whose last write is {age_s} s old", registry.name_for_operators(order.node))
             }
             Finding::Lost(..) => "is given up: ALL ITS KEYS ARE LOST".to_owned(),
         };

@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_node::{LIBRARY_RANGE, PlacedRange, PlacementOverview, RangeState, USER_RANGE};
+use dstore_node::{LIBRARY_RANGE, PlacedRange, PlacementOverview, RangeState, SYSTEM_RANGE, USER_RANGE};
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
@@ -48,6 +48,9 @@ pub struct ClusterStatus {
     /// The replicas that lag, even if only by one entry.
     #[serde(skip)]
     laggards: BTreeSet<Laggard>,
+    /// The ranges without a quorum.
+    #[serde(skip)]
+    down: BTreeSet<u64>,
 }
 
 /// The overall state of a cluster, from best to worst.
@@ -167,6 +170,7 @@ impl ClusterStatus {
         if other.verdict > self.verdict {
             (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
         }
+        self.down.extend((other.verdict == Verdict::NoQuorum).then_some(range));
         self.is_hearsay |= other.is_hearsay;
         self.laggards.extend(other.laggards.into_iter().map(|laggard| Laggard { range: Some(range), ..laggard }));
         if range == USER_RANGE.0 {
@@ -179,6 +183,33 @@ impl ClusterStatus {
                 node.state = format!("{} in range {range}", other.state);
             }
         }
+    }
+
+    /// Notes that the library, or the only range, has no quorum. Nodes do not report on the system range, but it has the same voters.
+    fn note_core_is_down(&mut self, is_cut: bool) {
+        self.down.insert(if is_cut { LIBRARY_RANGE.0 } else { USER_RANGE.0 });
+        let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
+        if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
+            self.down.insert(SYSTEM_RANGE.0);
+        }
+    }
+
+    /// Names the ranges without a quorum, and the way out. Empty if there are none.
+    fn outage(&self) -> String {
+        if self.down.is_empty() {
+            return String::new();
+        }
+        let name = |range: &u64| match *range {
+            id if id == SYSTEM_RANGE.0 => format!("{id} (the lists of nodes and ranges)"),
+            id if id == LIBRARY_RANGE.0 => format!("{id} (users, scripts and settings)"),
+            id => id.to_string(),
+        };
+        let mut text =
+            format!("\nranges without a quorum: {}\n", Vec::from_iter(self.down.iter().map(name)).join(", "));
+        if self.nodes.iter().any(|node| node.info.is_none()) {
+            text += "bring their nodes back; if those are lost for good, see `dstore cluster recover --help`\n";
+        }
+        text
     }
 
     /// Whether a learner stands by while the voters are few or even, as just after a node has joined.
@@ -221,6 +252,7 @@ impl ClusterStatus {
         text.extend(self.placement.as_ref().map(Placement::text));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
         text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::lack_of_nodes));
+        text += &self.outage();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
@@ -241,6 +273,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let mut status = judge_range(&core, &scene, &heard);
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
+    }
+    if status.verdict == Verdict::NoQuorum {
+        status.note_core_is_down(replicas.of_range(LIBRARY_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {
@@ -392,7 +427,7 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> 
     let laggards = lagging
         .filter_map(|node| Some(Laggard { node: node.node.clone(), range: None, applied: node.info.as_ref()?.applied }))
         .collect();
-    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay, laggards }
+    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay, laggards, down: BTreeSet::new() }
 }
 
 /// The combined view of all answers.
