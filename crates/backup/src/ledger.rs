@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_range::Entry;
+use dstore_rpc::{Incarnation, NodeId};
 use dstore_storage::layout::{key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
@@ -72,7 +73,7 @@ impl Ledger {
             let Some([node, incarnation, number]) = op.key().and_then(|key| local::decode_transaction(key)) else {
                 continue;
             };
-            let id = Id { node, incarnation, number };
+            let id = Id { node: NodeId(node), incarnation: Incarnation(incarnation), number };
             self.unprepare(range, id);
             if let WriteOp::Put { value, .. } = op {
                 // A slice would keep the whole frame in memory.
@@ -106,7 +107,7 @@ impl Ledger {
     }
 
     fn add(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
-        let parties = part.parties.iter().map(|party| party.range);
+        let parties = part.parties.iter().map(|party| party.range.0);
         let parts = self.open.entry(id).or_insert_with(|| Parts { unseen: parties.collect(), ..Parts::default() });
         parts.unseen.remove(&range);
         self.awaited.entry(range).or_default().remove(&id);

@@ -102,6 +102,9 @@ fn part() -> Part {
     ];
     let mut locks = Locks::shared((key::encode(0, b"a")..key::encode(0, b"j")).into());
     changes.iter().for_each(|change| locks.writes.add_change(change));
-    let parties = vec![Party { range: 1, term: 2 }, Party { range: 3, term: 2 }];
+    let parties = vec![
+        Party { range: RangeId(1), term: dstore_storage::Term(2) },
+        Party { range: RangeId(3), term: dstore_storage::Term(2) },
+    ];
     Part { locks: (&locks).into(), changes: changes.map(WireChange::from).into(), parties, ..Part::default() }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use dstore_dispatch::Dispatcher;
 use dstore_kv::Shared;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, Reply};
@@ -150,14 +151,12 @@ pub struct Replication {
     pub last: u64,
     /// The last durable log entry of each member besides the leader, if this node leads or was told.
     pub matched: Option<Vec<u64>>,
-    /// If it was told: the number of its [question](crate::Output::AskForFollowers).
-    pub answers: Option<u64>,
-    /// Later questions have higher numbers.
-    pub last_question: u64,
 }
 
 /// Figures about clients for INFO and MEMORY.
 pub struct ClientStats<'a> {
+    /// The dispatcher, for its transactions.
+    pub dispatcher: &'a Dispatcher,
     /// The node's facts.
     pub facts: &'a ServerInfo,
     /// Whether the client that asks has come to a port with TLS beside a plain one.

@@ -15,7 +15,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `session` | each client's replies in order, its MULTI, and why it is blocked |
-//! | `router` | the range map, queued work, parts in flight, retries, deadlines, fetches and fences |
+//! | `fences` | the order of messages that take different paths |
 //! | `pubsub` | subscriptions on all nodes, and messages between nodes |
 //! | `tracking` | the keys that clients cache |
 //! | `auth` | users and whether they are current, the backoff after wrong passwords, ACL LOG |
@@ -25,27 +25,17 @@
 //! | `settings` | limits, and what CONFIG shows |
 //! | `commands` | the other commands that need no data, as functions over the parts |
 
-/// Records that a marked place was reached. Expands to nothing without the feature `marks`.
-macro_rules! mark {
-    ($name:ident) => {
-        #[cfg(feature = "marks")]
-        crate::marks::Mark::$name.reach();
-    };
-}
-
 mod auth;
 mod commands;
 mod env;
+mod fences;
 mod gateway;
 mod hot_keys;
 mod lookups;
-#[cfg(feature = "marks")]
-pub mod marks;
 mod output;
 mod permits;
 mod pubsub;
 mod reply;
-mod router;
 mod session;
 mod settings;
 mod stats;
@@ -58,8 +48,7 @@ pub use env::{
 };
 pub use gateway::{Gateway, GatewayParts};
 pub use lookups::Lookups;
-pub use output::{BackupStep, Notice, OperatorRequest, Output};
+pub use output::{BackupStep, OperatorRequest, Output};
 pub use permits::{Permit, ThreadGate};
-pub use router::Route;
 pub use session::ClientAddress;
 pub use settings::check_setting;

@@ -9,9 +9,9 @@ use dstore_resp::{PieceEncoder, ProtocolVersion, Reply};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
-use dstore_wire::messages::{Administer, Forget, Unblock};
+use dstore_wire::messages::Administer;
 use dstore_wire::plan::Reshape;
-use dstore_wire::{Origin, ReplyBudget, SessionId};
+use dstore_wire::{ReplyBudget, SessionId};
 
 /// An action for the node. Outputs are carried out in order.
 #[derive(Debug)]
@@ -73,14 +73,10 @@ pub enum Output {
     },
     /// Carry out an operator's request, and pass the reply to [`Gateway::answer_operator`](crate::Gateway::answer_operator).
     Operator(SessionId, OperatorRequest),
-    /// Pass a notice to a range on this node.
-    Notice(RangeId, Notice),
     /// Limits of single commands have changed.
     Limits(Box<Limits>),
     /// Turn reports of changed keys on or off: call [`Gateway::hear_range`](crate::Gateway::hear_range) for them.
     ReportChanges(bool),
-    /// With several ranges: ask the leaders on other nodes for their [`Replication`](crate::Replication).
-    AskForFollowers,
     /// Reset the counters.
     ResetStats,
 }
@@ -129,17 +125,6 @@ pub enum OperatorRequest {
     Reshape(Box<Reshape>),
     /// Manage their replicas, or the nodes that hold them.
     Administer(Box<Administer>),
-}
-
-/// A gateway's notice to a range about its clients.
-#[derive(Debug)]
-pub enum Notice {
-    /// No client waits any more for the work of this connection.
-    Leave(Origin),
-    /// End a client's wait early.
-    Unblock(Unblock),
-    /// Delete the request records of closed connections.
-    Forget(Forget),
 }
 
 /// The outputs that the node has not taken yet.
@@ -209,10 +194,6 @@ impl Outbox {
 
     pub(crate) fn begin_turn(&mut self) {
         (self.turn, self.turn_reply_bytes) = (self.turn + 1, 0);
-    }
-
-    pub(crate) fn budget(&self) -> &ReplyBudget {
-        &self.budget
     }
 
     pub(crate) fn turn(&self) -> u64 {

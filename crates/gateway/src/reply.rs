@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dstore_resp::{Decoded, ProtocolVersion, Reply, ReplyDecoder, ReplyLimits, encode, parse_i64};
+use dstore_resp::{ProtocolVersion, Reply, encode, parse_i64};
 use dstore_wire::DATABASES;
 
 /// A value, or the error reply for the client.
@@ -59,14 +59,6 @@ pub(crate) fn error_text(reply: &Reply) -> Option<&[u8]> {
         Reply::Encoded(bytes) => bytes.strip_prefix(b"-"),
         _ => None,
     }
-}
-
-/// Decodes a range's reply, which may be encoded already, in one piece or in several. None unless it is an array.
-pub(crate) fn array_of(reply: &Reply) -> Option<Vec<Reply>> {
-    let mut bytes = Vec::new();
-    encode(reply, ProtocolVersion::Resp2, &mut bytes);
-    let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
-    if let Ok(Decoded::Message(Reply::Array(items), _)) = decoded { Some(items) } else { None }
 }
 
 /// Parses the database number of SELECT.

@@ -5,12 +5,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_dispatch::{Dispatcher, LocalRanges, Route};
 use dstore_gateway::{
-    ClientAddress, ClientStats, ClusterNode, Env, Gateway, GatewayParts, LocalNode, Output, Replication, Route,
-    ServerInfo,
+    ClientAddress, ClientStats, ClusterNode, Env, Gateway, GatewayParts, LocalNode, Output, Replication, ServerInfo,
 };
 use dstore_kv::Shared;
 use dstore_raft::Time;
+use dstore_range::{NodePool, Range};
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, encode};
 use dstore_rpc::{ClusterId, Code, Execution, Identity, Incarnation, NodeId, Status};
 use dstore_storage::{RangeId, Term};
@@ -109,10 +110,38 @@ fn gateway() -> Gateway {
     let identity = Identity { cluster: ClusterId(1), node: NodeId(7), incarnation: Incarnation(1) };
     let (facts, limits) = (ServerInfo::default(), NodeLimits::default());
     let replies = ReplyBudget::new(&limits);
-    Gateway::new(
-        GatewayParts { identity, replies, facts, limits, spans: BTreeMap::from([(Bytes::new(), RangeId(1))]) },
-        NOW,
-    )
+    let dispatcher = Dispatcher::new(identity, RangeId(1), &limits, &NodePool::new(&limits, replies.clone()), 0);
+    Gateway::new(GatewayParts { identity, replies, facts, limits, dispatcher }, NOW)
+}
+
+impl LocalRanges for Alone {
+    type Engine = dstore_storage::MemoryEngine;
+
+    fn replica(&mut self, _: RangeId) -> Option<&mut Range<Self::Engine>> {
+        None
+    }
+
+    fn readable(&self) -> impl Iterator<Item = &Range<Self::Engine>> + Clone {
+        std::iter::empty()
+    }
+
+    fn is_merged(&self, _: RangeId) -> bool {
+        false
+    }
+
+    fn is_member(&self) -> bool {
+        true
+    }
+
+    fn lags(&self) -> bool {
+        false
+    }
+}
+
+fn tells_leader_to_forget(gateway: &mut Gateway) -> bool {
+    let mut sent = std::collections::VecDeque::new();
+    gateway.dispatcher.flush(NOW, &mut Alone, &mut sent).unwrap();
+    sent.iter().any(|output| matches!(output, &dstore_dispatch::Output::Send { to: NodeId(9), method, .. } if method == FORGET.number))
 }
 
 /// What a new client is told that gives this command alone.
@@ -160,15 +189,18 @@ fn what_a_browser_sends_is_not_answered_and_closes_its_connection() {
 #[test]
 fn a_leader_learns_that_a_client_is_gone_that_only_reads_and_was_blocked_there() {
     let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, ..Route::default() });
+    gateway.dispatcher.set_route(
+        NOW.mono,
+        RangeId(1),
+        Route { leader: Some((NodeId(9), Term(1))), is_served_here: false, ..Route::default() },
+    );
     let client = gateway.connect(NOW, ClientAddress::default());
     gateway.handle_request(env, client, words("XREAD BLOCK 0 STREAMS s 0"));
     gateway.begin_turn(env);
     assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
     gateway.disconnect(client);
     gateway.begin_turn(env);
-    let is_told = |output| matches!(output, Output::Send { to: NodeId(9), method, .. } if method == FORGET.number);
-    assert!(std::iter::from_fn(|| gateway.poll_output()).any(is_told));
+    assert!(tells_leader_to_forget(&mut gateway));
 }
 
 #[test]
@@ -205,7 +237,11 @@ fn an_answer_that_is_late_for_one_command_does_not_end_the_next() {
 #[test]
 fn a_killed_client_no_longer_waits_at_another_node() {
     let (mut gateway, env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.set_route(NOW, RangeId(1), Route { leader: Some((9, Term(1))), is_served_here: false, ..Route::default() });
+    gateway.dispatcher.set_route(
+        NOW.mono,
+        RangeId(1),
+        Route { leader: Some((NodeId(9), Term(1))), is_served_here: false, ..Route::default() },
+    );
     let (waiting, other) =
         (gateway.connect(NOW, ClientAddress::default()), gateway.connect(NOW, ClientAddress::default()));
     gateway.handle_request(env, waiting, words("BLPOP queue 0"));
@@ -213,8 +249,7 @@ fn a_killed_client_no_longer_waits_at_another_node() {
     assert!(gateway.poll_request(NOW).is_none(), "it is sent to the other node");
     gateway.handle_request(env, other, words("CLIENT KILL TYPE normal"));
     gateway.begin_turn(env);
-    let is_told = |output| matches!(output, Output::Send { to: NodeId(9), method, .. } if method == FORGET.number);
-    assert!(std::iter::from_fn(|| gateway.poll_output()).any(is_told), "before its connection is closed");
+    assert!(tells_leader_to_forget(&mut gateway), "before its connection is closed");
 }
 
 /// The replies to requests that come while an earlier one still waits for another node.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::HAND_OVER_BYTES_MIN;
 use dstore_rpc::Identity;
 use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
@@ -108,7 +108,10 @@ impl Answers {
 
     /// Keeps the answers that a gateway still waits for.
     pub(crate) fn renew(&mut self, now: Time, from: u64, awaited: &Awaited) {
-        self.kept.values_mut().filter(|kept| awaited.has(from, kept.origin)).for_each(|kept| kept.awaited_at = now);
+        self.kept
+            .values_mut()
+            .filter(|kept| awaited.has(NodeId(from), kept.origin))
+            .for_each(|kept| kept.awaited_at = now);
     }
 
     /// Drops the answers of gateways that have fallen silent.
@@ -121,6 +124,6 @@ impl Answers {
 
     fn find(&mut self, from: u64, answer: KeptAnswer) -> Option<&mut Kept> {
         let is_of_this_start = answer.incarnation == self.last.incarnation;
-        self.kept.get_mut(&answer.number).filter(|kept| is_of_this_start && kept.origin.node == from)
+        self.kept.get_mut(&answer.number).filter(|kept| is_of_this_start && kept.origin.node == NodeId(from))
     }
 }

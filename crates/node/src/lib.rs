@@ -49,6 +49,7 @@ mod directory;
 mod group_commit;
 mod host;
 mod invalidations;
+mod job;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod metadata;
@@ -58,7 +59,6 @@ mod operator_calls;
 mod output;
 mod ranges;
 mod status;
-mod transactions;
 mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
@@ -72,8 +72,8 @@ pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, Marker,
-    MemoryScratch, NodeError, Phase, ReadDone, Reading, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, decode_level,
-    departed_at, is_prepared, library_span, spans_of, stored_shape, stored_span,
+    MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, decode_level, departed_at,
+    is_prepared, library_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
@@ -93,6 +93,7 @@ pub use dstore_wire::rollback::{DiskPoint, Witnessed};
 pub use dstore_wire::traffic::{Crossing, Traffic as CommandTraffic};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
+pub use job::{ReadDone, Reading};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
 pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};

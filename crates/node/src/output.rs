@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use crate::job::{ReadDone, Reading};
 use bytes::Bytes;
 use dstore_cache::WriteBack;
-use dstore_range::Reading;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::{Incarnation, NodeId, PublicKey, RequestId, Secret, Status};
 use dstore_storage::snapshot::{Checksum, Export, Install};
@@ -180,28 +180,43 @@ pub(crate) enum Caller {
     Backup(u64),
     Rollback(u64),
     Inspection(u64),
+    Dispatcher(u64),
 }
 
 impl Caller {
     pub(crate) fn token(self) -> u64 {
         match self {
-            Caller::Gateway(call) => call * 6,
-            Caller::Membership(call) => call * 6 + 1,
-            Caller::Operator(call) => call * 6 + 2,
-            Caller::Backup(call) => call * 6 + 3,
-            Caller::Rollback(call) => call * 6 + 4,
-            Caller::Inspection(call) => call * 6 + 5,
+            Caller::Gateway(call) => call * 7,
+            Caller::Membership(call) => call * 7 + 1,
+            Caller::Operator(call) => call * 7 + 2,
+            Caller::Backup(call) => call * 7 + 3,
+            Caller::Rollback(call) => call * 7 + 4,
+            Caller::Inspection(call) => call * 7 + 5,
+            Caller::Dispatcher(call) => call * 7 + 6,
         }
     }
 
     pub(crate) fn of(token: u64) -> Caller {
-        match token % 6 {
-            0 => Caller::Gateway(token / 6),
-            1 => Caller::Membership(token / 6),
-            2 => Caller::Operator(token / 6),
-            3 => Caller::Backup(token / 6),
-            4 => Caller::Rollback(token / 6),
-            _ => Caller::Inspection(token / 6),
+        match token % 7 {
+            0 => Caller::Gateway(token / 7),
+            1 => Caller::Membership(token / 7),
+            2 => Caller::Operator(token / 7),
+            3 => Caller::Backup(token / 7),
+            4 => Caller::Rollback(token / 7),
+            5 => Caller::Inspection(token / 7),
+            _ => Caller::Dispatcher(token / 7),
+        }
+    }
+}
+
+impl From<dstore_dispatch::Output> for Output {
+    fn from(output: dstore_dispatch::Output) -> Output {
+        match output {
+            dstore_dispatch::Output::Send { to, method, body } => Output::Send { to, method, body },
+            dstore_dispatch::Output::Call { to, token, method, body, timeout } => {
+                Output::Call { to, token: Caller::Dispatcher(token).token(), method, body, timeout }
+            }
+            dstore_dispatch::Output::Job(job) => Output::Read(job.map(ReadDone::Dispatcher)),
         }
     }
 }

@@ -1,16 +1,13 @@
-//! [`Reading`]: a job for a thread that may block on the disk; and the results of such jobs.
+//! [`Job`]: work for a thread that may block on the disk; and the results of the jobs of a range.
 
 use bytes::Bytes;
 use dstore_cache::EngineWrites;
 use dstore_kv::{Cursors, Message, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
-use dstore_transaction::Drafted;
-use dstore_transaction::messages::fetch::Page;
 use dstore_wire::Done;
 
 use crate::error::NodeError;
-use crate::eval::misses::Misses;
 use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
 use crate::tally::Tally;
@@ -18,13 +15,42 @@ use crate::tally::Tally;
 /// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
 pub(crate) type Token = u64;
 
-/// A read to run on a thread that may block on the disk.
-pub struct Reading {
-    range: RangeId,
-    token: Token,
+/// Work for a thread that may block on the disk. Ranges and the dispatcher both use it.
+pub struct Job<T> {
     is_for_consensus: bool,
-    work: Box<dyn FnOnce() -> Result<Read, NodeError> + Send>,
+    work: Box<dyn FnOnce() -> T + Send>,
 }
+
+impl<T: 'static> Job<T> {
+    /// The job that does this work.
+    pub fn of(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
+        Job { is_for_consensus: false, work: Box::new(work) }
+    }
+
+    /// The job that does the same work, and converts its result.
+    pub fn map<U: 'static>(self, convert: fn(T) -> U) -> Job<U> {
+        Job { is_for_consensus: self.is_for_consensus, work: Box::new(move || convert(self.run())) }
+    }
+
+    /// Whether the job must run before those for clients: a follower waits for it and may be needed for a quorum.
+    pub fn is_for_consensus(&self) -> bool {
+        self.is_for_consensus
+    }
+
+    /// Does the work. May block on the disk.
+    pub fn run(self) -> T {
+        (self.work)()
+    }
+}
+
+impl<T> std::fmt::Debug for Job<T> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Job").finish_non_exhaustive()
+    }
+}
+
+/// A job of a range.
+pub type Reading = Job<ReadDone>;
 
 /// The result of a read.
 #[derive(Debug)]
@@ -37,14 +63,6 @@ pub(crate) enum Read {
     Stopped,
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
     Elsewhere,
-    /// The draft of a transaction, and the cursors that it created.
-    Draft { result: Box<(Evaluated, Cursors)>, is_long: bool },
-    /// The answer to a fetch.
-    Page(Box<Page>),
-    /// Fetched records were written to a scratch file, or that has failed.
-    Spilled,
-    /// A staged portion of the transaction with this name was read from a scratch file.
-    Loaded(u64),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.
@@ -59,16 +77,6 @@ pub(crate) enum Read {
     Cut(Bytes),
     /// The log entries from this index on, or the error.
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
-}
-
-/// The result of one evaluation of a draft.
-#[derive(Debug)]
-pub(crate) enum Evaluated {
-    Drafted(Drafted),
-    /// It exceeds its limit, waits for memory, or is no longer needed.
-    TooMuch,
-    /// It needs records of remote ranges. It has cost so much.
-    Missed(Misses, u64),
 }
 
 /// The answer to a read over the engine alone. It holds only if what it has read is still current.
@@ -121,7 +129,7 @@ impl Reading {
         token: Token,
         work: impl FnOnce() -> Result<Read, NodeError> + Send + 'static,
     ) -> Reading {
-        Reading { range, token, is_for_consensus: false, work: Box::new(work) }
+        Job::of(move || ReadDone { range, token, result: work() })
     }
 
     /// Reads log entries for consensus.
@@ -130,42 +138,18 @@ impl Reading {
         from: LogIndex,
         read: impl FnOnce() -> Result<Vec<Entry>, LogError> + Send + 'static,
     ) -> Reading {
-        Reading { range, token: 0, is_for_consensus: true, work: Box::new(move || Ok(Read::Entries(from, read()))) }
-    }
-
-    /// Whether it must run before reads for clients: a follower waits for it and may be needed for a quorum.
-    pub fn is_for_consensus(&self) -> bool {
-        self.is_for_consensus
-    }
-
-    /// Runs the read. May block on the disk.
-    pub fn run(self) -> ReadDone {
-        ReadDone { range: self.range, token: self.token, result: (self.work)() }
+        Job { is_for_consensus: true, ..Reading::new(range, 0, move || Ok(Read::Entries(from, read()))) }
     }
 }
 
 impl ReadDone {
     /// Whether a command was evaluated that is too long for the loop.
     pub fn is_of_long_command(&self) -> bool {
-        matches!(
-            self.result,
-            Ok(Read::Answer(_) | Read::Stopped | Read::Written(_) | Read::Draft { is_long: true, .. })
-        )
-    }
-
-    /// The name of the transaction, if this is the result of [`Drafts::load`](crate::Drafts::load).
-    pub fn loaded_for(&self) -> Option<u64> {
-        if let Ok(Read::Loaded(name)) = self.result { Some(name) } else { None }
+        matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
     }
 
     /// The range that requested it.
     pub fn range(&self) -> RangeId {
         self.range
-    }
-}
-
-impl std::fmt::Debug for Reading {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reading").field("range", &self.range).field("token", &self.token).finish_non_exhaustive()
     }
 }

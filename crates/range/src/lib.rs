@@ -12,7 +12,6 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `drafts` | [`Drafts`]: evaluates the work of transactions over all ranges; [`Pages`]: answers the fetches of other nodes' drafts |
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
 //! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction, splits and merges |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
@@ -32,9 +31,8 @@ macro_rules! mark {
 }
 
 mod division;
-mod drafts;
 mod error;
-mod eval;
+pub mod eval;
 mod executor;
 mod format;
 mod job;
@@ -50,27 +48,35 @@ mod scratch;
 mod shares;
 mod tally;
 
-pub use drafts::{DraftOutput, Drafts, Pages, Served};
 pub use error::{HandOverError, NodeError};
 pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::lease_reader::{LeaseReader, is_simple_read};
+pub use executor::long_reads::SCRIPT_BYTES_MAX;
+pub use executor::loop_meter;
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
+pub use format::feeds::{LocalFeeds, covers, span_of};
 pub use format::level::{
     HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, decode_level, encode_level,
 };
+pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;
-pub use job::{ReadDone, Reading};
+pub use job::{Job, ReadDone, Reading};
+pub use leader::blocked::{goes_on_waiting, has_nothing, shares};
 pub use leader::check::CheckStatus;
 pub use leader::eviction::NEAR_SHARE;
+pub use leader::eviction::{WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
+pub use leader::guests::destination;
+pub use leader::long_writes::{encoded_for, why_too_long, work_max};
 pub use output::{Event, Output};
 pub use pool::NodePool;
 pub use pool::data_size::{ClusterSize, DataSize};
 pub use pool::removals::Removals;
 pub use range::Range;
 pub use range::cut::group_of;
+pub use range::home::AppliedView;
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;
 pub use replica::boundary::{ops as boundary_ops, retirement};
@@ -82,6 +88,7 @@ pub use replica::leases::Leases;
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;
+pub use replica::validator::STAMP_MAX;
 pub use scratch::{MemoryScratch, Scratch, ScratchFile};
 pub use shares::{Allowance, divide};
 

@@ -39,7 +39,7 @@ pub enum Output {
     /// [`Range::handle_read`](crate::Range::handle_read). Long writes come back the same way.
     Read(Reading),
     /// Pass the answer to a step of a transaction to this node's or another's coordinator.
-    Answer(u64, Box<Answer>),
+    Answer(NodeId, Box<Answer>),
     /// Pass a request to this node's coordinator, for the line of this range. Its outcome comes from there.
     Guest(Box<Member>),
     /// The coordinator of a transaction has not ended it in time.

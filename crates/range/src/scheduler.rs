@@ -293,12 +293,12 @@ mod tests {
     use super::*;
 
     fn origin(connection: u64) -> Origin {
-        Origin { node: 1, incarnation: 1, connection }
+        Origin::from_numbers(1, 1, connection)
     }
 
     fn park(scheduler: &mut Scheduler, connection: u64, reason: Reason, resume: Resume) -> Token {
         let (reply_to, batch) = (
-            ReplyTo::Session(dstore_wire::SessionId::new(0, connection)),
+            ReplyTo::Session(dstore_wire::SessionId::new(0, connection).first_lane()),
             Batch { first: 0, items: Vec::new() }.into(),
         );
         let request =
@@ -315,8 +315,10 @@ mod tests {
         park(&mut scheduler, 1, Reason::LongRead, Resume::LongRead);
         scheduler.cancel_writes();
         let returned = scheduler.outputs.iter().filter_map(|output| match output {
-            Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => Some(origin.connection),
-            Output::Tell(Told::Hint(ReplyTo::Session(session), hint)) if hint.has_waited && session.client() == 4 => {
+            Output::Outcome(Outcome { origin, result: Err(Refused::NotLeader), .. }) => Some(origin.lane.client()),
+            Output::Tell(Told::Hint(ReplyTo::Session(session), hint))
+                if hint.has_waited && session.id().client() == 4 =>
+            {
                 None
             }
             other => panic!("{other:?}"),

@@ -21,7 +21,7 @@ impl fmt::Display for ClusterId {
 }
 
 /// Number of a node's start. It grows with every restart, so that a peer can tell a new process from an old one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Incarnation(pub u64);
 
 /// The identity that a node sends in the handshake.

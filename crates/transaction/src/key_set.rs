@@ -135,7 +135,7 @@ impl KeySet {
     }
 
     /// If it has spans, one span takes the place of all that it has. That covers the same keys however they are summarized.
-    pub(crate) fn close_gaps(&mut self) {
+    pub fn close_gaps(&mut self) {
         if !self.spans.is_empty() {
             let keys = std::mem::take(&mut self.keys);
             let ends = keys.first().zip(keys.last()).map(|(first, last)| first.clone()..behind(last).into());

@@ -31,12 +31,14 @@ impl Locks {
         Locks::from(&part.locks)
     }
 
-    pub(crate) fn join(&mut self, other: &Locks) {
+    /// Adds the keys of other locks.
+    pub fn join(&mut self, other: &Locks) {
         self.reads.join(&other.reads);
         self.writes.join(&other.writes);
     }
 
-    pub(crate) fn are_within(&self, span: &Range<Bytes>) -> bool {
+    /// Whether all keys are in a span.
+    pub fn are_within(&self, span: &Range<Bytes>) -> bool {
         self.reads.is_within(span) && self.writes.is_within(span)
     }
 
@@ -71,18 +73,20 @@ impl From<&Locks> for WireLocks {
 
 /// The locks of many owners together.
 #[derive(Debug, Default)]
-pub(crate) struct LockBag {
+pub struct LockBag {
     reads: KeyBag,
     writes: KeyBag,
 }
 
 impl LockBag {
-    pub(crate) fn add(&mut self, locks: &Locks) {
+    /// Counts the locks of one more owner.
+    pub fn add(&mut self, locks: &Locks) {
         self.reads.add(&locks.reads);
         self.writes.add(&locks.writes);
     }
 
-    pub(crate) fn remove(&mut self, locks: &Locks) {
+    /// Takes back locks that were added.
+    pub fn remove(&mut self, locks: &Locks) {
         self.reads.remove(&locks.reads);
         self.writes.remove(&locks.writes);
     }
@@ -92,11 +96,12 @@ impl LockBag {
     }
 
     /// Whether one key of these locks cannot be granted.
-    pub(crate) fn forbids(&self, data_key: &[u8], locks: &Locks) -> bool {
+    pub fn forbids(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.writes.has(data_key) || (self.reads.has(data_key) && locks.writes.has(data_key))
     }
 
-    pub(crate) fn conflicts_with(&self, locks: &Locks) -> bool {
+    /// Whether any counted lock conflicts with these.
+    pub fn conflicts_with(&self, locks: &Locks) -> bool {
         self.writes.meets(&locks.reads) || self.writes.meets(&locks.writes) || self.reads.meets(&locks.writes)
     }
 }

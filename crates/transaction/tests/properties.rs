@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
+use dstore_rpc::Incarnation;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{Stamp, key};
 use dstore_testkit::requests::Random;
@@ -125,7 +126,7 @@ fn a_bag_has_the_keys_of_the_sets_that_are_left() {
 fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
     let (random, mut history) = (&mut Random(seed()), History::new(Stamp::from_u64(100)));
     let (mut changed_at, mut by_others_at, mut now) = ([100; KEYS as usize], [100; KEYS as usize], 101);
-    let [known, other] = [1, 2].map(|number| Id { node: 1, incarnation: 1, number });
+    let [known, other] = [1, 2].map(|number| Id { node: NodeId(1), incarnation: Incarnation(1), number });
     for round in 0..30_000 {
         now += random.below(2);
         // Ever fewer keys change, so the last changes of the others leave the history.
@@ -170,7 +171,10 @@ fn a_hold_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
         let (now, at) = (Time::from_millis(ms), random.below(16) as usize);
         if at >= model.len() {
             let ((reads, read), (writes, written)) = (any_set(random), any_set(random));
-            let (id, locks) = (Id { node: random.below(3), incarnation: 1, number: ms }, Locks { reads, writes });
+            let (id, locks) = (
+                Id { node: NodeId(random.below(3)), incarnation: Incarnation(1), number: ms },
+                Locks { reads, writes },
+            );
             let new = PlainHold { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
             assert_eq!(holds.are_awaited(&locks), model.iter().any(|old| !old.is_granted && old.conflicts_with(&new)));
             holds.set(now, Subject { id, ..Subject::default() }, HoldState::Queued(locks));

@@ -185,6 +185,13 @@ impl Command {
 }
 
 impl Work {
+    /// Whether the work may send other messages than keyspace events.
+    pub fn has_own_messages(&self) -> bool {
+        self.commands()
+            .iter()
+            .any(|command| command.spec.group == dstore_resp::Group::Scripting || publishes(command.spec))
+    }
+
     /// Whether it may change data.
     #[inline]
     pub fn writes(&self) -> bool {
@@ -321,6 +328,15 @@ pub fn publishes(spec: &CommandSpec) -> bool {
 #[inline]
 pub fn has_caller(spec: &CommandSpec) -> bool {
     spec.group == Group::Scripting && spec.parent.is_none()
+}
+
+/// Decodes a range's reply, which may be encoded already, in one piece or in several. None unless it is an array.
+pub fn array_of(reply: &Reply) -> Option<Vec<Reply>> {
+    use dstore_resp::{Decoded, ReplyDecoder, ReplyLimits, encode};
+    let mut bytes = Vec::new();
+    encode(reply, ProtocolVersion::Resp2, &mut bytes);
+    let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
+    if let Ok(Decoded::Message(Reply::Array(items), _)) = decoded { Some(items) } else { None }
 }
 
 /// Total size of arguments.

@@ -3,6 +3,9 @@
 use bytes::Bytes;
 use dstore_rpc::service::{CallMethod, MessageMethod};
 
+/// A node waits at most so long until its peers acknowledge subscriptions or messages. It then resends the subscriptions.
+pub const ACK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
 /// The subscriptions of a node's clients.
 pub const WANTS: MessageMethod<Wants> = MessageMethod::new(8, "wants");
 /// Acknowledges [`WANTS`] and [`PUBLISHED`], and tells which users the sender obeys.

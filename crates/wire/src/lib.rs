@@ -15,11 +15,13 @@ mod consensus;
 pub mod databases;
 pub mod eviction;
 mod execute;
+mod id_field;
 pub mod large_answer;
 mod limits;
 pub mod messages;
 mod now;
 pub mod operations;
+mod origin;
 pub mod overview;
 pub mod placement;
 pub mod plan;
@@ -29,20 +31,23 @@ mod reply_budget;
 mod request;
 pub mod rollback;
 mod script;
+mod tables;
 pub mod traffic;
 
-pub use batch::{Batch, Command, Done, Item, Tracks, Watched, Work, bytes_of, has_caller, joining, publishes};
+pub use batch::{
+    Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, joining, publishes,
+};
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Hint, Refused};
+pub use id_field::{IdField, NumericId};
 pub use limits::{DATABASES, NodeLimits};
 pub use now::Now;
+pub use origin::{LaneId, Origin, SessionId, SessionLane};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
-pub use request::{
-    AppliedChanges, AppliedEntry, COORDINATOR, Origin, Outcome, Outgoing, ReplyTo, Request, SessionId, Told, Touched,
-    Way, client_of,
-};
+pub use request::{AppliedChanges, AppliedEntry, Outcome, Outgoing, ReplyTo, Request, Told, Touched, Way};
+pub use tables::{PerRange, PerSession};
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.
 #[macro_export]

@@ -46,7 +46,7 @@ use dstore_rpc::{Identity, PublicKey};
 
 use crate::consensus::RaftBody;
 use crate::execute::{Execute, Executed};
-use crate::request::Origin;
+use crate::origin::Origin;
 
 /// Longer than any address: a host name has at most 253 bytes.
 const ADDRESS_BYTES_MAX: usize = 300;
@@ -105,9 +105,9 @@ pub struct Awaited {
 
 impl Awaited {
     /// Whether it names a connection. `gateway` is the node that it came from.
-    pub fn has(&self, gateway: u64, origin: Origin) -> bool {
-        (origin.node, origin.incarnation) == (gateway, self.incarnation)
-            && self.connections.binary_search(&origin.connection).is_ok()
+    pub fn has(&self, gateway: dstore_rpc::NodeId, origin: Origin) -> bool {
+        (origin.node, origin.incarnation.0) == (gateway, self.incarnation)
+            && self.connections.binary_search(&origin.lane.encode()).is_ok()
     }
 }
 

@@ -6,78 +6,19 @@ use bytes::Bytes;
 use dstore_call::{Message, ScriptCalls};
 use dstore_resp::CommandId;
 use dstore_rpc::RequestId;
-use dstore_storage::RangeId;
 
 use crate::batch::{Batch, Command, Done, publishes};
 use crate::channels::Cause;
 use crate::execute::{Hint, Refused};
+use crate::origin::{Origin, SessionLane};
 use crate::placement::FinishedPart;
 use crate::reply_budget::Charge;
-
-/// To a gateway, its node's coordinator of transactions is one more range, with this id. It takes the work that no single range can do.
-pub const COORDINATOR: RangeId = RangeId(u64::MAX);
-
-/// Identifies a session of a gateway. It stays safe to use after the session is gone.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionId {
-    /// Index in the table of sessions; reused.
-    slot: u32,
-    /// The `CLIENT ID`; never reused while the process runs.
-    client: u64,
-}
-
-impl SessionId {
-    /// The session in `slot` with the client id `client`.
-    pub fn new(slot: u32, client: u64) -> SessionId {
-        SessionId { slot, client }
-    }
-
-    /// A small number that is unique among open sessions: an index for the driver's own tables.
-    pub fn slot(self) -> usize {
-        self.slot as usize
-    }
-
-    /// The `CLIENT ID`.
-    pub fn client(self) -> u64 {
-        self.client
-    }
-
-    /// The id of one of the session's *lanes*, which ranges take for a connection of its own. Lane 0 is the session itself.
-    #[must_use]
-    pub fn with_lane(self, lane: u8) -> SessionId {
-        SessionId { client: client_of(self.client) | u64::from(lane) << LANE_SHIFT, ..self }
-    }
-
-    /// The number of its lane.
-    pub fn lane(self) -> u8 {
-        (self.client >> LANE_SHIFT) as u8
-    }
-}
-
-/// Client ids are below 2^53. The highest byte of a connection's id is its lane.
-const LANE_SHIFT: u32 = 56;
-
-/// The `CLIENT ID` behind the connection of an [`Origin`], which may be a [lane](SessionId::with_lane).
-pub fn client_of(connection: u64) -> u64 {
-    connection & ((1 << LANE_SHIFT) - 1)
-}
-
-/// The origin of a batch: a client's connection to its gateway. It has one batch in progress at a time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Origin {
-    /// The gateway's node.
-    pub node: u64,
-    /// That node's start.
-    pub incarnation: u64,
-    /// The client's id at the gateway.
-    pub connection: u64,
-}
 
 /// The receiver of an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyTo {
-    /// A session of this node's gateway.
-    Session(SessionId),
+    /// A lane of one of this node's sessions.
+    Session(SessionLane),
     /// A call from another node's gateway.
     Peer {
         /// The call.
@@ -194,7 +135,8 @@ impl Request {
     }
 
     fn cause(&self, at: usize, place: u64) -> Cause {
-        let Origin { node, incarnation, connection } = self.origin;
+        let (node, incarnation, connection) =
+            (self.origin.node.0, self.origin.incarnation.0, self.origin.lane.encode());
         Cause { node, incarnation, connection, item: self.batch.first + at as u64, place, is_copy: false }
     }
 }
@@ -202,7 +144,7 @@ impl Request {
 impl Cause {
     /// The connection that has sent the message.
     pub fn origin(&self) -> Origin {
-        Origin { node: self.node, incarnation: self.incarnation, connection: self.connection }
+        Origin::from_numbers(self.node, self.incarnation, self.connection)
     }
 }
 

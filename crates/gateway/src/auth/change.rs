@@ -5,7 +5,8 @@ use dstore_acl::{PasswordHash, guarded};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_wire::Command;
 
-use crate::reply::{WRONG_OUTCOME, array_of};
+use crate::reply::WRONG_OUTCOME;
+use dstore_wire::array_of;
 
 /// The command for a request that changes users. `initial` is the password that `default` has before its first change.
 pub(crate) fn user_change(initial: Option<PasswordHash>, spec: &CommandSpec, args: &[Bytes]) -> Option<Command> {

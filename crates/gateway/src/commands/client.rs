@@ -1,6 +1,7 @@
 //! CLIENT: lists and controls the connections of this node.
 
 use bytes::Bytes;
+use dstore_dispatch::{Dispatcher, Sender};
 use dstore_raft::Time;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, encode_request, help, wrong_subcommand};
 use dstore_wire::{Command, Now, SessionId};
@@ -9,10 +10,8 @@ use super::client_filter::Filter;
 use super::connection::valid_name;
 use super::monitor::Monitors;
 use crate::auth::Auth;
-use crate::output::Outbox;
 use crate::pubsub::PubSub;
 use crate::reply::{OrError, either, fail, integer, milliseconds, one_line};
-use crate::router::Router;
 use crate::session::{Blocked, ClientAddress, Library, Multi, Session, Sessions};
 use crate::settings::Config;
 use crate::tracking::Tracking;
@@ -21,7 +20,7 @@ use crate::tracking::Tracking;
 #[derive(Clone, Copy)]
 pub(crate) struct Clients<'a> {
     pub(crate) sessions: &'a Sessions,
-    pub(crate) router: &'a Router,
+    pub(crate) dispatcher: &'a Dispatcher,
     pub(crate) pubsub: &'a PubSub,
     pub(crate) tracking: &'a Tracking,
     pub(crate) monitors: &'a Monitors,
@@ -62,7 +61,7 @@ impl Clients<'_> {
     /// Whether a client is shown as blocked. Behind a barrier, it is only while its command waits for data.
     pub(crate) fn is_blocked(self, session: &Session) -> bool {
         !matches!(session.blocked(), None | Some(Blocked::Barrier | Blocked::Figures))
-            || self.router.blocking_command(session.id()).is_some()
+            || self.dispatcher.sender.blocking_command(session.id()).is_some()
     }
 
     /// One line of CLIENT LIST. As in Redis, the `request` that is answered just now still takes its buffer.
@@ -113,18 +112,12 @@ impl Clients<'_> {
 }
 
 /// CLIENT UNBLOCK id [TIMEOUT|ERROR]: ends another client's wait. False if the client is not blocked or not on this node.
-pub(crate) fn unblock(
-    now: Time,
-    sessions: &mut Sessions,
-    router: &mut Router,
-    args: &[Bytes],
-    out: &mut Outbox,
-) -> OrError<bool> {
+pub(crate) fn unblock(now: Time, sessions: &mut Sessions, sender: &mut Sender, args: &[Bytes]) -> OrError<bool> {
     let Ok(with_error) = args.get(1).map_or(Ok(false), |reason| either(reason, "ERROR", "TIMEOUT")) else {
         return fail("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR");
     };
     let Some(id) = sessions.find(integer(&args[0])?).map(Session::id) else { return Ok(false) };
-    Ok(sessions.interrupt_wait(now, id, with_error) || router.unblock(id, with_error, out))
+    Ok(sessions.interrupt_wait(now, id, with_error) || sender.unblock(id, with_error))
 }
 
 /// CLIENT PAUSE timeout [WRITE|ALL]

@@ -4,11 +4,11 @@
 //! it also lacks connections to most nodes, and otherwise after [`ELECTIONS_MAX`] election timeouts. One range without a leader never counts,
 //! since every node would go out of service for it.
 
-use dstore_raft::Time;
+use dstore_dispatch::RangeCache;
+use dstore_raft::{NodeId, Time};
 
 use crate::env::Env;
 use crate::pubsub::PubSub;
-use crate::router::RangeMap;
 use crate::settings::Settings;
 
 /// The other nodes start an election within this many election timeouts.
@@ -35,9 +35,9 @@ pub(crate) struct CutOff {
 
 impl Contact {
     /// Looks at the leaders and the connections. True once for each loss of contact, when it has lasted longer than an election.
-    pub(crate) fn check(&mut self, env: Env<'_>, settings: &Settings, map: &RangeMap, pubsub: &PubSub) -> bool {
-        let (now, me, ranges) = (env.now.mono, settings.identity().node.0, map.ranges());
-        if let Some((_, (leader, _))) = map.leaders().next().filter(|(range, _)| Some(range) == ranges.first()) {
+    pub(crate) fn check(&mut self, env: Env<'_>, settings: &Settings, map: &RangeCache, pubsub: &PubSub) -> bool {
+        let (now, me, ranges) = (env.now.mono, settings.identity().node.0, map.ids());
+        if let Some((_, NodeId(leader))) = map.leaders().next().filter(|(range, _)| Some(range) == ranges.first()) {
             self.last_primary = Some(leader);
         }
         let reached = reached(me, map, pubsub);
@@ -55,7 +55,7 @@ impl Contact {
 
     /// Some if this node is cut off. A leader that was found since the last check ends that at once.
     #[inline]
-    pub(crate) fn cut_off(&self, settings: &Settings, map: &RangeMap, pubsub: &PubSub) -> Option<CutOff> {
+    pub(crate) fn cut_off(&self, settings: &Settings, map: &RangeCache, pubsub: &PubSub) -> Option<CutOff> {
         let before = self.cut_off_with?;
         (reached(settings.identity().node.0, map, pubsub) <= before)
             .then_some(CutOff { last_primary: self.last_primary })
@@ -67,6 +67,6 @@ pub(super) fn is_up(me: u64, node: u64, pubsub: &PubSub) -> bool {
 }
 
 /// The number of ranges whose leader this node can send requests to.
-fn reached(me: u64, map: &RangeMap, pubsub: &PubSub) -> usize {
-    map.leaders().filter(|(_, (leader, _))| is_up(me, *leader, pubsub)).count()
+fn reached(me: u64, map: &RangeCache, pubsub: &PubSub) -> usize {
+    map.leaders().filter(|(_, NodeId(leader))| is_up(me, *leader, pubsub)).count()
 }

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_dispatch::RangeCache;
+use dstore_raft::{NodeId, Time};
 use dstore_rpc::Status;
 use dstore_storage::RangeId;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, RangeTold};
@@ -30,10 +31,10 @@ pub(crate) struct Leaders {
     figures: BTreeMap<RangeId, RangeTold>,
     figure_calls: BTreeSet<u64>,
     asked_at: Option<Time>,
-    /// For WAIT: the token of the last call, whether it is in flight, and the last answer with its token.
+    /// For WAIT: the token of the last call, the leader of each call in flight, and each range's last answer with its token.
     last_question: u64,
-    is_asking: bool,
-    followers: Option<(u64, RangeTold)>,
+    questions: BTreeMap<u64, NodeId>,
+    followers: BTreeMap<RangeId, (u64, RangeTold)>,
 }
 
 impl Leaders {
@@ -58,37 +59,47 @@ impl Leaders {
         &self.figures
     }
 
-    /// Asks the leader of the only range how far its followers are. With several ranges, the coordinator does that.
-    pub(crate) fn ask_for_followers(&mut self, env: Env<'_>, range: RangeId, me: u64, out: &mut Outbox) {
-        if !self.is_asking
-            && let Some(leader) = env.node.cluster_nodes(false).iter().find(|node| node.leads && node.node != me)
-        {
-            (self.last_question, self.is_asking) = (ask(leader.node, "ROLE", vec![range.0], out), true);
+    /// Asks the leaders on other nodes how far their followers are. Each node gets one question at a time.
+    pub(crate) fn ask_for_followers(&mut self, ranges: &RangeCache, me: NodeId, out: &mut Outbox) {
+        self.followers.retain(|range, _| ranges.leader(*range).is_some());
+        let mut by_leader = BTreeMap::<NodeId, Vec<u64>>::new();
+        for (range, leader) in ranges.leaders() {
+            if leader != me && !self.questions.values().any(|asked| *asked == leader) {
+                by_leader.entry(leader).or_default().push(range.0);
+            }
+        }
+        for (leader, ranges) in by_leader {
+            self.last_question = ask(leader.0, "ROLE", ranges, out);
+            self.questions.insert(self.last_question, leader);
         }
     }
 
-    /// The replication state of the only range.
-    pub(crate) fn replication(&self, env: Env<'_>, range: RangeId) -> Replication {
-        let own = Replication { last_question: self.last_question, ..env.node.replication(range) };
-        match &self.followers {
-            _ if own.matched.is_some() && own.answers.is_none() => own,
+    /// All later questions have a higher number than this one.
+    pub(crate) fn last_question(&self) -> u64 {
+        self.last_question
+    }
+
+    /// The replication state of a range; and the number of the question, if another node has told it.
+    pub(crate) fn replication(&self, env: Env<'_>, range: RangeId) -> (Replication, Option<u64>) {
+        let own = env.node.replication(range);
+        match self.followers.get(&range).filter(|_| own.matched.is_none()) {
             Some((question, told)) => {
-                Replication { last: told.last, matched: Some(told.matched.clone()), answers: Some(*question), ..own }
+                (Replication { last: told.last, matched: Some(told.matched.clone()), ..own }, Some(*question))
             }
-            None => Replication { matched: None, ..own },
+            None => (own, None),
         }
     }
 
     pub(crate) fn awaits(&self, token: u64) -> bool {
-        token == self.last_question || self.figure_calls.contains(&token)
+        self.questions.contains_key(&token) || self.figure_calls.contains(&token)
     }
 
     pub(crate) fn handle_reply(&mut self, token: u64, result: Result<Bytes, Status>) {
-        let mut ranges = CLIENTS.decode_reply(result).unwrap_or_default().ranges;
+        let ranges = CLIENTS.decode_reply(result).unwrap_or_default().ranges.into_iter();
         if self.figure_calls.remove(&token) {
-            self.figures.extend(ranges.into_iter().map(|told| (RangeId(told.range), told)));
-        } else {
-            (self.followers, self.is_asking) = (ranges.pop().map(|told| (token, told)), false);
+            self.figures.extend(ranges.map(|told| (RangeId(told.range), told)));
+        } else if self.questions.remove(&token).is_some() {
+            self.followers.extend(ranges.map(|told| (RangeId(told.range), (token, told))));
         }
     }
 }

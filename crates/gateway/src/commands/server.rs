@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_dispatch::RangeCache;
 use dstore_resp::{Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
@@ -11,7 +12,6 @@ use dstore_wire::{Command, Now};
 use crate::auth::{audit, text_of};
 use crate::output::{BackupStep, Outbox, Output};
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
-use crate::router::RangeMap;
 use crate::session::Session;
 
 /// SHUTDOWN [NOSAVE|SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]: stops this node as a signal does. There is no reply; the
@@ -81,11 +81,16 @@ const SEVERAL_RANGES: &str =
 /// ```
 ///
 /// The last two fail with `DIVERGED` if the log has replaced the entry with this index and term. Term 0 stands for an unknown term.
-pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out: &mut Outbox) -> OrError<BackupAnswer> {
+pub(crate) fn back_up(
+    session: &Session,
+    command: &Command,
+    map: &RangeCache,
+    out: &mut Outbox,
+) -> OrError<BackupAnswer> {
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    let is_cut = map.ranges().len() > 1;
+    let is_cut = map.ids().len() > 1;
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
         (b"RANGES" | b"BEGIN" | b"LOG", _) if is_cut => return fail(SEVERAL_RANGES),
@@ -107,7 +112,7 @@ pub(crate) fn back_up(session: &Session, command: &Command, map: &RangeMap, out:
             BackupStep::Tip(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
         (b"RANGES", []) => {
-            let pairs = map.spans().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
+            let pairs = map.starts().map(|(start, range)| [range.0.to_string().into(), start.clone()].map(Reply::Bulk));
             return Ok(BackupAnswer::Here(Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect())));
         }
         (b"BEGIN", [range, stamp]) => BackupStep::Begin(RangeId(number(range)?), Stamp::from_u64(number(stamp)?)),

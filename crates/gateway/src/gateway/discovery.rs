@@ -21,12 +21,12 @@ impl Gateway {
 
     #[inline]
     pub(super) fn cut_off(&self) -> Option<CutOff> {
-        self.contact.cut_off(&self.settings, self.router.map(), &self.pubsub)
+        self.contact.cut_off(&self.settings, self.dispatcher.ranges(), &self.pubsub)
     }
 
     /// Hangs up on the clients that may know other nodes, once this one is cut off. They ask for the primary only when they connect.
     pub(super) fn check_contact(&mut self, env: Env<'_>) {
-        if !self.contact.check(env, &self.settings, self.router.map(), &self.pubsub) {
+        if !self.contact.check(env, &self.settings, self.dispatcher.ranges(), &self.pubsub) {
             return;
         }
         let may_move = |Session { client, .. }: &Session| {

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use crate::stats::Answered;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
 use dstore_rpc::Status;
 use dstore_storage::RangeId;
-use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold, UsersTold};
+use dstore_wire::channels::{ACK_TIMEOUT, CLIENTS, ClientsAsked, ClientsTold, UsersTold};
 use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
@@ -18,13 +19,12 @@ use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
 use crate::commands::{client, cluster, config, connection, discovery, operator, script_kill, server, sharding};
 use crate::env::{ClientStats, Env};
+use crate::fences::leader_publishes_for;
 use crate::hot_keys;
 use crate::output::{OperatorRequest, Output};
-use crate::pubsub::{ACK_TIMEOUT, Topic};
+use crate::pubsub::Topic;
 use crate::reply::{OrError, database, either, error_text, fail, joined};
-use crate::router::leader_publishes_for;
 use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
-use crate::stats::Answered;
 
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
 const BYTES_HERE_MAX: usize = 8 << 20;
@@ -80,7 +80,7 @@ impl Gateway {
             }
             CommandId::ClientReply => return session.set_reply_mode(&args[2]),
             CommandId::KvOrder => {
-                self.router.order_by_key(id, Some(either(&args[1], "KEY", "ALL")?));
+                self.dispatcher.sender.order_by_key(id, Some(either(&args[1], "KEY", "ALL")?));
                 return Ok(Some(Reply::OK));
             }
             CommandId::Wait | CommandId::WaitAof => {
@@ -104,7 +104,7 @@ impl Gateway {
             CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
                 self.pubsub.unsubscribe(id, name, &args[1..]).into_iter().for_each(|reply| session.push(reply, out))
             }
-            CommandId::KvBackup => match server::back_up(session, command, self.router.map(), out)? {
+            CommandId::KvBackup => match server::back_up(session, command, self.dispatcher.ranges(), out)? {
                 BackupAnswer::Here(reply) => return Ok(Some(reply)),
                 BackupAnswer::Node => self.sessions.block(id, Blocked::Backup, Time::FAR_FUTURE),
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
@@ -151,7 +151,7 @@ impl Gateway {
             CommandId::Reset => {
                 session.reset(self.auth.default_user());
                 self.auth.begin_session(env.now.mono, session);
-                self.router.order_by_key(id, None);
+                self.dispatcher.sender.order_by_key(id, None);
                 self.stop_messages(id);
                 Reply::Simple("RESET")
             }
@@ -201,7 +201,7 @@ impl Gateway {
         if spec.parent == Some(CommandId::Sentinel) {
             self.publish_topology(env);
         }
-        let (settings, ranges) = (&self.settings, self.router.map().ranges());
+        let (settings, ranges) = (&self.settings, self.dispatcher.ranges().ids());
         let Some(session @ Session { client, .. }) = self.sessions.get(id) else { return Ok(Reply::Null) };
         let topology = Topology::new(env, settings, &self.pubsub, self.cut_off());
         let redis_version = connection::redis_version(env);
@@ -249,7 +249,9 @@ impl Gateway {
     }
 
     fn publish(&mut self, id: SessionId, Command { spec, args, .. }: &Command) -> OrError {
-        self.router.note_publish(id);
+        if let Some(session) = self.sessions.get_mut(id) {
+            session.paths.note_publish();
+        }
         let channel = Topic::to_publish(spec.id, &args[1], &args[2], &self.settings.limits().commands)?;
         let receivers = self.pubsub.publish(&channel, &args[2], None, &self.sessions, &mut self.out);
         self.abort_dropped_subscribers();
@@ -292,7 +294,7 @@ impl Gateway {
         args: &[Bytes],
     ) -> OrError<ClientsTold> {
         if script_kill::is_kill(name) {
-            return Ok(script_kill::kill(env, name));
+            return Ok(script_kill::kill(env, &self.dispatcher, name));
         }
         if hot_keys::is_for_all_nodes(name) {
             return self.hot_keys.command(env, name, args, asker.is_some());
@@ -307,8 +309,7 @@ impl Gateway {
         } else if name == CommandId::ClientUnblock && args.len() > 4 {
             return Err(wrong_subcommand(args));
         } else if name == CommandId::ClientUnblock {
-            told.count =
-                client::unblock(now.mono, &mut self.sessions, &mut self.router, &args[2..], &mut self.out)?.into();
+            told.count = client::unblock(now.mono, &mut self.sessions, &mut self.dispatcher.sender, &args[2..])?.into();
         } else if name == CommandId::ClientKill {
             for id in self.client_view().to_kill(now, &self.auth, asker, &args[2..])? {
                 told.count += 1;

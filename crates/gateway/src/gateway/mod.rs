@@ -1,6 +1,6 @@
 //! [`Gateway`]: holds the parts, and passes events between them.
 //!
-//! Here are the events of connections, turns, timers and peers. `request` takes a request to the router, `dispatch` to
+//! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `dispatch` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session.
 
 mod discovery;
@@ -10,18 +10,17 @@ mod request;
 mod scripts;
 mod threads;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_dispatch::Dispatcher;
 use dstore_raft::Time;
 use dstore_resp::{Kind, Reply};
 use dstore_rpc::Identity;
-use dstore_storage::{PowerHistogram, RangeId};
+use dstore_storage::PowerHistogram;
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
-use dstore_wire::messages::Awaited;
 use dstore_wire::overview::Overview;
-use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched, client_of};
+use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched};
 use prost::Message as _;
 
 use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
@@ -36,11 +35,11 @@ use crate::commands::monitor::Monitors;
 use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
 use crate::env::{ClientCounts, Env, ServerInfo};
+use crate::fences::{Fences, fence_opened};
 use crate::hot_keys::HotKeys;
 use crate::output::{Outbox, Output};
 use crate::permits::Permits;
 use crate::pubsub::PubSub;
-use crate::router::{Route, Router};
 use crate::session::{Blocked, ClientAddress, Session, Sessions};
 use crate::settings::Settings;
 use crate::stats::Stats;
@@ -59,15 +58,17 @@ pub struct GatewayParts {
     pub limits: NodeLimits,
     /// The node's memory for replies.
     pub replies: ReplyBudget,
-    /// The ranges by their first data keys, until `Gateway::set_ranges` is called.
-    pub spans: BTreeMap<Bytes, RangeId>,
+    /// The way to the ranges.
+    pub dispatcher: Dispatcher,
 }
 
 /// The clients of a node, and the routes to the ranges.
 pub struct Gateway {
     settings: Settings,
     sessions: Sessions,
-    router: Router,
+    /// The node connects it with the ranges and with its peers.
+    pub dispatcher: Dispatcher,
+    fences: Fences,
     pubsub: PubSub,
     tracking: Tracking,
     auth: Auth,
@@ -89,10 +90,11 @@ pub struct Gateway {
 impl Gateway {
     /// Creates a gateway without clients.
     pub fn new(parts: GatewayParts, now: Now) -> Gateway {
-        let GatewayParts { identity, facts, limits, replies, spans } = parts;
+        let GatewayParts { identity, facts, limits, replies, dispatcher } = parts;
         Gateway {
             sessions: Sessions::of_node(identity.node.0),
-            router: Router::new(identity, &limits, spans),
+            dispatcher,
+            fences: Fences::default(),
             pubsub: PubSub::new(identity),
             tracking: Tracking::of_node(identity.node.0),
             auth: Auth::new(&facts, now.mono),
@@ -129,7 +131,7 @@ impl Gateway {
     /// A client disconnected. Its requests in flight are still executed.
     pub fn disconnect(&mut self, id: SessionId) {
         self.sessions.remove(id);
-        self.router.remove(id, &mut self.out);
+        self.dispatcher.sender.remove(id);
         self.auth.remove(id);
         self.queries.finish(id);
         self.inquiries.take(id);
@@ -149,7 +151,7 @@ impl Gateway {
     fn abort(&mut self, ids: impl IntoIterator<Item = SessionId>) {
         for id in ids {
             let Some(session) = self.sessions.get_mut(id) else { continue };
-            self.router.cancel(id, &mut self.out);
+            self.dispatcher.sender.cancel(id);
             self.monitors.set(id, false);
             session.abort(&mut self.out);
             self.permits.void_all();
@@ -197,9 +199,10 @@ impl Gateway {
     /// The client has closed its sending side, perhaps behind requests that are not read yet. A client that is blocked is
     /// probably gone: its wait ends, so that it takes no data from others. So it does when it would begin to wait later.
     pub fn announce_end_of_input(&mut self, id: SessionId) {
+        self.dispatcher.note_end_of_input(id);
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.client.is_half_closed = true;
-        if self.router.blocking_command(id).is_some() {
+        if self.dispatcher.sender.blocking_command(id).is_some() {
             // At once: a push in the same turn must not hand it an element.
             self.abort([id]);
         }
@@ -228,8 +231,8 @@ impl Gateway {
             self.invalidate(evicted);
         }
         self.publish_deferred();
-        self.router.note_listeners(env, &self.pubsub);
-        self.router.begin_turn(&mut self.out);
+        self.dispatcher.sender.set_listeners(self.fences.listened_events(env, &self.pubsub));
+        self.dispatcher.sender.begin_turn();
         self.finish_failed(env);
     }
 
@@ -242,20 +245,19 @@ impl Gateway {
                 self.wake(env, id);
             }
         }
-        for fetching in self.router.take_waiting_fetches() {
-            let finished = self.router.fetch(now, fetching, &mut self.out);
-            self.finish(env, finished);
+        for finished in self.dispatcher.sender.resume_fetches(now) {
+            self.finish(env, Some(finished));
         }
         self.pubsub.end_turn(now, &mut self.out).into_iter().for_each(|id| self.wake(env, id));
-        self.router.open_fences(now, &self.pubsub, &mut self.sessions, &mut self.out);
+        self.fences.open(now, &self.pubsub, &mut self.dispatcher.sender, &mut self.sessions, &mut self.out);
         self.auth.confirmed().into_iter().for_each(|id| self.wake(env, id));
         self.finish_failed(env);
-        !self.sessions.ready().is_empty() || self.router.has_retries()
+        !self.sessions.ready().is_empty() || self.dispatcher.sender.has_retries()
     }
 
     /// Runs everything that is due.
     pub fn handle_timeout(&mut self, env: Env<'_>) {
-        self.router.handle_timeout(env.now.mono);
+        self.dispatcher.handle_timeout(env.now.mono);
         if env.now.mono >= self.next_check {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
@@ -264,8 +266,10 @@ impl Gateway {
             for (id, keys) in self.tracking.moves.take_overdue() {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
             }
-            for id in self.router.check_deadlines(env, &mut self.out) {
-                let finished = self.router.time_out(env.now.mono, id, &mut self.out);
+            for id in
+                self.dispatcher.sender.check_deadlines(env.now.mono, |awaited| env.node.working_on(env.now, awaited))
+            {
+                let finished = self.dispatcher.sender.time_out(env.now.mono, id);
                 self.finish(env, finished);
             }
             self.publish_topology(env);
@@ -280,14 +284,14 @@ impl Gateway {
     /// Housekeeping, once per second.
     pub fn tick(&mut self, env: Env<'_>) {
         let now = env.now;
-        self.router.set_default_order(&env.node.shared().order_by_key);
+        self.dispatcher.sender.set_default_order(&env.node.shared().order_by_key);
         self.collect_from_threads();
         self.stats.sample(now);
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);
         self.pubsub.tick(now.mono, &mut self.out);
-        self.router.send_forgets(&mut self.out);
+        self.dispatcher.sender.send_forgets();
     }
 
     /// Time until [`Gateway::handle_timeout`] has work.
@@ -296,47 +300,30 @@ impl Gateway {
             return Duration::ZERO;
         }
         // The times themselves, not the intervals: these would begin again with every event, and never end on a busy node.
-        self.next_check.min(self.router.next_due(now.mono)).min(self.sessions.next_due(now.mono)).since(now.mono)
+        self.next_check
+            .min(self.sessions.next_due(now.mono))
+            .since(now.mono)
+            .min(self.dispatcher.poll_timeout(now.mono))
     }
 
     /// The next output to carry out.
+    #[inline]
     pub fn poll_output(&mut self) -> Option<Output> {
         self.out.pop()
-    }
-
-    /// Sets the ranges with user keys, each by its first data key.
-    pub fn set_ranges(&mut self, now: Now, spans: BTreeMap<Bytes, RangeId>) {
-        self.router.set_spans(now.mono, spans);
-    }
-
-    /// If the key space is cut: a range has committed this stamp. Tell it before the outcomes that depend on it.
-    pub fn note_stamp(&mut self, stamp: u64) {
-        self.router.note_stamp(stamp);
-    }
-
-    /// The highest such stamp, or 0. Writes must get versions above it, so that they rise along each connection.
-    #[inline]
-    pub fn stamp(&self) -> u64 {
-        self.router.stamp()
-    }
-
-    /// Updates the route to a range. Returns the previous one.
-    pub fn set_route(&mut self, now: Now, range: RangeId, route: Route) -> Route {
-        self.router.set_route(now.mono, range, route)
     }
 
     /// Tells the clients that cache these keys that they have changed.
     pub fn hear_changes(&mut self, mut touched: Touched) {
         let writers = touched.keys.iter_mut().filter_map(|(_, writer)| writer.as_mut());
-        writers.for_each(|writer| writer.connection = client_of(writer.connection));
-        let changed = self.tracking.keys_changed(&touched, |id| self.router.origin(id));
+        writers.for_each(|writer| writer.lane = writer.lane.first());
+        let changed = self.tracking.keys_changed(&touched, |id| self.dispatcher.sender.origin(id.first_lane()));
         self.invalidate(changed);
     }
 
     /// The connection to a peer is up or down.
     pub fn handle_link(&mut self, now: Now, peer: u64, is_up: bool) {
         if is_up {
-            self.router.next_epoch();
+            self.dispatcher.sender.next_epoch();
         } else {
             let redirecting = self.tracking.lose_node(peer, &self.sessions, &self.pubsub, &mut self.out);
             self.abort(redirecting);
@@ -364,19 +351,14 @@ impl Gateway {
         } else if method == PUBLISHED.number {
             Published::decode(body).map(|messages| self.pubsub.handle_published(node, &messages, &self.sessions, out))
         } else if method == FENCE.number {
-            Fence::decode(body).map(|fence| self.router.add_fence(now, node, fence))
+            Fence::decode(body).map(|fence| self.fences.add(now, Some(from.node), fence))
         } else if method == FENCE_OPEN.number {
-            Fence::decode(body).map(|fence| self.router.fence_opened(now, &fence, &mut self.sessions))
+            Fence::decode(body).map(|fence| fence_opened(now, &fence, &mut self.dispatcher.sender, &mut self.sessions))
         } else {
             return false;
         };
         self.abort_dropped_subscribers();
         true
-    }
-
-    /// A leader works on the batches of these connections: their timeouts begin again.
-    pub fn handle_working(&mut self, now: Now, working: &Awaited) {
-        self.router.prolong(now.mono, working);
     }
 
     /// Handles what a range of this node tells.
@@ -387,8 +369,8 @@ impl Gateway {
                 self.publish_deferred();
             }
             Told::FlushedNothing => self.hear_changes(Touched { all: true, ..Touched::default() }),
-            Told::Hint(ReplyTo::Session(id), hint) => self.router.note_hint(env.now.mono, id, &hint),
-            Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id, called),
+            Told::Hint(ReplyTo::Session(id), hint) => self.dispatcher.sender.note_hint(env.now.mono, id, &hint),
+            Told::ScriptCalls(ReplyTo::Session(id), called) => self.hear_calls(env.now, id.session(), called),
             // The node passes these on to other nodes.
             Told::ScriptCalls(ReplyTo::Peer { .. }, _)
             | Told::Hint(ReplyTo::Peer { .. }, _)
@@ -439,8 +421,8 @@ impl Gateway {
     }
 
     fn client_view(&self) -> Clients<'_> {
-        let Gateway { sessions, router, pubsub, tracking, monitors, .. } = self;
-        Clients { sessions, router, pubsub, tracking, monitors }
+        let Gateway { sessions, dispatcher, pubsub, tracking, monitors, .. } = self;
+        Clients { sessions, dispatcher, pubsub, tracking, monitors }
     }
 
     /// Whether the client may send commands: it has authenticated, or no password is required.
@@ -465,18 +447,19 @@ impl Gateway {
 
     /// Approximate memory held for a client: waiting and queued requests, unsent replies, watched keys.
     pub fn client_bytes(&self, id: SessionId) -> usize {
-        let own = self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.router.unsent_len(id)));
-        own + self.router.answered_bytes(id) + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
+        let own =
+            self.sessions.get(id).map_or(0, |session| session.memory_bytes(self.dispatcher.sender.unsent_len(id)));
+        own + self.dispatcher.sender.answered_bytes(id) + self.pubsub.memory_bytes(id) + self.tracking.memory_bytes(id)
     }
 
     /// Bytes of unanswered requests.
     pub fn waiting_bytes(&self) -> usize {
-        self.router.waiting_bytes()
+        self.dispatcher.sender.waiting_bytes()
     }
 
     /// Requests that wait for a leader.
     pub fn requests_held(&self) -> usize {
-        self.router.held_len() + self.auth.waiting_len()
+        self.dispatcher.sender.held_len() + self.auth.waiting_len()
     }
 
     /// Number of connected clients.
@@ -539,7 +522,8 @@ impl Gateway {
     /// Plants a bug for the simulator to find.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: dstore_wire::Planted) {
-        (self.router.planted, self.tracking.planted) = (Some(bug), Some(bug));
+        self.dispatcher.plant(bug);
+        (self.fences.planted, self.tracking.planted) = (Some(bug), Some(bug));
         self.permits.planted = Some(bug);
         self.auth.plant(bug);
     }

@@ -3,19 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_dispatch::{Finished, LaneOutcome};
 use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
-use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, Work};
+use dstore_wire::channels::ACK_TIMEOUT;
+use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, SessionLane, Work};
 
 use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
 use crate::commands::config;
 use crate::env::Env;
-use crate::output::Output;
-use crate::pubsub::ACK_TIMEOUT;
 use crate::reply::{WRONG_OUTCOME, error_text};
-use crate::router::{Answered, Finished};
 use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
 
@@ -23,14 +22,23 @@ const SETTING_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 impl Gateway {
     /// A range on this node returns the result of a session's batch, which begins with number `first`.
-    pub fn handle_outcome(&mut self, env: Env<'_>, id: SessionId, first: u64, result: Result<Vec<Done>, Refused>) {
+    pub fn handle_outcome(&mut self, env: Env<'_>, id: SessionLane, first: u64, result: Result<Vec<Done>, Refused>) {
         match result {
             Ok(outcomes) => {
-                let finished = self.router.complete(env.now.mono, id, first, outcomes);
+                let finished = self.dispatcher.sender.complete(env.now.mono, id, first, outcomes);
                 self.finish(env, finished);
             }
-            Err(why) => self.router.take_back(env.now.mono, id, first, why),
+            Err(why) => self.dispatcher.sender.take_back(env.now.mono, id, first, why),
         }
+    }
+
+    /// A call that the dispatcher made has ended.
+    pub fn handle_leader_reply(&mut self, env: Env<'_>, token: u64, result: Result<Bytes, Status>) {
+        let finished = self.dispatcher.sender.handle_reply(env.now.mono, token, result);
+        if let Some((lane, called)) = self.dispatcher.sender.take_script_calls() {
+            self.hear_calls(env.now, lane.session(), called);
+        }
+        self.finish(env, finished);
     }
 
     /// A call that this gateway made has ended.
@@ -47,13 +55,9 @@ impl Gateway {
         } else if self.tracking.awaits(token) {
             let redirecting = self.tracking.handle_reply(token, result, &self.sessions, &self.pubsub, &mut self.out);
             self.abort(redirecting);
-        } else if !self.queries.awaits(token) {
-            let finished = self.router.handle_reply(env.now.mono, token, result, &mut self.out);
-            if let Some((id, called)) = self.router.take_script_calls() {
-                self.hear_calls(env.now, id, called);
-            }
-            self.finish(env, finished);
-        } else if let Some(id) = self.queries.handle_reply(token, result) {
+        } else if self.queries.awaits(token)
+            && let Some(id) = self.queries.handle_reply(token, result)
+        {
             self.wake(env, id);
         }
     }
@@ -83,15 +87,21 @@ impl Gateway {
     /// Sends the replies of a part, if one has ended, and those that waited behind them.
     pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
         let Some(finished) = finished else { return };
-        if finished.session.lane() != 0 {
+        if finished.lane.number() != 0 {
             return self.finish_in_lane(env, finished);
         }
-        let Finished { session: id, batch, mut outcomes, is_uncertain } = finished;
+        let Finished { lane, batch, mut outcomes, is_uncertain } = finished;
+        let id = lane.session();
         if let Some(Done::Question(question)) = outcomes.pop_if(|done| matches!(done, Done::Question(_))) {
             self.answer_script(env, id, batch.items[outcomes.len()].clone(), &question);
         }
         if self.tracking.is_on(id) {
-            let outdated = self.tracking.scripts_ended(id, self.router.origin(id), &batch.items, &outcomes);
+            let outdated = self.tracking.scripts_ended(
+                id,
+                self.dispatcher.sender.origin(id.first_lane()),
+                &batch.items,
+                &outcomes,
+            );
             let moved = self.tracking.moves.take(id);
             self.invalidate([outdated, moved].concat());
         }
@@ -108,9 +118,11 @@ impl Gateway {
     /// The same for the part of a lane. Its replies may have to wait for those of other lanes.
     #[inline(never)]
     fn finish_in_lane(&mut self, env: Env<'_>, finished: Finished) {
-        let id = finished.session.with_lane(0);
-        self.router.keep_answered(finished);
-        while let Some(Answered { batch, at, outcome, is_uncertain }) = self.router.pop_answered(env.now.mono, id) {
+        let id = finished.lane.session();
+        self.dispatcher.sender.keep_answered(finished);
+        while let Some(LaneOutcome { batch, at, outcome, is_uncertain }) =
+            self.dispatcher.sender.pop_answered(env.now.mono, id)
+        {
             self.finish_item(env, id, &batch.items[at], outcome, is_uncertain);
             if is_uncertain {
                 return self.abort([id]);
@@ -133,7 +145,7 @@ impl Gateway {
     }
 
     pub(super) fn finish_failed(&mut self, env: Env<'_>) {
-        while let finished @ Some(_) = self.router.pop_failed(env.now.mono, &mut self.out) {
+        while let finished @ Some(_) = self.dispatcher.sender.pop_failed(env.now.mono) {
             self.finish(env, finished);
         }
     }
@@ -166,9 +178,12 @@ impl Gateway {
                 reply
             }
             (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
-            (Expects::Versions { transaction }, outcome) => {
-                session.transaction.end_watch(transaction, || self.router.is_unsent(id, transaction), work, outcome)
-            }
+            (Expects::Versions { transaction }, outcome) => session.transaction.end_watch(
+                transaction,
+                || self.dispatcher.sender.is_unsent(id, transaction),
+                work,
+                outcome,
+            ),
             (Expects::Exec(steps), Done::Block(Some(replies))) => {
                 let from = self.out.end();
                 let (reply, users) = self.combine(env, id, steps, replies);
@@ -244,7 +259,7 @@ impl Gateway {
     pub(super) fn invalidate(&mut self, invalidations: Invalidations) {
         for (id, keys) in invalidations {
             let Some(session) = self.sessions.get_mut(id) else { continue };
-            let (is_owed, blocking) = (session.replies_owed() > 0, self.router.blocking_command(id));
+            let (is_owed, blocking) = (session.replies_owed() > 0, self.dispatcher.sender.blocking_command(id));
             if is_owed && blocking.is_none_or(|command| !command.spec.writes()) {
                 session.queue_invalidation(keys.clone());
             }
@@ -294,14 +309,17 @@ impl Gateway {
 
     /// The reply to a WAIT if it is over. Else the session is blocked, and looked at again soon.
     pub(super) fn poll_wait(&mut self, env: Env<'_>, id: SessionId, mut wait: Box<Wait>) -> Option<Reply> {
-        let ranges = self.router.map().ranges();
-        let replication =
-            |range| if ranges.len() > 1 { env.node.replication(range) } else { self.leaders.replication(env, range) };
-        let polled = wait.poll(env, ranges, replication, self.sessions.get(id)?.replies_owed() == 0);
-        match ranges {
-            _ if polled.is_ok() => {}
-            [only] => self.leaders.ask_for_followers(env, *only, self.settings.identity().node.0, &mut self.out),
-            _ => self.out.push(Output::AskForFollowers),
+        let ranges = self.dispatcher.ranges().ids();
+        let is_first = self.sessions.get(id)?.replies_owed() == 0;
+        let polled = wait.poll(
+            env,
+            ranges,
+            self.leaders.last_question(),
+            |range| self.leaders.replication(env, range),
+            is_first,
+        );
+        if polled.is_err() {
+            self.leaders.ask_for_followers(self.dispatcher.ranges(), self.settings.identity().node, &mut self.out);
         }
         polled.map_err(|again| self.sessions.block(id, Blocked::Wait(wait), again)).ok()
     }

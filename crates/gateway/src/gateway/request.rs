@@ -1,4 +1,4 @@
-//! The way of a request: it is admitted, may have to wait, and goes to the router or to `dispatch`.
+//! The way of a request: it is admitted, may have to wait, and goes to the dispatcher or to `dispatch`.
 
 use std::time::Duration;
 
@@ -7,13 +7,14 @@ use dstore_acl::Denied;
 use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Reply, Traits, resolve};
 use dstore_storage::RangeId;
-use dstore_wire::{Command, Item, Now, Request, SessionId, Work, bytes_of};
+use dstore_wire::channels::ACK_TIMEOUT;
+use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of};
 
 use super::Gateway;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, script_user};
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
-use crate::pubsub::ACK_TIMEOUT;
+use crate::fences::MessagePaths;
 use crate::reply::{NO_AUTH, OrError, fail};
 use crate::session::{Blocked, Expects, Session};
 
@@ -177,9 +178,9 @@ impl Gateway {
         // For a full range on another node, its leader refuses the whole block.
         if in_multi && spec.is_evaluated() {
             let db = session.next_db();
-            self.router
-                .map()
+            self.dispatcher
                 .ranges()
+                .ids()
                 .iter()
                 .find_map(|range| env.node.refuses(*range, spec, db))
                 .map_or(Ok(()), fail)?;
@@ -247,11 +248,12 @@ impl Gateway {
         if is_pubsub && (session.replies_owed() > 0 || (spec.id == CommandId::Publish && self.pubsub.is_busy())) {
             return Some((Blocked::EarlierReplies, now + NEXT_TURN));
         }
-        let senders = self.router.fence_before(env, session, spec, &self.pubsub)?;
+        let senders = self.fences.fence_before(env, session, spec, &self.pubsub, &self.dispatcher.sender)?;
         if session.replies_owed() > 0 {
             return Some((Blocked::EarlierReplies, now + ACK_TIMEOUT));
         }
-        self.router.request_fence(now, id, &senders, &mut self.out);
+        let fence = self.dispatcher.sender.fence_session(id, &senders);
+        self.sessions.get_mut(id)?.paths = MessagePaths::behind_fence(fence, senders.len());
         Some((Blocked::Fence, now + ACK_TIMEOUT))
     }
 
@@ -266,18 +268,19 @@ impl Gateway {
     ) {
         let Some(session) = self.sessions.get_mut(id) else { return };
         let (bytes, version) = (work.bytes(), session.client.resp);
+        session.paths.note_work(&work);
         session.expect(expects, bytes, &mut self.out);
-        self.router.follow_default_order(id, session.user().name());
+        self.dispatcher.sender.follow_default_order(id, session.user().name());
         let (no_touch, tracks) = (session.client.no_touch, self.tracking.tracks(id));
         let item = Item { work, version, no_touch, tracks, has_waited: false, arrived: env.now.mono };
-        if self.router.submit(id, item, transaction, bytes) {
+        if self.dispatcher.sender.submit(id, item, transaction, bytes) {
             self.sessions.schedule(id, self.out.turn());
         }
     }
 
     /// Schedules a session if its next part can be cut.
     pub(super) fn schedule(&mut self, id: SessionId) {
-        if self.router.can_cut(id) {
+        if self.dispatcher.sender.can_cut(id) {
             self.sessions.schedule(id, self.out.turn());
         }
     }
@@ -285,24 +288,24 @@ impl Gateway {
     /// Forms batches from queued work and sends them. Returns the next one for a range on this node.
     pub fn poll_request(&mut self, now: Now) -> Option<(RangeId, Request)> {
         loop {
-            let id = match self.router.pop_retry() {
+            let id = match self.dispatcher.sender.pop_retry() {
                 Some(id) => id,
                 None => self.cut_next()?,
             };
-            if let Some(request) = self.router.route(now.mono, id, &mut self.out) {
+            if let Some(request) = self.dispatcher.send(now.mono, id) {
                 return Some(request);
             }
         }
     }
 
-    /// The next session or lane with a new part.
-    fn cut_next(&mut self) -> Option<SessionId> {
+    /// The next lane with a new part.
+    fn cut_next(&mut self) -> Option<SessionLane> {
         loop {
             let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
             let id = session.id();
-            if let Some(sender) = self.router.cut(id, &mut session.transaction) {
-                if !session.client.is_half_closed || self.router.blocking_command(id).is_none() {
-                    return Some(sender);
+            if let Some(lane) = self.dispatcher.sender.cut(id, &mut session.transaction.watched) {
+                if !session.client.is_half_closed || self.dispatcher.sender.blocking_command(id).is_none() {
+                    return Some(lane);
                 }
                 self.abort([id]);
             }
@@ -312,7 +315,7 @@ impl Gateway {
     /// The commands for ranges led by this node that will be alone in their batches, if there are several such batches.
     pub fn single_commands(&self) -> impl Iterator<Item = &Command> {
         let ready = if self.sessions.ready().len() > 1 { self.sessions.ready().iter() } else { Default::default() };
-        ready.filter_map(|id| self.router.single_work(*id)).flat_map(Work::commands)
+        ready.filter_map(|id| self.dispatcher.sender.single_work(*id)).flat_map(Work::commands)
     }
 
     /// Shows a session's command to the monitors.

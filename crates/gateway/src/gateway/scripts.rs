@@ -71,7 +71,7 @@ impl Gateway {
             }
             *caller = Caller::new(options, self.subscribers()).into();
         }
-        self.router.resubmit(id, item);
+        self.dispatcher.sender.resubmit(id, item);
     }
 
     /// The script has checked the user's rights already.

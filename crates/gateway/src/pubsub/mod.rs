@@ -13,7 +13,7 @@
 //! 1. After a client's subscription is confirmed, it receives every later message, from any node. So it is confirmed
 //!    only when every connected node knows of it, or after [`ACK_TIMEOUT`] if a node is stalled.
 //! 2. A message is published after the sender's earlier commands on the same connection are done: its receivers see their effects.
-//! 3. Messages of one sender arrive in order (see `router/fences.rs`) and at most once. They are lost if the connection between two nodes breaks, or if a
+//! 3. Messages of one sender arrive in order (see `fences.rs`) and at most once. They are lost if the connection between two nodes breaks, or if a
 //!    node receives more than it can take; then the subscribers there are disconnected as soon as it is reached again. So are clients that do not
 //!    read, at [`UNREAD_BYTES_MAX`]. Messages that a leader sends are not logged: they are lost if it steps down before their entry is applied,
 //!    except those of PUBLISH in a MULTI (see `copies.rs`).
@@ -25,7 +25,6 @@ mod peer;
 mod topic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::{Limits, Subscribed, Subscribers};
@@ -33,7 +32,7 @@ use dstore_raft::Time;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
 use dstore_wire::channels::{Cause, HEARD, Heard, Publication, Published, Wanted, Wants};
-use dstore_wire::{Outgoing, SessionId};
+use dstore_wire::{Outgoing, PerSession, SessionId};
 
 use self::copies::Copies;
 use self::peer::Peer;
@@ -41,10 +40,8 @@ pub(crate) use self::topic::{Topic, TopicKind};
 use self::topic::{matching, patterns};
 use crate::output::Outbox;
 use crate::reply::OrError;
-use crate::session::{PerSession, Session, Sessions};
+use crate::session::{Session, Sessions};
 
-/// Maximum time to wait until all nodes know of a subscription; also the time before unacknowledged subscriptions are resent.
-pub(crate) const ACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// A subscriber with more unread bytes than this is disconnected.
 const UNREAD_BYTES_MAX: usize = 32 << 20;
 /// After this many steps of matching patterns with channels, the next message waits for another turn. So a client with

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_wire::channels::{Cause, HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
 
-use super::ACK_TIMEOUT;
 use super::topic::{Topic, TopicKind, matching};
 use crate::output::Outbox;
+use dstore_wire::channels::ACK_TIMEOUT;
 
 /// Maximum number of channels of which another node's clients have missed messages.
 const LOST_MAX: usize = 1000;

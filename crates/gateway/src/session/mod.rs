@@ -2,10 +2,10 @@
 //!
 //! ```text
 //!  request ──> backlog (while blocked) ──> Slot::Ready                    answered here
-//!                                     └──> Slot::Pending ──outcome──>     its work is in the router
+//!                                     └──> Slot::Pending ──outcome──>     its work is in the dispatcher
 //! ```
 //!
-//! Invariants: each pending slot belongs to one item in the router, in the same order. A reply is sent when its slot is
+//! Invariants: each pending slot belongs to one item in the dispatcher, in the same order. A reply is sent when its slot is
 //! the first.
 
 mod library;
@@ -24,9 +24,10 @@ use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
 pub(crate) use self::library::Library;
-pub(crate) use self::table::{PerSession, Sessions};
+pub(crate) use self::table::Sessions;
 pub(crate) use self::transaction::{Multi, Step, Transaction};
 pub(crate) use self::wait::Wait;
+use crate::fences::MessagePaths;
 use crate::output::{Outbox, Output};
 use crate::reply::{OrError, SYNTAX, fail};
 
@@ -240,6 +241,7 @@ pub(crate) struct Session {
     id: SessionId,
     pub(crate) client: Client,
     pub(crate) transaction: Transaction,
+    pub(crate) paths: MessagePaths,
     pub(crate) login: Login,
     /// The number of its last item that was answered, apart from those in lanes.
     pub(crate) last_answered: u64,
@@ -271,6 +273,7 @@ impl Session {
             id,
             client,
             transaction: Transaction::default(),
+            paths: MessagePaths::default(),
             login: Login::default(),
             last_answered: 0,
             user: user.clone(),
@@ -366,7 +369,7 @@ impl Session {
         self.bytes
     }
 
-    /// Approximate memory of its requests, replies and transaction, with `queued` items in the router.
+    /// Approximate memory of its requests, replies and transaction, with `queued` items in the dispatcher.
     pub(crate) fn memory_bytes(&self, queued: usize) -> usize {
         let waiting = self.slots.len() + self.backlog.len() + queued;
         self.bytes + waiting * WAITING_OVERHEAD_BYTES + self.transaction.memory_bytes()

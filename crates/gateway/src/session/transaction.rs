@@ -1,6 +1,7 @@
 //! [`Transaction`]: the commands that a session has queued since MULTI, and the keys that it watches.
 
 use bytes::Bytes;
+use dstore_dispatch::Watches;
 use dstore_resp::{ARG_OVERHEAD_BYTES, CommandId, CommandSpec, Reply};
 use dstore_wire::{Command, Done, Watched, Work, bytes_of};
 
@@ -74,7 +75,7 @@ pub(crate) struct Transaction {
     /// Incremented by each transaction and UNWATCH, so that keys watched earlier do not affect later transactions.
     number: u64,
     /// Watched keys, each with the number of its transaction.
-    watched: Vec<(u64, Watched)>,
+    pub(crate) watched: Watches,
     /// WATCH commands without a reply yet.
     watches_pending: usize,
 }
@@ -188,15 +189,6 @@ impl Transaction {
     pub(crate) fn unwatch(&mut self) {
         self.watched.retain(|(of, _)| *of != self.number);
         self.number += 1;
-    }
-
-    pub(crate) fn has_watched(&self, number: u64) -> bool {
-        self.watched.iter().any(|(of, _)| *of == number)
-    }
-
-    /// Removes the keys watched for a transaction that is being sent.
-    pub(crate) fn take_watched(&mut self, number: u64) -> Vec<Watched> {
-        self.watched.extract_if(.., |(of, _)| *of == number).map(|(_, watched)| watched).collect()
     }
 
     pub(super) fn memory_bytes(&self) -> usize {

@@ -23,8 +23,6 @@ pub(crate) struct Wait {
     until: Time,
     /// Set when everything before the WAIT is answered: the last question to leaders until then.
     since: Option<u64>,
-    /// Whether there were several ranges then. With one, questions have other numbers.
-    is_cut: bool,
     /// The last log entry of each range, as first known after that.
     targets: BTreeMap<RangeId, u64>,
     /// Set by CLIENT UNBLOCK: whether the reply is an error.
@@ -44,7 +42,7 @@ impl Wait {
         };
         let timeout = milliseconds(&args[args.len() - 1])?;
         let until = if timeout.is_zero() { Time::FAR_FUTURE } else { now + timeout };
-        Ok(Wait { command, replicas, until, since: None, is_cut: false, targets: BTreeMap::new(), interrupted: None })
+        Ok(Wait { command, replicas, until, since: None, targets: BTreeMap::new(), interrupted: None })
     }
 
     /// False if it was interrupted before.
@@ -59,20 +57,19 @@ impl Wait {
         &mut self,
         env: Env<'_>,
         ranges: &[RangeId],
-        replication: impl Fn(RangeId) -> Replication,
+        last_question: u64,
+        replication: impl Fn(RangeId) -> (Replication, Option<u64>),
         is_first: bool,
     ) -> Result<Reply, Time> {
         if let Some(with_error) = self.interrupted {
             return Ok(if with_error { Reply::error(UNBLOCKED) } else { self.reply(env, ranges, 0) });
         }
-        if is_first && (self.since.is_none() || self.is_cut != (ranges.len() > 1)) {
-            self.since = Some(ranges.first().map_or(0, |range| replication(*range).last_question));
-            self.is_cut = ranges.len() > 1;
+        if is_first {
+            self.since.get_or_insert(last_question);
         }
         let reached = ranges.iter().map(|range| self.reached(*range, replication(*range))).min().unwrap_or(0);
-        // An older leader of the only range does not tell how far its followers are.
-        let learns =
-            self.is_cut || !env.node.lacks_redis_8() || ranges.iter().all(|it| replication(*it).matched.is_some());
+        // An older leader  does not tell how far its followers are.
+        let learns = !env.node.lacks_redis_8() || ranges.iter().all(|it| replication(*it).0.matched.is_some());
         if self.until <= env.now.mono || (self.since.is_some() && (reached >= self.replicas || !learns)) {
             return Ok(self.reply(env, ranges, reached));
         }
@@ -80,7 +77,8 @@ impl Wait {
     }
 
     /// The replicas of a range that are known to have everything before the WAIT.
-    fn reached(&mut self, range: RangeId, Replication { majority, last, matched, answers, .. }: Replication) -> u64 {
+    fn reached(&mut self, range: RangeId, (replication, answers): (Replication, Option<u64>)) -> u64 {
+        let Replication { majority, last, matched, .. } = replication;
         let is_recent = self.since.is_some_and(|since| answers.is_none_or(|question| question > since));
         let Some(matched) = matched.filter(|_| is_recent) else { return majority };
         // A new leader's log may be shorter.

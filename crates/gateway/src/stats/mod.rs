@@ -195,8 +195,8 @@ impl Stats {
     }
 
     /// The figures for an INFO or MEMORY of `asker`.
-    pub(crate) fn report<'a>(&self, clients: Clients<'_>, settings: &'a Settings, asker: SessionId) -> ClientStats<'a> {
-        let Clients { sessions, router, pubsub, tracking, .. } = clients;
+    pub(crate) fn report<'a>(&self, clients: Clients<'a>, settings: &'a Settings, asker: SessionId) -> ClientStats<'a> {
+        let Clients { sessions, dispatcher, pubsub, tracking, .. } = clients;
         let Counters { totals, ref calls, per_second, traffic_per_second, .. } = self.counters;
         ClientStats {
             facts: settings.info(),
@@ -215,7 +215,8 @@ impl Stats {
             channels: pubsub.counts(),
             tracking: tracking.counts(),
             client_bytes: sessions.iter().map(|session| session.waiting_bytes() + size_of::<Session>()).sum(),
-            waiting_bytes: router.waiting_bytes(),
+            waiting_bytes: dispatcher.sender.waiting_bytes(),
+            dispatcher,
             counts: totals,
             per_second,
             traffic_per_second,

@@ -25,7 +25,7 @@ use dstore_resp::{CommandFlags, Group, ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_storage::layout::key;
 use dstore_wire::channels::Redirected;
-use dstore_wire::{Command, Done, Item, Origin, SessionId, Touched, Tracks, planted};
+use dstore_wire::{Command, Done, Item, Origin, PerSession, SessionId, Touched, Tracks, planted};
 
 use self::keys::TrackedKeys;
 use self::moves::BlockedMoves;
@@ -36,7 +36,7 @@ use self::scripts::{Reads, RunningScripts};
 use crate::output::{Outbox, Output};
 use crate::pubsub::{PubSub, Topic, TopicKind};
 use crate::reply::{OrError, either, error_text, fail};
-use crate::session::{Invalidation, PerSession, Session, Sessions};
+use crate::session::{Invalidation, Session, Sessions};
 use crate::settings::Settings;
 
 /// The channel for invalidations to RESP2 clients.

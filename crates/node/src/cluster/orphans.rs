@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use dstore_range::SYSTEM_RANGE;
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::Engine;
 use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
 
@@ -29,15 +29,15 @@ impl Controller {
         ranges: &Ranges<impl Engine>,
         out: &mut Outbox,
     ) -> Result<bool, NodeError> {
-        let Some(record) = self.membership.registry().get(id.node) else {
-            let unknown_s = *self.unknown_coordinators.0.entry(id.node).or_default();
-            return Ok(unknown_s >= UNKNOWN_S_MIN && !ranges.has_member(SYSTEM_RANGE, id.node));
+        let Some(record) = self.membership.registry().get(id.node.0) else {
+            let unknown_s = *self.unknown_coordinators.0.entry(id.node.0).or_default();
+            return Ok(unknown_s >= UNKNOWN_S_MIN && !ranges.has_member(SYSTEM_RANGE, id.node.0));
         };
-        if record.incarnation > id.incarnation || !record.is_removed() {
-            return Ok(record.incarnation > id.incarnation);
+        if record.incarnation > id.incarnation.0 || !record.is_removed() {
+            return Ok(record.incarnation > id.incarnation.0);
         }
-        let parts = parties.iter().map(|party| RangeId(party.range)).filter(|range| !ranges.is_gone(*range));
-        Ok(self.membership.ranges_to_leave(id.node, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
+        let parts = parties.iter().map(|party| party.range).filter(|range| !ranges.is_gone(*range));
+        Ok(self.membership.ranges_to_leave(id.node.0, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
     }
 
     /// Runs once a second.

@@ -188,7 +188,7 @@ impl Placement {
         }
 
         for record in removed.filter(|record| is_long_gone(now, record)) {
-            ranges.get_mut(range).map_or(Ok(()), |replica| replica.forget_node(now, record.node))?;
+            ranges.get_mut(range).map_or(Ok(()), |replica| replica.forget_node(now, NodeId(record.node)))?;
         }
         Ok(())
     }

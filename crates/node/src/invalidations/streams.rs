@@ -221,7 +221,7 @@ impl Streams {
 /// A key, and the connection of the node `me` that has changed it.
 pub(crate) fn with_writer(me: NodeId, ChangedKey { key, writer }: ChangedKey) -> (Bytes, Option<Origin>) {
     match writer[..] {
-        [incarnation, connection] => (key, Some(Origin { node: me.0, incarnation, connection })),
+        [incarnation, connection] => (key, Some(Origin::from_numbers(me.0, incarnation, connection))),
         _ => (key, None),
     }
 }

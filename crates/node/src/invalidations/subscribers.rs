@@ -118,7 +118,7 @@ impl Subscribers {
         out: &mut Outbox,
     ) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
-            let own = all.iter().filter(|(_, writer)| writer.node == node.0);
+            let own = all.iter().filter(|(_, writer)| writer.node == *node);
             if (1..=MESSAGE_BYTES_MAX).contains(&own.clone().map(|(key, _)| bytes_of(key)).sum()) {
                 let keys = own.map(|(key, writer)| changed_key(*node, key, Some(*writer))).collect();
                 let writers = Some(Writers { range: range.0, term: entry.term.0, index: entry.index.0, keys });
@@ -174,6 +174,6 @@ fn bytes_of(key: &Bytes) -> usize {
 
 /// A node hears only of its own connections.
 fn changed_key(to: NodeId, key: &Bytes, writer: Option<Origin>) -> ChangedKey {
-    let writer = writer.filter(|writer| writer.node == to.0).map(|it| vec![it.incarnation, it.connection]);
+    let writer = writer.filter(|writer| writer.node == to).map(|it| vec![it.incarnation.0, it.lane.encode()]);
     ChangedKey { key: key.clone(), writer: writer.unwrap_or_default() }
 }

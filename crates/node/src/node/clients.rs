@@ -52,14 +52,12 @@ impl<E: Engine> Node<E> {
     /// The client has closed its sending side, behind requests that are not read yet.
     pub fn announce_end_of_input(&mut self, id: SessionId) {
         self.gateway.announce_end_of_input(id);
-        self.transactions.coordinator.note_end_of_input(id.client());
         self.drain_gateway(self.now);
     }
 
     /// The client has closed its sending side, and all its requests were read.
     pub fn end_of_input(&mut self, id: SessionId) {
         self.gateway.end_of_input(id);
-        self.transactions.coordinator.note_end_of_input(id.client());
         self.drain_gateway(self.now);
     }
 
@@ -106,7 +104,7 @@ impl<E: Engine> Node<E> {
     /// Whether the leaders on this node take no further work. With cuts, the gateway's requests do not count: they may wait for another
     /// leader, whose own wait for this one.
     pub(super) fn are_leaders_congested(&self) -> bool {
-        if self.transactions.has_cuts() { self.ranges.is_congested() } else { self.is_congested() }
+        if self.ranges.is_cut() { self.ranges.is_congested() } else { self.is_congested() }
     }
 
     /// The memory of replies.

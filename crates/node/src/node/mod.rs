@@ -5,12 +5,10 @@ macro_rules! at {
     ($node:ident, $now:expr) => {
         dstore_gateway::Env {
             now: $now,
-            node: &crate::node::NodeView {
+            node: &crate::status::view::NodeView {
                 ranges: &$node.ranges,
                 cluster: &$node.cluster,
                 process: &$node.process,
-                coordinator: &$node.transactions.coordinator,
-                drafts: &$node.transactions.drafts,
             },
         }
     };
@@ -28,16 +26,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, WriteBufferLimits};
-use dstore_gateway::{BackupStep, Gateway, GatewayParts, Notice, ServerInfo};
+use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
+use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
 use dstore_range::{Event, HOMES, LEVEL, NodePool, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
 use dstore_wire::messages::NodeRecord;
-use dstore_wire::{
-    COORDINATOR, Done, Executed, NodeLimits, Now, Origin, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId,
-};
+use dstore_wire::{Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget, ReplyTo, Request, SessionId};
 
 use crate::NodeError;
 use crate::answers::{Answers, Notes};
@@ -46,15 +43,13 @@ use crate::cluster::Controller;
 use crate::cluster::membership::{Member, Membership};
 use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::cluster::traffic::Totals;
-use crate::directory::Directory;
 use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
+use crate::job::ReadDone;
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources, libraries};
-use crate::status::view::NodeView;
-use crate::transactions::{ForNode, Transactions};
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -104,9 +99,9 @@ pub struct NodeParts<E> {
 pub struct Node<E> {
     gateway: Gateway,
     ranges: Ranges<E>,
-    transactions: Transactions,
+
     cluster: Controller,
-    directory: Directory,
+
     subscribers: Subscribers,
     streams: Streams,
     backups: Backups,
@@ -157,16 +152,16 @@ impl<E: Engine> Node<E> {
         let mut outputs = Outbox::new();
         let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
         let guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
-        let spans = [(Bytes::new(), USER_RANGE)].into();
+        let dispatcher = Dispatcher::new(identity, USER_RANGE, &limits, &ranges.resources().pool, !seed);
         let mut cluster = Controller::open(membership, guard, voters, &ranges, &mut outputs)?;
         cluster.health.update_verdicts(now, &mut ranges);
         Ok(Node {
             cluster,
-            transactions: Transactions::new(ranges.resources()),
+
             answers: Answers::new(identity, &limits, replies.clone()),
-            gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, spans }, now),
+            gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, dispatcher }, now),
             ranges,
-            directory: Directory::default(),
+
             subscribers: Subscribers::default(),
             streams: Streams::default(),
             backups: Backups::default(),
@@ -198,14 +193,15 @@ impl<E: Engine> Node<E> {
             while let Some((range, request)) = self.gateway.poll_request(now) {
                 self.submit(now, range, request)?;
             }
+            self.drain_transactions(now)?;
             for range in self.ranges.end_turn(now)? {
                 self.drain_range(now, range);
                 self.update_route(now, range);
             }
             self.follow_ranges(now)?;
-            self.transactions.take_answers(now.mono);
+            self.gateway.dispatcher.take_answers(now.mono);
             self.drain_transactions(now)?;
-            while self.transactions.coordinator.begin_batches(now.mono, self.cluster.level() >= HOMES) {
+            while self.gateway.dispatcher.begin_batches(now.mono, self.cluster.level() >= HOMES) {
                 self.drain_transactions(now)?;
             }
             let has_more = self.gateway.end_turn(at!(self, now));
@@ -218,7 +214,7 @@ impl<E: Engine> Node<E> {
                 break;
             }
         }
-        self.transactions.send(&mut self.outputs);
+        self.gateway.dispatcher.end_turn(&mut self.outputs);
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
@@ -237,21 +233,16 @@ impl<E: Engine> Node<E> {
         self.process.take_failure()
     }
 
-    /// Passes a request to a range of this node, or to its coordinator.
+    /// Passes a request to a range of this node.
     fn submit(&mut self, now: Now, range: RangeId, request: Request) -> Result<(), NodeError> {
-        let stamp = self.gateway.stamp();
+        let stamp = self.gateway.dispatcher.sender.stamp();
         match self.ranges.get_mut(range) {
             Some(replica) => {
                 if stamp > 0 && request.batch.writes() {
                     replica.pass_stamp(now, stamp);
-                    self.transactions.drafts.pass_stamp(stamp);
+                    self.gateway.dispatcher.pass_stamp(stamp);
                 }
                 replica.handle_request(now, request)?;
-            }
-            None if range == COORDINATOR => {
-                self.transactions.drafts.pass_stamp(stamp);
-                self.transactions.coordinator.handle_request(now.mono, request);
-                return self.drain_transactions(now);
             }
             None => self.deliver_outcome(now, request.reply_to, request.batch.first, Err(Refused::NotLeader)),
         }
@@ -263,11 +254,11 @@ impl<E: Engine> Node<E> {
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
         let mut applied = 0;
-        if self.transactions.has_cuts()
+        if self.ranges.is_cut()
             && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
         {
             applied = replica.applied().stamp.as_u64();
-            self.gateway.note_stamp(applied);
+            self.gateway.dispatcher.sender.note_stamp(applied);
         }
         let mut notes = Notes::default();
         while let Some(output) = self.ranges.poll_output(range) {
@@ -277,7 +268,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Guest(guest) => {
-                    self.transactions.coordinator.handle_guest(now.mono, range, *guest);
+                    self.gateway.dispatcher.handle_guest(now.mono, range, *guest);
                     continue;
                 }
                 FromRange::Event(event) => {
@@ -289,12 +280,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromRange::Answer(to, answer) => {
-                    self.transactions.answer(
-                        to,
-                        Answer { applied, ..*answer },
-                        self.gateway.stamp(),
-                        &mut self.outputs,
-                    );
+                    self.gateway.dispatcher.handle_answer(to, Answer { applied, ..*answer }, &mut self.outputs);
                     continue;
                 }
                 FromRange::Overdue(overdue) => {
@@ -305,7 +291,7 @@ impl<E: Engine> Node<E> {
                             self.process.fail(error);
                             false
                         });
-                    self.transactions.coordinator.recover(now.mono, overdue, is_orphan);
+                    self.gateway.dispatcher.recover(now.mono, overdue, is_orphan);
                     continue;
                 }
                 FromRange::Write { ticket, ops } => Output::Write { range, ticket, ops },
@@ -317,7 +303,7 @@ impl<E: Engine> Node<E> {
                 }
                 FromRange::Read(reading) => {
                     self.ranges.begin_job(range);
-                    Output::Read(reading)
+                    Output::Read(reading.map(ReadDone::Range))
                 }
             };
             self.outputs.push_back(output);
@@ -325,21 +311,28 @@ impl<E: Engine> Node<E> {
     }
 
     /// Carries out the work of this node's transactions, and passes their outcomes to the gateway.
+    #[inline]
     fn drain_transactions(&mut self, now: Now) -> Result<(), NodeError> {
+        if self.gateway.dispatcher.is_idle() { Ok(()) } else { self.poll_dispatcher(now) }
+    }
+
+    fn poll_dispatcher(&mut self, now: Now) -> Result<(), NodeError> {
         let mut notes = Notes::default();
-        while let Some(news) = self.transactions.poll(now, &mut self.ranges, &mut self.outputs)? {
-            match news {
-                ForNode::Outcome(outcome) => self.pass_outcome(now, outcome, &mut notes),
-                ForNode::Asked(range) => {
-                    let count = self.transactions.answer_count();
+        while let Some(event) = self.gateway.dispatcher.poll(now, &mut self.ranges, &mut self.outputs)? {
+            match event {
+                FromDispatcher::Outcome(outcome) => self.pass_outcome(now, outcome, &mut notes),
+                FromDispatcher::Asked(range) => {
+                    let count = self.gateway.dispatcher.answer_count();
                     self.drain_range(now, range);
-                    self.transactions.take_answers_behind(now.mono, count);
+                    self.gateway.dispatcher.take_answers_behind(now.mono, count);
                 }
-                ForNode::Point(connection) => self.backups.freeze(connection, &self.ranges),
-                ForNode::PointOf { node, connection, range } => {
-                    self.backups.keep(node, connection, FrozenRange::of(&self.ranges, range))
+                FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
+                FromDispatcher::PointOf(origin, range) => {
+                    self.backups.keep(origin.node.0, origin.lane.client(), FrozenRange::of(&self.ranges, range))
                 }
-                ForNode::Told(told) => notes.keep(told).into_iter().for_each(|told| self.tell(now, COORDINATOR, told)),
+                FromDispatcher::Told(told) => {
+                    notes.keep(told).into_iter().for_each(|told| self.tell_clients(now, told))
+                }
             }
         }
         Ok(())
@@ -356,8 +349,10 @@ impl<E: Engine> Node<E> {
 
     fn answer_peer(&mut self, now: Now, (request, fetches): (RequestId, bool), outcome: Outcome, notes: &mut Notes) {
         let answer = self.answers.encode(now.mono, outcome, std::mem::take(notes), fetches);
-        self.outputs
-            .push_back(Output::Answer { request, result: Ok(Executed::with_stamp(answer, self.gateway.stamp())) });
+        self.outputs.push_back(Output::Answer {
+            request,
+            result: Ok(Executed::with_stamp(answer, self.gateway.dispatcher.sender.stamp())),
+        });
     }
 
     fn deliver_outcome(&mut self, now: Now, reply_to: ReplyTo, first: u64, result: Result<Vec<Done>, Refused>) {
@@ -388,12 +383,6 @@ impl<E: Engine> Node<E> {
                     self.handle_operator_request(now, session, request);
                     continue;
                 }
-                FromGateway::Notice(range, notice) => {
-                    if let Err(error) = self.notify_range(now, self.ranges.me().0, range, notice) {
-                        self.process.fail(error);
-                    }
-                    continue;
-                }
                 FromGateway::Limits(limits) => {
                     self.ranges.set_command_limits(&limits);
                     continue;
@@ -401,10 +390,6 @@ impl<E: Engine> Node<E> {
                 FromGateway::ReportChanges(wanted) => {
                     self.streams.set_wanted(now.mono, wanted);
                     self.follow_changes(now, false);
-                    continue;
-                }
-                FromGateway::AskForFollowers => {
-                    self.transactions.coordinator.ask_for_followers(now.mono);
                     continue;
                 }
                 FromGateway::ResetStats => {
@@ -415,36 +400,11 @@ impl<E: Engine> Node<E> {
             };
             self.outputs.push_back(output);
         }
-    }
-
-    /// Passes a gateway's notice about its clients to a range.
-    fn notify_range(&mut self, now: Now, node: u64, range: RangeId, notice: Notice) -> Result<(), NodeError> {
-        let me = self.ranges.me().0;
-        let replica = self.ranges.get_mut(range).filter(|_| range != SYSTEM_RANGE);
-        let (coordinator, is_own) = (&mut self.transactions.coordinator, range == COORDINATOR && node == me);
-        match (replica, notice) {
-            (Some(replica), Notice::Leave(origin)) => {
-                replica.leave(origin);
-                coordinator.leave(now.mono, origin.connection);
-                coordinator.dismiss(now.mono, origin);
-            }
-            (Some(replica), Notice::Unblock(unblock)) => {
-                replica.unblock(now, node, &unblock);
-                coordinator.unblock(now.mono, (node, unblock.connection), unblock.with_error);
-            }
-            (Some(replica), Notice::Forget(forget)) => {
-                replica.forget(now, node, &forget)?;
-                for &connection in &forget.connections {
-                    coordinator.dismiss(now.mono, Origin { node, incarnation: forget.incarnation, connection });
-                }
-            }
-            (None, Notice::Leave(origin)) if is_own => coordinator.leave(now.mono, origin.connection),
-            (None, Notice::Unblock(unblock)) if is_own => {
-                coordinator.unblock(now.mono, (node, unblock.connection), unblock.with_error)
-            }
-            (None, _) => {}
+        if self.gateway.dispatcher.has_sent()
+            && let Err(error) = self.gateway.dispatcher.flush(now, &mut self.ranges, &mut self.outputs)
+        {
+            self.process.fail(error);
         }
-        Ok(())
     }
 
     /// Carries out a step of a client's backup.
@@ -467,7 +427,7 @@ impl<E: Engine> Node<E> {
             }
             self.drain_range(now, range);
         }
-        self.transactions.coordinator.handle_timeout(now.mono);
+
         self.gateway.handle_timeout(at!(self, now));
         if let Some(changes) = self.streams.take_overdue(now.mono) {
             self.gateway.hear_changes(changes);
@@ -482,10 +442,10 @@ impl<E: Engine> Node<E> {
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
             self.gateway.tick(at!(self, now));
-            self.transactions.tick(now, &mut self.ranges);
+            self.gateway.dispatcher.renew_tickets(now, &mut self.ranges);
             self.cluster.report_databases(now.mono, &self.gateway.counts().lookups, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
-            let crossings = self.transactions.coordinator.take_crossings();
+            let crossings = self.gateway.dispatcher.take_crossings();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);
             self.tick_invalidations(now);
             self.tick_outages(now);
@@ -500,7 +460,6 @@ impl<E: Engine> Node<E> {
         self.gateway
             .poll_timeout(now)
             .min(self.ranges.poll_timeout(now.mono))
-            .min(self.transactions.poll_timeout(now.mono))
             .min(self.cluster.rollback.deadline().map_or(TICK_INTERVAL, |deadline| deadline.since(now.mono)))
             .min(TICK_INTERVAL)
     }
@@ -519,6 +478,5 @@ impl<E: Engine> Node<E> {
         if bug == dstore_wire::Planted::RefoundDroppedRange {
             self.ranges.refound(self.now, self.cluster.founders());
         }
-        self.transactions.coordinator.plant(bug);
     }
 }

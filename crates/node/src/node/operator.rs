@@ -70,7 +70,7 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a client's KV.SHARDING, or passes it on to the system range's leader.
     pub(super) fn handle_operator_request(&mut self, now: Now, session: SessionId, request: OperatorRequest) {
-        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.transactions.has_cuts();
+        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.ranges.is_cut();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
             (_, OperatorRequest::Administer(request)) => return self.relay(now, session, request),
             (_, OperatorRequest::Crossings) => Ok(self.list_crossings()),
@@ -200,19 +200,13 @@ impl<E: Engine> Node<E> {
     }
 
     fn view(&self) -> NodeView<'_, E> {
-        NodeView {
-            ranges: &self.ranges,
-            cluster: &self.cluster,
-            process: &self.process,
-            coordinator: &self.transactions.coordinator,
-            drafts: &self.transactions.drafts,
-        }
+        NodeView { ranges: &self.ranges, cluster: &self.cluster, process: &self.process }
     }
 
     /// The node's current status.
     pub fn status(&self) -> Result<NodeStatus, NodeError> {
         let ClientCounts { connections, commands, errors, lookups, .. } = self.gateway.counts();
-        let status = self.view().status(self.now, &lookups, &Totals::of(&self.ranges)?)?;
+        let status = self.view().status(&self.gateway.dispatcher, self.now, &lookups, &Totals::of(&self.ranges)?)?;
         let stats = Stats { connections, commands, errors, ..status.stats };
         let (requests_held, clients) = (self.gateway.requests_held(), self.gateway.clients());
         let are_users_unconfirmed = self.gateway.are_users_unconfirmed(self.now);

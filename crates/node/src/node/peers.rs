@@ -3,13 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_gateway::Notice;
+use dstore_dispatch::Notice;
 use dstore_raft::Body;
 use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
 use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
-use dstore_transaction::messages::Envelope;
 use dstore_wire::channels::CLIENTS;
 use dstore_wire::databases::DATABASE_REPORT;
 use dstore_wire::eviction::USES;
@@ -20,7 +19,7 @@ use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
-use dstore_wire::{Execute, Executed, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
+use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
 use prost::Message as _;
 
 use super::Node;
@@ -74,29 +73,42 @@ impl<E: Engine> Node<E> {
                 if let Ok(sum) = messages::Sum::decode(body)
                     && let Some(replica) = self.ranges.get_mut(RangeId(sum.range))
                 {
-                    replica.note_sum(from.0, &sum);
+                    replica.note_sum(from, &sum);
                 }
             }
             number if number == messages::UNBLOCK.number => {
                 if let Ok(unblock) = messages::Unblock::decode(body) {
-                    self.notify_range(now, from.0, RangeId(unblock.range), Notice::Unblock(unblock))?;
+                    let notice =
+                        Notice::Unblock { lane: LaneId::decode(unblock.connection), with_error: unblock.with_error };
+                    self.gateway.dispatcher.handle_notice(
+                        now,
+                        from,
+                        RangeId(unblock.range),
+                        &notice,
+                        &mut self.ranges,
+                    )?;
                 }
             }
             number if number == messages::FORGET.number => {
                 if let Ok(forget) = messages::Forget::decode(body)
                     && forget.is_own(peer)
                 {
-                    self.notify_range(now, from.0, RangeId(forget.range), Notice::Forget(forget))?;
+                    let (range, notice) = (RangeId(forget.range), Notice::Forget(forget));
+                    self.gateway.dispatcher.handle_notice(now, from, range, &notice, &mut self.ranges)?;
                 }
             }
             messages::TRANSACT => {
-                let envelope: Envelope = decode(body);
-                self.gateway.note_stamp(envelope.stamp);
-                self.transactions.handle_envelope(now, from.0, envelope, &mut self.ranges)?;
+                self.gateway.dispatcher.handle_envelope(
+                    now,
+                    from,
+                    decode(body),
+                    &mut self.ranges,
+                    &mut self.outputs,
+                )?;
             }
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
             number if number == INTEREST.number => self.backups.handle_interest(now.mono, from.0, &decode(body)),
-            number if number == WORKING.number => self.gateway.handle_working(now, &decode(body)),
+            number if number == WORKING.number => self.gateway.dispatcher.sender.prolong(now.mono, &decode(body)),
             number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
             _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
             _ => self.handle_placement(now, peer, method, body)?,
@@ -166,8 +178,8 @@ impl<E: Engine> Node<E> {
     fn handle_awaited(&mut self, now: Now, from: NodeId, awaited: &Awaited) {
         self.answers.renew(now.mono, from.0, awaited);
         let Some(replica) = self.ranges.get_mut(RangeId(awaited.range)) else { return };
-        replica.renew(now, from.0, awaited);
-        let working = replica.working_on(now, from.0, awaited);
+        replica.renew(now, from, awaited);
+        let working = replica.working_on(now, from, awaited);
         if !working.connections.is_empty() {
             let body = working.encode_to_vec().into();
             self.outputs.push_back(Output::Send { to: from, method: WORKING.number, body });
@@ -262,9 +274,9 @@ impl<E: Engine> Node<E> {
             if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
                     replica.pass_stamp(now, stamp);
-                    self.transactions.drafts.pass_stamp(stamp);
+                    self.gateway.dispatcher.pass_stamp(stamp);
                 }
-                let origin = Origin { node: from.node.0, incarnation, connection };
+                let origin = Origin::from_numbers(from.node.0, incarnation, connection);
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
                 let way = if is_for_home { Way::ToHome } else { Way::Direct };
                 let asked = Request { reply_to, origin, is_remembered: true, way, batch };
@@ -293,6 +305,10 @@ impl<E: Engine> Node<E> {
         match Caller::of(token) {
             Caller::Gateway(call) => {
                 self.gateway.handle_reply(at!(self, now), call, result);
+                self.drain_gateway(now);
+            }
+            Caller::Dispatcher(call) => {
+                self.gateway.handle_leader_reply(at!(self, now), call, result);
                 self.drain_gateway(now);
             }
             Caller::Operator(call) => {

@@ -1,6 +1,6 @@
-//! Keeps gateway and coordinator informed: which range has which keys, who leads it, and where its changed keys come from.
+//! Keeps the range cache current: which range has which keys, who leads it, and where its changed keys come from.
 
-use dstore_gateway::Route;
+use dstore_dispatch::Route;
 use dstore_range::{ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE, Shape};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
@@ -21,56 +21,58 @@ impl<E: Engine> Node<E> {
         }
         let local = self.ranges.local(range);
         let leader = local.map_or_else(|| self.ranges.leadership(range), |replica| replica.leader());
-        let (leader, is_served_here) =
-            (leader.map(|(node, term)| (node.0, term)), local.is_some_and(|it| it.serving().is_some()));
+        let is_served_here = local.is_some_and(|it| it.serving().is_some());
         if !self.ranges.is_cut() {
             return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
         self.subscribers.note_cut();
         if let Some(Shape { span, generation, .. }) = self.ranges.shape(range) {
-            self.directory.learn(range, (&span.start, &span.end), *generation);
+            self.gateway.dispatcher.sender.ranges_mut().learn(range, (&span.start, &span.end), *generation);
         }
-        let generation = self.directory.generation(range);
-        let remote = if local.is_none() { self.directory.span(range) } else { None };
+        let generation = self.gateway.dispatcher.ranges().generation(range);
+        let remote = if local.is_none() { self.gateway.dispatcher.ranges().span(range) } else { None };
         if dstore_wire::planted!(self.streams, NeverForgetLeader)
             && leader.is_none()
-            && self.transactions.coordinator.leader(range).is_some()
+            && self.gateway.dispatcher.ranges().leader(range).is_some()
         {
             return;
         }
         let is_known = local.is_some() || remote.is_some();
         let is_down = is_known && leader.is_none() && self.ranges.is_down(range);
-        self.transactions.coordinator.set_down(range, is_down);
+
         if is_known {
             let is_served_here = is_served_here && local.is_some_and(|replica| replica.generation() >= generation);
-            let route = Route { leader, is_served_here, is_remote: local.is_none(), is_down, generation };
+            let route = Route { leader, is_served_here, is_remote: local.is_none(), is_down };
             self.set_route(now, range, route);
         }
         match (self.ranges.local(range), &remote) {
             (Some(replica), _) => {
-                self.transactions.note_replica(now.mono, replica);
+                if let Some(span) = replica.span() {
+                    self.gateway.dispatcher.set_state(now.mono, range, span, Some(replica.applied().stamp));
+                }
                 self.cluster.gossip.note_replica(replica, &self.ranges);
             }
-            (None, Some(span)) => self.transactions.note_remote(now.mono, range, span, leader),
-            (None, None) => self.transactions.coordinator.remove_replica(now.mono, range),
+            (None, Some(span)) => self.gateway.dispatcher.set_state(now.mono, range, span, None),
+            (None, None) => self.gateway.dispatcher.forget(now.mono, range),
         }
-        let all = range != LIBRARY_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
+        let all = range != LIBRARY_RANGE
+            && self.streams.set_source(now.mono, range, remote.map(|_| leader.map(|(node, term)| (node.0, term))));
         self.drop_caches_if(all);
     }
 
     /// Once a second: passes on which ranges are down, and hands over those that this node cannot serve.
     pub(super) fn tick_outages(&mut self, now: Now) {
         let hears_majority = libraries::hears_majority(now.mono, &self.ranges);
-        self.transactions.coordinator.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
+        self.gateway.dispatcher.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
         self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
         libraries::tick(now, &mut self.ranges);
     }
 
     fn set_route(&mut self, now: Now, range: RangeId, route: Route) {
-        let before = self.gateway.set_route(now, range, route).leader;
+        let before = self.gateway.dispatcher.set_route(now.mono, range, route).leader;
         match route.leader {
             _ if route.leader == before => {}
-            Some((leader, _)) if leader == self.ranges.me().0 => self.subscribers.note_office(now.mono),
+            Some((leader, _)) if leader == self.ranges.me() => self.subscribers.note_office(now.mono),
             Some(_) => {}
             // Without a leader, a replica may miss changes.
             None => {
@@ -92,13 +94,13 @@ impl<E: Engine> Node<E> {
     pub(super) fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
         if self.cluster.refresh_ranges(now, &mut self.ranges, &mut self.outputs)? {
             for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
-                self.directory.learn(*range, (start, end), *generation);
+                self.gateway.dispatcher.sender.ranges_mut().learn(*range, (start, end), *generation);
             }
         }
-        while let Some(changed) = self.directory.take_changed() {
+        while let Some(changed) = self.gateway.dispatcher.sender.ranges_mut().take_changed() {
             // The generations first: a batch must not reach a range that lacks the records of one that it has absorbed.
             changed.into_iter().for_each(|range| self.update_route(now, range));
-            self.gateway.set_ranges(now, self.directory.starts());
+            self.gateway.dispatcher.sender.follow_ranges(now.mono);
         }
         self.cluster.follow_plan(now, &mut self.ranges)
     }
@@ -117,15 +119,21 @@ impl<E: Engine> Node<E> {
         self.drop_caches_if(all);
     }
 
-    /// Passes on what a range or the coordinator tells: to the gateway, or to those of other nodes.
+    /// Passes on what a range tells: to the gateway, or to those of other nodes.
     pub(super) fn tell(&mut self, now: Now, range: RangeId, told: Told) {
         match told {
-            Told::Applied(changes) => return self.tell_changes(now, range, changes),
+            Told::Applied(changes) => self.tell_changes(now, range, changes),
             Told::Proposed(entry, ref writers) => {
                 self.subscribers.publish_writers(range, entry, writers, &mut self.outputs)
             }
-            Told::FlushedNothing => self.subscribers.publish_flush(&mut self.outputs),
-            Told::Message(_) | Told::ScriptCalls(..) | Told::Hint(..) => {}
+            _ => self.tell_clients(now, told),
+        }
+    }
+
+    /// Passes on what a range or the dispatcher tells the clients.
+    pub(super) fn tell_clients(&mut self, now: Now, told: Told) {
+        if let Told::FlushedNothing = told {
+            self.subscribers.publish_flush(&mut self.outputs);
         }
         self.gateway.hear_range(at!(self, now), told);
     }

@@ -1,14 +1,15 @@
 //! Events from log, engine and the threads that work on them.
 
-use dstore_range::ReadDone;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, EngineError, LogIndex, RangeId};
-use dstore_wire::{COORDINATOR, Now};
+use dstore_wire::Now;
 
 use super::Node;
 use crate::NodeError;
 use crate::backup_pieces::BackupDone;
 use crate::cluster::health::Space;
+use crate::job::ReadDone;
+
 #[cfg(doc)]
 use crate::output::Output;
 
@@ -40,15 +41,19 @@ impl<E: Engine> Node<E> {
 
     /// The read that [`Output::Read`] asked for has finished or failed.
     pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
-        let range = done.range();
-        if let Some(replica) = self.ranges.end_job(range) {
-            replica.handle_read(now, done)?;
-        } else if range == COORDINATOR {
-            // The coordinator may have cancelled it.
-            self.drain_transactions(now)?;
-            self.transactions.handle_read(now, done, &mut self.ranges)?;
+        match done {
+            ReadDone::Range(done) => {
+                let range = done.range();
+                if let Some(replica) = self.ranges.end_job(range) {
+                    replica.handle_read(now, done)?;
+                }
+                self.drain_range(now, range);
+            }
+            ReadDone::Dispatcher(done) => {
+                self.drain_transactions(now)?;
+                self.gateway.dispatcher.handle_job(now, done, &mut self.ranges)?;
+            }
         }
-        self.drain_range(now, range);
         self.process.take_failure()
     }
 

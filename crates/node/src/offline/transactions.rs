@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_range::LIBRARY_RANGE;
+use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_transaction::balance_of;
@@ -113,7 +115,7 @@ impl Ledger {
 
     /// Whether the new cluster has to finish a transaction: all its parts have a record, and some are only prepared.
     fn will_commit(&self, id: [u64; 3], record: &Record) -> bool {
-        let parts = || record.part.parties.iter().map(|party| self.records.get(&(id, RangeId(party.range))));
+        let parts = || record.part.parties.iter().map(|party| self.records.get(&(id, party.range)));
         parts().all(|part| part.is_some()) && parts().flatten().any(|part| !part.is_committed)
     }
 
@@ -122,7 +124,11 @@ impl Ledger {
         let open =
             self.records.iter().filter(|((id, _), record)| !record.is_committed && self.will_commit(*id, record));
         let amounts = open.map(|(&([node, incarnation, number], range), record)| {
-            balance_of(Id { node, incarnation, number }, &record.part.parties, range)
+            balance_of(
+                Id { node: NodeId(node), incarnation: Incarnation(incarnation), number },
+                &record.part.parties,
+                range,
+            )
         });
         amounts.chain(self.balances.values().copied()).fold(0, u64::wrapping_add)
     }

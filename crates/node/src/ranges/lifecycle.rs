@@ -138,7 +138,7 @@ impl<E: Engine> Ranges<E> {
     /// Whether a range that is missing here may begin empty. After a drop, only when it is wanted again, and nothing of the old replica is left.
     pub(super) fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
         if self.described().start_of(id).is_none()
-            || self.all.len() >= REPLICAS_MAX
+            || self.all.keys().len() >= REPLICAS_MAX
             || self.has_log(id)
             || self.residence.has_jobs(id)
         {
@@ -164,7 +164,7 @@ impl<E: Engine> Ranges<E> {
     /// Whether this node has a log of a range, with or without a replica.
     pub(super) fn has_log(&self, id: RangeId) -> bool {
         let Lifecycle { unborn, doomed, retired, .. } = &self.lifecycle;
-        self.all.contains_key(&id)
+        self.all.contains(id)
             || unborn.contains_key(&id)
             || doomed.contains(&id)
             || retired.contains_key(&id)
@@ -304,10 +304,10 @@ impl<E: Engine> Ranges<E> {
             if fits && is_free && replica.is_boundary_durable() { self.split(now, id, child) } else { Ok(false) }
         } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
             let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
-            if planted!(self, AbsorbBeforeSeal) && self.all.contains_key(&right) {
+            if planted!(self, AbsorbBeforeSeal) && self.all.contains(right) {
                 return self.merge(id, right);
             }
-            let Some(replica) = self.all.get_mut(&right).map(|resident| &mut resident.range) else { return Ok(false) };
+            let Some(replica) = self.all.get_mut(right).map(|resident| &mut resident.range) else { return Ok(false) };
             if replica.applied().position.index < seal.index {
                 if replica.learn_commit(seal) {
                     mark!(SealLearned);
@@ -324,7 +324,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn split(&mut self, now: Now, parent: RangeId, child: RangeId) -> Result<bool, NodeError> {
-        if !self.all.get_mut(&parent).map_or(Ok(false), |resident| resident.range.cross_boundary())? {
+        if !self.all.get_mut(parent).map_or(Ok(false), |resident| resident.range.cross_boundary())? {
             return Ok(false);
         }
         mark!(ChildCreated);
@@ -335,7 +335,7 @@ impl<E: Engine> Ranges<E> {
         self.remove(child);
         self.lifecycle.unborn.remove(&child);
         self.add(now, child, &[], None)?;
-        let mut resident = self.all.remove(&child).expect("it was added");
+        let mut resident = self.all.remove(child).expect("it was added");
         resident.range.succeed(now.mono, &self.all[&parent].range);
         self.all.insert(child, resident);
         for (id, message) in std::mem::take(&mut self.lifecycle.early) {
@@ -347,7 +347,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn merge(&mut self, left: RangeId, right: RangeId) -> Result<bool, NodeError> {
-        let mut resident = self.all.remove(&left).expect("it is at a boundary");
+        let mut resident = self.all.remove(left).expect("it is at a boundary");
         let has_crossed = resident.range.cross_boundary()?;
         if has_crossed {
             resident.range.absorb(&self.all[&right].range);

@@ -8,7 +8,7 @@ mod residence;
 mod revival;
 mod stalls;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use dstore_range::{
 };
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, RangeId};
-use dstore_wire::{NodeLimits, Now};
+use dstore_wire::{NodeLimits, Now, PerRange};
 
 use self::leftovers::Leftovers;
 use self::libraries::Libraries;
@@ -43,8 +43,7 @@ const SLACK_PER_RANGE: Duration = Duration::from_micros(100);
 
 /// See the [module](self).
 pub(crate) struct Ranges<E> {
-    /// Boxed, so that a search among many reads few pages.
-    all: BTreeMap<RangeId, Box<Resident<E>>>,
+    all: PerRange<Resident<E>>,
     /// Ranges that were given input since they were last visited.
     touched: Vec<RangeId>,
     /// Ranges that have work in the next turn even without new input.
@@ -158,7 +157,7 @@ impl<E: Engine> Ranges<E> {
     ) -> Result<Ranges<E>, NodeError> {
         let limits = &resources.limits;
         let mut ranges = Ranges {
-            all: BTreeMap::new(),
+            all: PerRange::default(),
             touched: Vec::new(),
             put_off: BTreeSet::new(),
             summary: Summary::default(),
@@ -204,13 +203,13 @@ impl<E: Engine> Ranges<E> {
         self.planted.into_iter().for_each(|bug| range.plant(bug));
         self.all.insert(
             id,
-            Box::new(Resident {
+            Resident {
                 range,
                 is_touched: true,
                 deadline: Time::default(),
                 load: Load::default(),
                 size: PerDatabase::default(),
-            }),
+            },
         );
         self.summary.deadlines.insert((Time::default(), id));
         self.touched.push(id);
@@ -219,7 +218,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Takes a replica out of all tables.
     fn remove(&mut self, id: RangeId) -> Option<Range<E>> {
-        let Resident { range, deadline, load, size, .. } = *self.all.remove(&id)?;
+        let Resident { range, deadline, load, size, .. } = self.all.remove(id)?;
         self.summary.deadlines.remove(&(deadline, id));
         self.summary.load.replace(load, Load::default());
         self.summary.behind.remove(&id);
@@ -240,7 +239,7 @@ impl<E: Engine> Ranges<E> {
         id: RangeId,
         call: impl FnOnce(&mut Range<E>) -> Result<bool, NodeError>,
     ) -> Result<(), NodeError> {
-        if self.all.get_mut(&id).map_or(Ok(false), |resident| call(&mut resident.range))? {
+        if self.all.get_mut(id).map_or(Ok(false), |resident| call(&mut resident.range))? {
             self.get_mut(id);
         }
         Ok(())
@@ -259,12 +258,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     pub(crate) fn get(&self, id: RangeId) -> Option<&Range<E>> {
-        self.all.get(&id).map(|resident| &resident.range)
+        self.all.get(id).map(|resident| &resident.range)
     }
 
     /// A range to give input to: it is visited at the end of the turn.
     pub(crate) fn get_mut(&mut self, id: RangeId) -> Option<&mut Range<E>> {
-        let resident = self.all.get_mut(&id)?;
+        let resident = self.all.get_mut(id)?;
         if !std::mem::replace(&mut resident.is_touched, true) {
             self.touched.push(id);
         }
@@ -380,7 +379,7 @@ impl<E: Engine> Ranges<E> {
         {
             return Some(output);
         }
-        let resident = self.all.get_mut(&id)?;
+        let resident = self.all.get_mut(id)?;
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
@@ -412,7 +411,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether this node has a replica of a range, and that has had no input since its last turn.
     pub(crate) fn is_untouched(&self, id: RangeId) -> bool {
-        self.all.get(&id).is_some_and(|resident| !resident.is_touched)
+        self.all.get(id).is_some_and(|resident| !resident.is_touched)
     }
 
     /// Whether a range has work in this turn.
@@ -427,7 +426,7 @@ impl<E: Engine> Ranges<E> {
         let mut visited = std::mem::take(&mut self.touched);
         visited.sort_unstable();
         for id in &visited {
-            let Some(resident) = self.all.get_mut(id) else { continue };
+            let Some(resident) = self.all.get_mut(*id) else { continue };
             let has_more = resident.range.end_turn(now, seals)?;
             // An entry that was opened after the decision needs another one.
             let is_undecided = self.group_commit.deadline().is_none() && resident.range.uncommitted().open_entries > 0;
@@ -459,7 +458,7 @@ impl<E: Engine> Ranges<E> {
         self.writing.dedup();
         let mut sum = Uncommitted::default();
         self.writing.retain(|id| {
-            let load = self.all.get(id).map(|resident| resident.range.uncommitted()).unwrap_or_default();
+            let load = self.all.get(*id).map(|resident| resident.range.uncommitted()).unwrap_or_default();
             sum += load;
             load != Uncommitted::default()
         });
@@ -493,16 +492,16 @@ impl<E: Engine> Ranges<E> {
     /// With many ranges, rounds a deadline up, so that their heartbeats share turns and packets.
     #[inline]
     fn coalesced(&self, deadline: Time) -> Time {
-        if self.all.len() < COALESCED_RANGES_MIN {
+        if self.all.keys().len() < COALESCED_RANGES_MIN {
             return deadline;
         }
-        let slack = (SLACK_PER_RANGE * self.all.len() as u32).min(self.resources.limits.heartbeat_interval);
+        let slack = (SLACK_PER_RANGE * self.all.keys().len() as u32).min(self.resources.limits.heartbeat_interval);
         deadline.as_nanos().checked_next_multiple_of(slack.as_nanos() as u64).map_or(deadline, Time::from_nanos)
     }
 
     /// The number of replicas.
     pub(crate) fn len(&self) -> usize {
-        self.all.len()
+        self.all.keys().len()
     }
 
     /// The ranges whose deadline has passed.
@@ -530,7 +529,9 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn catch_up(&mut self) -> Result<(), NodeError> {
         for id in Vec::from_iter(self.summary.behind.iter().copied()) {
             self.get_mut(id).map_or(Ok(()), Range::apply)?;
-            self.all.entry(id).and_modify(|resident| self.summary.update(id, resident));
+            if let Some(resident) = self.all.get_mut(id) {
+                self.summary.update(id, resident);
+            }
         }
         Ok(())
     }
@@ -548,5 +549,29 @@ impl<E: Engine> Ranges<E> {
     /// Data in flight to the log and the engine, all ranges together.
     pub(crate) fn load(&self) -> Load {
         self.summary.load
+    }
+}
+
+impl<E: Engine> dstore_dispatch::LocalRanges for Ranges<E> {
+    type Engine = E;
+
+    fn replica(&mut self, id: RangeId) -> Option<&mut Range<E>> {
+        self.get_mut(id)
+    }
+
+    fn readable(&self) -> impl Iterator<Item = &Range<E>> + Clone {
+        self.locals()
+    }
+
+    fn is_merged(&self, id: RangeId) -> bool {
+        self.is_gone(id)
+    }
+
+    fn is_member(&self) -> bool {
+        self.has_member(SYSTEM_RANGE, self.me().0)
+    }
+
+    fn lags(&self) -> bool {
+        self.is_congested()
     }
 }

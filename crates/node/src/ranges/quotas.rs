@@ -155,7 +155,7 @@ impl<E: Engine> Ranges<E> {
             urgent.extend(is_misleading(told, scores_for(quota, scores), allowance.ceiling).then_some(*range));
             let replica = match allowance.bytes > 0 {
                 true => self.get_mut(*range),
-                false => self.all.get_mut(range).map(|resident| &mut resident.range),
+                false => self.all.get_mut(*range).map(|resident| &mut resident.range),
             };
             replica.into_iter().for_each(|replica| replica.allow_eviction(quota, allowance));
         }

@@ -115,7 +115,7 @@ fn collect<'a>(
     if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut()) {
         totals.take_sizes(told);
     }
-    let mut status = node.status(now, &clients.counts.lookups, &totals)?;
+    let mut status = node.status(clients.dispatcher, now, &clients.counts.lookups, &totals)?;
     for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
         if let Some(record) = node.cluster.registry().get(member.node) {
             member.client_address = record.address_for_client(true).to_owned();
@@ -141,7 +141,9 @@ fn collect<'a>(
         shared: node.shared(),
         expires: Default::default(),
         scripts: [scan(Table::Scripts)?.len(), scan(Table::Functions)?.len()],
-        transactions: status.transactions.map_or_else(Vec::new, |status| transactions::lines(node, now.mono, status)),
+        transactions: status
+            .transactions
+            .map_or_else(Vec::new, |status| transactions::lines(node, clients.dispatcher, now.mono, status)),
         status,
     })
 }
@@ -194,7 +196,7 @@ fn memory_stats(
     waiting: usize,
     clients: &ClientStats<'_>,
 ) -> Result<Reply, NodeError> {
-    let status = node.status(now, &clients.counts.lookups, &Totals::of(node.ranges)?)?;
+    let status = node.status(clients.dispatcher, now, &clients.counts.lookups, &Totals::of(node.ranges)?)?;
     let resident = status.usage.resident_bytes;
     let keys: u64 = status.keys.iter().sum();
     let data = node.ranges.engine().stats().memory_bytes;

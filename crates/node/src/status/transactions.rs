@@ -1,8 +1,9 @@
 //! Transactions across ranges in a node's status and in INFO. Neither names a key.
 
+use dstore_dispatch::{Dispatcher, OpenTransaction, TransactionCounts};
 use dstore_raft::Time;
 use dstore_storage::Engine;
-use dstore_transaction::{OpenTransaction, PreparedPart, TransactionCounts};
+use dstore_transaction::PreparedPart;
 
 use super::view::NodeView;
 
@@ -23,21 +24,27 @@ pub struct TransactionStatus {
 }
 
 /// None if the key space is not cut.
-pub(super) fn status(node: &NodeView<'_, impl Engine>) -> Option<TransactionStatus> {
+pub(super) fn status(node: &NodeView<'_, impl Engine>, dispatcher: &Dispatcher) -> Option<TransactionStatus> {
+    let open = dispatcher.open_transactions();
     node.ranges.is_cut().then(|| TransactionStatus {
-        counts: node.coordinator.counts(),
-        open: node.coordinator.open().count() as u64,
-        waiting: node.coordinator.open().filter(|open| open.awaits_hold).count() as u64,
+        counts: dispatcher.counts(),
+        open: open.len() as u64,
+        waiting: open.iter().filter(|open| open.awaits_hold).count() as u64,
         prepared: node.ranges.iter().flat_map(dstore_range::Range::prepared).count() as u64,
     })
 }
 
 /// The section of INFO. It lists the oldest first, but blocked clients last: they may wait for ever.
-pub(super) fn lines(node: &NodeView<'_, impl Engine>, now: Time, status: TransactionStatus) -> Vec<String> {
+pub(super) fn lines(
+    node: &NodeView<'_, impl Engine>,
+    dispatcher: &Dispatcher,
+    now: Time,
+    status: TransactionStatus,
+) -> Vec<String> {
     let prepared = node.ranges.iter().flat_map(|range| range.prepared().map(|part| (range.id(), part)));
     let mut in_doubt: Vec<_> = prepared.filter(|(_, part)| part.overdue_at <= now).collect();
     in_doubt.sort_by_key(|(_, part)| part.overdue_at);
-    let mut open: Vec<_> = node.coordinator.open().collect();
+    let mut open = dispatcher.open_transactions();
     open.sort_by_key(|open| (open.phase == "blocked", open.arrived));
     let mut lines = vec![
         format!("transaction_commits:{}", status.counts.commits),

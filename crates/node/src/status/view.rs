@@ -10,7 +10,6 @@ use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Reader};
-use dstore_transaction::Coordinator;
 use dstore_wire::Now;
 use dstore_wire::channels::RangeTold;
 use dstore_wire::messages::{Awaited, NodeRecord};
@@ -32,8 +31,6 @@ pub(crate) struct NodeView<'a, E> {
     pub(crate) ranges: &'a Ranges<E>,
     pub(crate) cluster: &'a Controller,
     pub(crate) process: &'a Process,
-    pub(crate) coordinator: &'a Coordinator,
-    pub(crate) drafts: &'a dstore_range::Drafts,
 }
 
 impl<E: Engine> LocalNode for NodeView<'_, E> {
@@ -110,15 +107,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
             (None, None) => (Vec::new(), 0),
         };
         let matched = served.map(|replica| replica.status().peers.iter().map(|peer| peer.matched.0).collect());
-        let told = self.coordinator.followers(range).filter(|_| served.is_none());
-        Replication {
-            majority: voters.len() as u64 / 2,
-            voters,
-            last: told.map_or(last, |(_, followers)| followers.last),
-            matched: matched.or_else(|| told.map(|(_, followers)| followers.matched.clone())),
-            answers: told.map(|(question, _)| *question),
-            last_question: self.coordinator.last_question(),
-        }
+        Replication { majority: voters.len() as u64 / 2, voters, last, matched }
     }
 
     fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
@@ -151,12 +140,12 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn long_work(&self) -> Vec<&dstore_wire::Batch> {
-        self.ranges.user_ranges().flat_map(|range| range.long_work()).chain(self.drafts.long_work()).collect()
+        self.ranges.user_ranges().flat_map(|range| range.long_work()).collect()
     }
 
     fn working_on(&self, now: Now, awaited: &Awaited) -> Awaited {
         let replica = self.ranges.get(RangeId(awaited.range));
-        replica.map(|replica| replica.working_on(now, self.ranges.me().0, awaited)).unwrap_or_default()
+        replica.map(|replica| replica.working_on(now, self.ranges.me(), awaited)).unwrap_or_default()
     }
 
     fn orders_messages(&self) -> bool {
@@ -181,7 +170,13 @@ fn has_public_name(address: &str) -> bool {
 
 impl<E: Engine> NodeView<'_, E> {
     /// The node's current status, without its clients.
-    pub(crate) fn status(&self, now: Now, lookups: &Lookups, totals: &Totals) -> Result<NodeStatus, NodeError> {
+    pub(crate) fn status(
+        &self,
+        dispatcher: &dstore_dispatch::Dispatcher,
+        now: Now,
+        lookups: &Lookups,
+        totals: &Totals,
+    ) -> Result<NodeStatus, NodeError> {
         let registry = self.cluster.registry();
         let belongs = |record: &&NodeRecord| {
             let id = NodeId(record.node);
@@ -216,7 +211,7 @@ impl<E: Engine> NodeView<'_, E> {
             keys: totals.keys,
             databases: Databases::of(self, now.mono, totals, lookups),
             stats,
-            transactions: transactions::status(self),
+            transactions: transactions::status(self, dispatcher),
             command_us: Default::default(),
             commit_us,
             usage: self.process.host().usage(),

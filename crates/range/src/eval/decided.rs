@@ -15,19 +15,19 @@ use super::ownership::{Barrier, Ownership, Prepared};
 
 /// See the [module](self).
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Decided {
+pub struct Decided {
     /// Each with whether it is committed.
     parts: Vec<(Id, Arc<Prepared>, bool)>,
 }
 
 /// A view with the changes of the committed parts on top.
-pub(crate) struct DecidedView<'a> {
+pub struct DecidedView<'a> {
     decided: &'a Decided,
     below: &'a dyn View,
 }
 
 /// The keys that the other prepared parts write.
-pub(crate) struct Undecided<'a> {
+pub struct Undecided<'a> {
     decided: &'a Decided,
     ownership: &'a Ownership,
 }
@@ -39,20 +39,23 @@ impl Decided {
         Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether no outcome is known.
+    pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
     /// The transactions whose changes a reader sees.
-    pub(crate) fn committed(&self) -> Vec<Id> {
+    pub fn committed(&self) -> Vec<Id> {
         self.parts.iter().filter(|(.., is_committed)| *is_committed).map(|(id, ..)| *id).collect()
     }
 
-    pub(crate) fn over<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
+    /// The applied state with the committed changes on top.
+    pub fn over<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
         DecidedView { decided: self, below }
     }
 
-    pub(crate) fn undecided<'a>(&'a self, ownership: &'a Ownership) -> Undecided<'a> {
+    /// The locks of the parts whose outcome is not known.
+    pub fn undecided<'a>(&'a self, ownership: &'a Ownership) -> Undecided<'a> {
         Undecided { decided: self, ownership }
     }
 

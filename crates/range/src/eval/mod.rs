@@ -1,14 +1,13 @@
 //! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
 
-pub(crate) mod decided;
-pub(crate) mod misses;
-pub(crate) mod overflow;
+pub mod decided;
+pub mod overflow;
 pub(crate) mod overlay;
-pub(crate) mod ownership;
-pub(crate) mod read_set;
-pub(crate) mod refusals;
-pub(crate) mod staged;
-pub(crate) mod view;
+pub mod ownership;
+pub mod read_set;
+pub mod refusals;
+pub mod staged;
+pub mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
@@ -27,15 +26,17 @@ const UNENCODED_BYTES_MAX: usize = 64 << 10;
 
 /// The limits and the state that the commands of a range run under.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) limits: NodeLimits,
-    pub(crate) state: RangeState,
+pub struct Settings {
+    /// The limits of the node.
+    pub limits: NodeLimits,
+    /// What commands see of the range and of the cluster.
+    pub state: RangeState,
 }
 
 impl Settings {
     /// The error reply for work that may grow the data while the disks are full.
     #[inline]
-    pub(crate) fn has_no_room(&self, work: &Work) -> Option<Done> {
+    pub fn has_no_room(&self, work: &Work) -> Option<Done> {
         let state = &self.state;
         if state.growth.is_none() && state.full.is_empty() {
             return None;
@@ -68,7 +69,7 @@ pub(crate) enum Tried {
 }
 
 /// What an evaluation needs besides the data.
-pub(crate) struct Evaluator<'a> {
+pub struct Evaluator<'a> {
     now_ms: u64,
     settings: &'a Settings,
     cursors: &'a mut dyn CursorTable,
@@ -77,7 +78,7 @@ pub(crate) struct Evaluator<'a> {
     /// See [`Context::spare`].
     pub(crate) spare: Changes,
     /// Whether a block goes on behind a command that lacks data, to find all its [misses].
-    pub(crate) finds_misses: bool,
+    pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
     /// The outdated state that some commands read with a planted bug.
@@ -86,7 +87,8 @@ pub(crate) struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    pub(crate) fn new(
+    /// Creates an evaluator for this date.
+    pub fn new(
         now_ms: u64,
         settings: &'a Settings,
         cursors: &'a mut dyn CursorTable,
@@ -193,7 +195,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates any piece of work without comparing versions. Watched keys are read, so that they count as read.
-    pub(crate) fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+    pub fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
         let with_spilled = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
         let view = with_spilled.as_ref().map_or(view, |view| view as &dyn View);
@@ -310,7 +312,7 @@ impl Versions<'_> {
 
 /// The result of a command or block with this reply: see [`Evaluator::block`].
 #[inline]
-pub(crate) fn done_of(work: &Work, reply: Reply) -> Done {
+pub fn done_of(work: &Work, reply: Reply) -> Done {
     match reply {
         Reply::Array(replies) if matches!(work, Work::Block { .. }) => Done::Block(Some(replies)),
         reply => Done::Reply(reply),
@@ -332,7 +334,7 @@ pub(crate) fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
 
 /// What scripts have called, without the errors that the client gets: these are counted as replies.
 /// If a script has a question, that becomes the result, and nothing counts.
-pub(crate) fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
+pub fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
     if let Some(question) = calls.question.take() {
         *done = Done::Question(question);
         return Box::default();

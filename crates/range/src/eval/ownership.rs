@@ -25,7 +25,7 @@ use crate::format::transaction_record;
 /// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
 /// state, the leader another in log order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Ownership {
+pub struct Ownership {
     shape: Shape,
     library_version: u64,
     prepared: BTreeMap<Id, Arc<Prepared>>,
@@ -43,7 +43,7 @@ pub(crate) struct Prepared {
 }
 
 /// The keys that a view must not show.
-pub(crate) trait Barrier {
+pub trait Barrier {
     /// Whether the key that a record belongs to is one of them.
     fn has(&self, data_key: &[u8]) -> bool;
     /// Whether one of them has records in this span.
@@ -124,12 +124,12 @@ pub(crate) fn library_version(stored: Option<&[u8]>) -> u64 {
 }
 
 /// Whether a record of the library may appear without a new version.
-pub(crate) fn is_of_script(key: &[u8]) -> bool {
+pub fn is_of_script(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
 /// Whether a record of the library may exist although the version of a range does not have it.
-pub(crate) fn is_of_code(key: &[u8]) -> bool {
+pub fn is_of_code(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
 }
 
@@ -143,11 +143,13 @@ impl Ownership {
         Ok(Some(ownership))
     }
 
-    pub(crate) fn span(&self) -> &Range<Bytes> {
+    /// The data keys of the range.
+    pub fn span(&self) -> &Range<Bytes> {
         &self.shape.span
     }
 
-    pub(crate) fn shape(&self) -> &Shape {
+    /// The span, the generation, and the state of a split or merge.
+    pub fn shape(&self) -> &Shape {
         &self.shape
     }
 
@@ -165,7 +167,7 @@ impl Ownership {
     }
 
     /// The keys that nobody may read.
-    pub(crate) fn locked(&self) -> &KeyBag {
+    pub fn locked(&self) -> &KeyBag {
         &self.locked
     }
 
@@ -179,7 +181,7 @@ impl Ownership {
     }
 
     /// The lowest version that a prepared part has reserved in the feeds of these keys.
-    pub(crate) fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
+    pub fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
         self.feed_versions
             .iter()

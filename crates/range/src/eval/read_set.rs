@@ -16,7 +16,7 @@ use super::ownership::{scan_until_break, scanned};
 
 /// How exactly reads are recorded. A scan counts up to where it stopped.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Granularity {
+pub enum Granularity {
     /// Each record, present or absent, including those of this range itself.
     Record(RangeId),
     /// Whole keys, as locks need them. A key is named by its head record, a script or function by its own. Keys expire as of this stamp.
@@ -25,22 +25,25 @@ pub(crate) enum Granularity {
 
 /// What some work has read.
 #[derive(Debug)]
-pub(crate) struct ReadSet {
+pub struct ReadSet {
     keys: KeySet,
     /// The earliest deadline among the whole keys that were read and had not expired.
     first_deadline_ms: u64,
 }
 
 impl ReadSet {
-    pub(crate) fn keys(&self) -> &KeySet {
+    /// The keys that were read.
+    pub fn keys(&self) -> &KeySet {
         &self.keys
     }
 
-    pub(crate) fn into_keys(self) -> KeySet {
+    /// The keys that were read.
+    pub fn into_keys(self) -> KeySet {
         self.keys
     }
 
-    pub(crate) fn first_deadline_ms(&self) -> Option<u64> {
+    /// The earliest deadline of a key that was read as present.
+    pub fn first_deadline_ms(&self) -> Option<u64> {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }
 
@@ -60,24 +63,26 @@ impl ReadSet {
 }
 
 /// A view that records what is read through it.
-pub(crate) struct Recorder<'a> {
+pub struct Recorder<'a> {
     view: &'a dyn View,
     granularity: Granularity,
     read: RefCell<ReadSet>,
 }
 
 impl<'a> Recorder<'a> {
-    pub(crate) fn new(view: &'a dyn View, granularity: Granularity) -> Recorder<'a> {
+    /// Begins to record the reads of a view.
+    pub fn new(view: &'a dyn View, granularity: Granularity) -> Recorder<'a> {
         let read = RefCell::new(ReadSet { keys: KeySet::default(), first_deadline_ms: u64::MAX });
         Recorder { view, granularity, read }
     }
 
-    pub(crate) fn finish(self) -> ReadSet {
+    /// All reads so far.
+    pub fn finish(self) -> ReadSet {
         self.read.into_inner()
     }
 
     /// The lowest and the highest single key of clients that was read so far.
-    pub(crate) fn ends(&self) -> Option<(Bytes, Bytes)> {
+    pub fn ends(&self) -> Option<(Bytes, Bytes)> {
         let read = self.read.borrow();
         let keys = || read.keys.keys().filter(|key| key::is_users(key));
         keys().next().cloned().zip(keys().next_back().cloned())

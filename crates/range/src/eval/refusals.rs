@@ -12,7 +12,7 @@ pub(crate) const TOO_MANY_EVENTS: &str = "the transaction has too many keyspace 
 pub(crate) const READS_TOO_MUCH: &str = "a command or transaction that writes may not read so much";
 
 /// For work whose records of remote ranges cannot be spilled: the file is at its limit, or cannot be created or written.
-pub(crate) const FETCHES_TOO_MUCH: &str =
+pub const FETCHES_TOO_MUCH: &str =
     "this node cannot keep in a temporary file what the command or transaction reads from other nodes";
 
 /// For a script that does not end.
@@ -25,7 +25,7 @@ pub(crate) const LOADS_TOO_LONG: &str = "FUNCTION LOAD timeout: the library runs
 pub(crate) const EXPIRES_TOO_FAST: &str = "keys that it reads expire faster than it can be done";
 
 /// For work whose effects in one range exceed the size of a log entry.
-pub(crate) const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
+pub const CHANGES_TOO_LARGE: &str = "the changes are too large for one log entry";
 
 /// The reply for [`CHANGES_TOO_LARGE`].
 pub(crate) fn changes_too_large() -> Reply {
@@ -33,6 +33,6 @@ pub(crate) fn changes_too_large() -> Reply {
 }
 
 /// The error reply for work that was not done.
-pub(crate) fn nothing_done(what: &str) -> Reply {
+pub fn nothing_done(what: &str) -> Reply {
     Reply::error(format!("ERR {what}; nothing was done"))
 }

@@ -39,7 +39,7 @@ pub(crate) fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
 }
 
 /// Whether the records of new generations among these changes fit into one portion.
-pub(crate) fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+pub fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
     let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
     let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
     records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
@@ -47,16 +47,16 @@ pub(crate) fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> b
 
 /// The records of new generations that must be staged.
 #[derive(Clone, Default)]
-pub(crate) struct NewRecords {
+pub struct NewRecords {
     /// The names of the generations that have spilled.
-    pub(crate) spilled: Vec<Bytes>,
+    pub spilled: Vec<Bytes>,
     /// The records in memory. They may replace or remove spilled ones.
-    pub(crate) changes: Changes,
+    pub changes: Changes,
 }
 
 impl NewRecords {
     /// Takes them out of the outcome of work that was evaluated at `stamp`, if they have spilled or are more than a portion.
-    pub(crate) fn take_from(
+    pub fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
         limits: &NodeLimits,
@@ -78,12 +78,13 @@ impl NewRecords {
         Ok(NewRecords { spilled, changes: std::mem::replace(changes, others) })
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// Whether there is nothing to stage.
+    pub fn is_empty(&self) -> bool {
         self.spilled.is_empty() && self.changes.is_empty()
     }
 
     /// Cuts them into portions, which must be logged in this order.
-    pub(crate) fn into_portions(
+    pub fn into_portions(
         self,
         limits: &NodeLimits,
         memory: Option<&WorkMemory>,

@@ -11,9 +11,9 @@ use super::overlay::{Covered, Overlay};
 use super::ownership::Ownership;
 
 /// The engine with an optional overlay on top.
-pub(crate) struct OverlayView<'a, E: ?Sized> {
-    /// The range whose key counts are visible.
-    pub(crate) range: RangeId,
+pub struct OverlayView<'a, E: ?Sized> {
+    /// The range whose key counts are visible; none for a view of all ranges, whose user adds up their counts.
+    pub(crate) range: Option<RangeId>,
     pub(crate) engine: &'a E,
     pub(crate) overlay: Option<&'a Overlay>,
     pub(crate) io: IoMode,
@@ -23,7 +23,7 @@ pub(crate) struct OverlayView<'a, E: ?Sized> {
 
 /// What to do when a record is not in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IoMode {
+pub enum IoMode {
     /// Wait for the disk.
     Blocking,
     /// Return [`ViewError::NotInMemory`].
@@ -64,7 +64,7 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
             let span = key::db_span(db);
             ownership.check_span(ownership.locked(), &span.start, &span.end)?;
         }
-        dstore_kv::key_count(self, self.range, db)
+        dstore_kv::key_count(self, self.range.ok_or(ViewError::NotHere)?, db)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
@@ -83,7 +83,12 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
 impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
     /// A view of frozen data, for a thread that may block.
     pub(crate) fn frozen(range: RangeId, engine: &'a E) -> Self {
-        OverlayView { range, engine, overlay: None, io: IoMode::Blocking, ownership: None }
+        OverlayView { range: Some(range), engine, overlay: None, io: IoMode::Blocking, ownership: None }
+    }
+
+    /// A view of the applied data of all ranges on this node.
+    pub fn of_node(engine: &'a E, io: IoMode) -> Self {
+        OverlayView { range: None, engine, overlay: None, io, ownership: None }
     }
 
     /// The same data, as far as commands of the range may read it.
@@ -133,7 +138,7 @@ mod tests {
 
     fn seen(engine: &MemoryEngine, overlay: &Overlay, direction: Direction) -> String {
         let (range, io) = (RangeId(1), IoMode::Blocking);
-        let view = OverlayView { ownership: None, range, engine, overlay: Some(overlay), io };
+        let view = OverlayView { ownership: None, range: Some(range), engine, overlay: Some(overlay), io };
         let mut out = Vec::new();
         view.scan(b"a"..b"z", direction, &mut |key, value| {
             let value = String::from_utf8_lossy(value).into_owned();

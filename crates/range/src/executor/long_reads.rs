@@ -41,7 +41,7 @@ const RUNNING_MAX: usize = 2;
 const FIRST_TRY_PORTIONS: u64 = 128;
 
 /// The limit for a read-only script: about ten seconds.
-pub(crate) const SCRIPT_BYTES_MAX: u64 = 10 << 30;
+pub const SCRIPT_BYTES_MAX: u64 = 10 << 30;
 
 /// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
 #[derive(Default)]

@@ -26,7 +26,7 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
-use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Request, Work, client_of, planted};
+use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Request, Work, planted};
 
 use self::hot_keys::{Estimate, HotKeySampler};
 use self::load::{LoadMeter, Period};
@@ -130,7 +130,7 @@ impl Executor {
     /// Takes samples of the pipelines that arrive, for the choice of a cut. A lane has none: its order is only by key.
     #[inline]
     pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
-        if request.batch.items.len() > 1 && request.origin.connection == client_of(request.origin.connection) {
+        if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
             self.load.note_pipeline(now.mono, &request.batch);
         }
     }
@@ -382,7 +382,7 @@ pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
 }
 
 /// The meter for a piece of work on the loop.
-pub(crate) fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
+pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {
         // The runtime of a script is unknown: a long one should move to another thread soon.
         true if work.runs_script() => SCRIPT_PORTIONS * limits.portion_bytes_max,

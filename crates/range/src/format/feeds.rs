@@ -17,14 +17,16 @@ pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
 }
 
 /// Shows the feeds of one range under the keys of [`feed`].
-pub(crate) struct LocalFeeds<'a> {
-    pub(crate) view: &'a dyn View,
-    pub(crate) range: RangeId,
+pub struct LocalFeeds<'a> {
+    /// The records.
+    pub view: &'a dyn View,
+    /// The range whose feeds are read.
+    pub range: RangeId,
 }
 
 impl LocalFeeds<'_> {
     /// The feed of a data prefix.
-    pub(crate) fn feed(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+    pub fn feed(&self, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
         Ok(self.get(&feed::feed_key(prefix))?.and_then(|record| Feed::decode(&record)))
     }
 
@@ -39,7 +41,7 @@ impl LocalFeeds<'_> {
     }
 
     /// Visits the changes of a feed that have these versions.
-    pub(crate) fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+    pub fn changes(&self, id: u64, versions: Range<u64>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if versions.is_empty() {
             return Ok(());
         }
@@ -84,11 +86,11 @@ pub(crate) fn sweep(
 }
 
 /// The data keys that begin with a data prefix.
-pub(crate) fn span_of(prefix: &Bytes) -> Range<Bytes> {
+pub fn span_of(prefix: &Bytes) -> Range<Bytes> {
     prefix.clone()..key::prefix_successor(prefix).map_or_else(|| prefix.clone(), Bytes::from)
 }
 
 /// Whether a span has keys with a data prefix.
-pub(crate) fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
+pub fn covers(prefix: &Bytes, span: &Range<Bytes>) -> bool {
     *prefix < span.end && (span.start <= *prefix || span.start.starts_with(prefix))
 }

@@ -32,7 +32,7 @@ const ENCODED_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
 
 /// The key of a connection's record.
 pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
-    local::request_key(range, of.node, of.incarnation, of.connection)
+    local::request_key(range, of.node.0, of.incarnation.0, of.lane.encode())
 }
 
 /// The last executed work of a connection.
@@ -55,7 +55,7 @@ pub(crate) enum Remembered {
 }
 
 /// Encodes the record of a batch; `done` are its results so far.
-pub(crate) fn encode(batch: &Batch, done: &[Done]) -> Bytes {
+pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     let mut out = BytesMut::with_capacity(HEADER_BYTES + done.len() * 16);
     out.put_u8(VERSION);
     out.put_u64_le(batch.first);

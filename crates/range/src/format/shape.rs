@@ -167,7 +167,7 @@ impl Shape {
     }
 
     /// The annex, if it has records that the range itself still lacks.
-    pub(crate) fn inherited(&self) -> Option<RangeId> {
+    pub fn inherited(&self) -> Option<RangeId> {
         match self.phase {
             Some(Phase::Absorbed(Absorbed { range, .. })) => Some(RangeId(range)),
             Some(Phase::Sharded(())) => Some(UNSHARDED),

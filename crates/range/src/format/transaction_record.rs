@@ -2,19 +2,25 @@
 
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
+use dstore_raft::NodeId;
+use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Party, Record};
 use prost::Message as _;
 
 pub(crate) fn key(range: RangeId, id: Id) -> Bytes {
-    local::transaction_key(range, [id.node, id.incarnation, id.number])
+    local::transaction_key(range, [id.node.0, id.incarnation.0, id.number])
 }
 
 /// The transaction whose record has this key.
 #[inline]
 pub(crate) fn id_of(key: &[u8]) -> Option<Id> {
-    local::decode_transaction(key).map(|[node, incarnation, number]| Id { node, incarnation, number })
+    local::decode_transaction(key).map(|[node, incarnation, number]| Id {
+        node: NodeId(node),
+        incarnation: Incarnation(incarnation),
+        number,
+    })
 }
 
 /// Decodes a record; none if it is invalid.

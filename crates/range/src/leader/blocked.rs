@@ -354,20 +354,20 @@ impl BlockedClients {
 }
 
 /// Whether a blocking command has found no data.
-pub(crate) fn has_nothing(item: &Item, outcome: &Done) -> bool {
+pub fn has_nothing(item: &Item, outcome: &Done) -> bool {
     let found_none = matches!(outcome, Done::Reply(Reply::Null | Reply::NullArray));
     found_none && matches!(&item.work, Work::One(command) if command.may_wait())
 }
 
 /// Whether several clients can receive the same data.
-pub(crate) fn shares(work: &Work) -> bool {
+pub fn shares(work: &Work) -> bool {
     let shared = |id| matches!(id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
     matches!(work, Work::One(command) if shared(command.spec.id))
 }
 
 /// Whether a client keeps waiting although its key has the wrong type: the key may be replaced. A client that waits for
 /// a consumer group gets an error instead.
-pub(crate) fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
+pub fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
     let is_of_group = matches!(work, Work::One(command) if command.spec.id == CommandId::XReadGroup);
     !is_of_group && matches!(outcome, Done::Reply(Reply::Error(text)) if text.starts_with(b"WRONGTYPE"))
 }

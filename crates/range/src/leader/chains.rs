@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_storage::Engine;
 use dstore_transaction::messages::{Part, Subject, Verdict};
 use dstore_wire::Now;
@@ -20,7 +20,7 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A Finish that is not answered yet.
 pub(super) struct ChainLink {
-    sender: (u64, Subject),
+    sender: (NodeId, Subject),
     /// The data keys that it has filled for blocked clients.
     keys: Vec<Bytes>,
     since: Time,
@@ -43,7 +43,7 @@ impl Leader {
     }
 
     /// Holds the answer to a Finish back while these keys are locked.
-    pub(super) fn await_chain(&mut self, now: Now, sender: (u64, Subject), keys: Vec<Bytes>) -> Response {
+    pub(super) fn await_chain(&mut self, now: Now, sender: (NodeId, Subject), keys: Vec<Bytes>) -> Response {
         self.chains.push(ChainLink { sender, keys, since: now.mono });
         Response::Nothing
     }

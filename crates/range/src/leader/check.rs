@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, RangeId, WriteOp};
@@ -62,11 +62,11 @@ impl CheckStatus {
     }
 
     /// Takes in a replica's checksum.
-    pub(crate) fn note_sum(&mut self, node: u64, sum: &Sum, replica: &mut Replica<impl Engine>) {
+    pub(crate) fn note_sum(&mut self, node: NodeId, sum: &Sum, replica: &mut Replica<impl Engine>) {
         let Sum { check, index, records, bytes, crc32c, .. } = *sum;
-        if check == self.id && self.missing.remove(&node) {
+        if check == self.id && self.missing.remove(&node.0) {
             self.index = index;
-            self.sums.insert(node, SpanSum { records, bytes, crc32c });
+            self.sums.insert(node.0, SpanSum { records, bytes, crc32c });
             if self.missing.is_empty() {
                 self.end(replica);
             }

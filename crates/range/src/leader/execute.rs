@@ -30,6 +30,7 @@ use crate::format::shape::Shape;
 use crate::job::Token;
 use crate::pool::absent_keys::is_absent;
 use crate::replica::Replica;
+use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Scheduler, Task};
 
 /// An entry is sealed early once it holds this many bytes of effects, and work with larger arguments gets a new entry.
@@ -288,7 +289,7 @@ impl Leader {
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
     ) -> Result<Tried, ViewError> {
-        self.proposals.set_writer(Some(task.origin()));
+        self.proposals.set_writer(Some(Author::Client(task.origin())));
         let tried = executor.metered(now, work, replica, |executor, replica, meter| match work {
             Work::Watch { db, keys } => Ok(Tried::Done(
                 self.with_versions(now, (io, meter), replica, |versions| versions.watch(*db, keys))?,

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_kv::View;
+use dstore_raft::NodeId;
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, Engine, Reader, WriteOp};
 use dstore_wire::{Now, Origin};
@@ -26,11 +27,11 @@ const PORTION: usize = 1000;
 #[derive(Debug, Default)]
 pub(crate) struct Gateways {
     /// Gateways heard in the current term.
-    lives: BTreeMap<u64, Life>,
+    lives: BTreeMap<NodeId, Life>,
     /// Gateways that restarted: their earlier starts may have left request records.
-    restarted: BTreeMap<u64, u64>,
+    restarted: BTreeMap<NodeId, u64>,
     /// Removed nodes whose request records are all deleted.
-    forgotten: BTreeSet<u64>,
+    forgotten: BTreeSet<NodeId>,
 }
 
 impl Gateways {
@@ -40,7 +41,7 @@ impl Gateways {
     }
 
     /// Records the life of a gateway. False for a delayed copy of a request from an earlier life, unless it `accepts_stale` ones.
-    pub(super) fn hear(&mut self, node: u64, life: Life, accepts_stale: bool) -> bool {
+    pub(super) fn hear(&mut self, node: NodeId, life: Life, accepts_stale: bool) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {
             return true;
@@ -78,7 +79,7 @@ impl Gateways {
     pub(crate) fn forget_node(
         &mut self,
         now: Now,
-        node: u64,
+        node: NodeId,
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
     ) -> Result<(), NodeError> {
@@ -112,12 +113,12 @@ pub(crate) fn forget_connections(
 /// Deletes request records from a node's starts before `start`. False if there were none.
 fn forget_requests(
     now: Now,
-    node: u64,
+    node: NodeId,
     start: u64,
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<bool, NodeError> {
-    let [first, end] = [0, start].map(|start| local::request_bound(replica.id(), node, start));
+    let [first, end] = [0, start].map(|start| local::request_bound(replica.id(), node.0, start));
     let mut keys = Vec::new();
     let mut cursor = replica.state().engine().scan(&first..&end, Direction::Forward)?;
     while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < PORTION) {
@@ -138,8 +139,8 @@ mod tests {
     #[test]
     fn a_request_from_an_earlier_start_or_connection_is_stale() {
         let mut gateways = Gateways::default();
-        let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)].map(|life| gateways.hear(7, life, false));
+        let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)].map(|life| gateways.hear(NodeId(7), life, false));
         assert_eq!(heard, [true, true, false, true, false]);
-        assert_eq!(gateways.restarted, [(7, 3)].into());
+        assert_eq!(gateways.restarted, [(NodeId(7), 3)].into());
     }
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::CommandId;
 use dstore_storage::layout::key::KeyBuf;
 use dstore_storage::{Engine, RangeId, WriteOp};
@@ -71,7 +71,7 @@ impl Guests {
 }
 
 /// The data key that a blocked BLMOVE fills.
-pub(crate) fn destination(batch: &Batch) -> Option<KeyBuf> {
+pub fn destination(batch: &Batch) -> Option<KeyBuf> {
     batch
         .commands()
         .find(|command| matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush))?
@@ -136,7 +136,7 @@ impl Leader {
     }
 
     fn ticket(&self, number: Token) -> Ticket {
-        Ticket { term: self.proposals.term().0, number }
+        Ticket { term: self.proposals.term(), number }
     }
 
     fn is_valid(&self, origin: Origin, ticket: Ticket) -> bool {
@@ -180,7 +180,7 @@ impl Leader {
     }
 
     /// Ends the tickets of another node's clients. If it lives, it sends their requests again.
-    pub(super) fn dismiss_node(&mut self, node: u64) {
+    pub(super) fn dismiss_node(&mut self, node: NodeId) {
         self.guests.tickets.retain(|origin, _| origin.node != node);
     }
 
@@ -214,12 +214,12 @@ impl Leader {
 
     /// The guests of a part that must not run, if there are any.
     pub(super) fn dismissed(&self, part: &Part) -> Option<Tickets> {
-        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin.into(), guest.ticket));
+        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin, guest.ticket));
         Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
     }
 
     /// The keys of a part on which the batch of this node has passed a blocked client.
-    pub(super) fn awaited_keys(&self, node: u64, part: &Part) -> Vec<Bytes> {
+    pub(super) fn awaited_keys(&self, node: NodeId, part: &Part) -> Vec<Bytes> {
         let is_of_node = |token| self.blocked.remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
         let is_its_guest = |token| is_of_node(token) && self.blocked.home(token) == part.home.map(RangeId);
         let has_others = |key: &&Bytes| !self.blocked.line(key).all(is_its_guest);
@@ -236,7 +236,7 @@ impl Leader {
     ) -> Result<(), ViewError> {
         for Guest { origin, end, record, .. } in guests {
             let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
-            let key = request_record::key(replica.id(), (*origin).into());
+            let key = request_record::key(replica.id(), *origin);
             // Its client had its reply before this Finish, and may have gone on.
             let stored = self.proposals.view(IoMode::Blocking, replica).get(&key)?;
             if stored.is_none_or(|stored| Record::first_of(&stored) < Some(*end)) {

@@ -46,12 +46,12 @@ impl Leader {
         let conflicts = self.locks.conflicts_with(&locks);
         let long_owner = conflicts.then(|| self.holds.long_owner(&locks, &self.locks)).flatten();
         if let Some(owner) = long_owner.filter(|_| hold.is_for_batch) {
-            return refusal(Some(Why::Stalled(subject.range)), keys_of(owner));
+            return refusal(Some(Why::Stalled(subject.range.0)), keys_of(owner));
         }
         if hold.is_for_batch {
             self.holds.begin_for_batch(now.mono, subject);
         }
-        if hold.invites && subject.id.node == replica.raft().id().0 {
+        if hold.invites && subject.id.node == replica.raft().id() {
             self.guests.invite(subject.id);
         }
         // The writes that have waited for the last batch go before the next one. They would starve otherwise.

@@ -62,7 +62,7 @@ const READ_BYTES_MAX: u64 = 2 << 30;
 const SCRIPT_WORK_MAX: u64 = 8 << 30;
 
 /// The limit of the meter.
-pub(crate) fn work_max(work: &Work) -> u64 {
+pub fn work_max(work: &Work) -> u64 {
     let loads = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
     let only_loads = work.commands().iter().all(|command| loads(command.spec.id));
     if work.runs_script() && !only_loads { SCRIPT_WORK_MAX } else { READ_BYTES_MAX }
@@ -329,7 +329,7 @@ impl LongWrite {
 }
 
 /// The error for work that exceeds [`work_max`].
-pub(crate) fn why_too_long(work: &Work) -> &'static str {
+pub fn why_too_long(work: &Work) -> &'static str {
     match work {
         Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
         work if work.runs_script() => RUNS_TOO_LONG,
@@ -348,7 +348,7 @@ fn refusal(why: &str) -> Step {
 }
 
 /// Encodes the large replies of a piece of work.
-pub(crate) fn encoded_for(item: &Item, reply: Reply) -> Reply {
+pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
     match (&item.work, reply) {
         (Work::Block { .. }, Reply::Array(replies)) => {
             Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())

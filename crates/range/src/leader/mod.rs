@@ -63,6 +63,7 @@ use crate::format::spans::LIBRARY_RANGE;
 use crate::job::{Read, Token, Written};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
+use crate::replica::tracking::Author;
 use crate::scheduler::{Life, Reason, Scheduler, Task, Waiter};
 
 /// See the [module](self).
@@ -170,7 +171,7 @@ impl Leader {
     /// The connection to another node is lost.
     pub(crate) fn peer_lost(&mut self, peer: NodeId) {
         self.briefing.peer_lost(peer);
-        self.dismiss_node(peer.0);
+        self.dismiss_node(peer);
     }
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
@@ -208,7 +209,7 @@ impl Leader {
     pub(crate) fn admit(
         &mut self,
         term: Term,
-        node: u64,
+        node: NodeId,
         life: Life,
         replica: &Replica<impl Engine>,
     ) -> Result<(), Refused> {
@@ -474,7 +475,7 @@ impl Leader {
         let next = Stamp::from_u64(replica.state().last_stamp().as_u64() + 1);
         self.absent.begin(next, replica.state().applied().stamp);
         self.note_changes(&outcome.changes, stamp, replica.state().applied().stamp);
-        self.proposals.set_writer(Some(task.origin()));
+        self.proposals.set_writer(Some(Author::Client(task.origin())));
         let has_changed = self.proposals.append_evaluated(now, &mut outcome, stamp, replica)?;
         self.proposals.set_writer(None);
         if has_changed && let Some(staged) = staged {

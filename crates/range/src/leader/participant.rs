@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::batch::Guest;
@@ -34,11 +34,11 @@ pub(super) struct Participant {
     woke_at: Stamp,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
     /// only, so a No is final without being logged.
-    fences: BTreeMap<u64, Id>,
+    fences: BTreeMap<NodeId, Id>,
     /// Each is sent when the entry with its stamp is applied.
-    answers: VecDeque<(Stamp, u64, Box<Answer>)>,
+    answers: VecDeque<(Stamp, NodeId, Box<Answer>)>,
     /// The same for the answers to Finish and Forget, if no client waits for them.
-    receipts: VecDeque<(Stamp, u64, Box<Answer>)>,
+    receipts: VecDeque<(Stamp, NodeId, Box<Answer>)>,
 }
 
 impl Participant {
@@ -92,14 +92,14 @@ impl Participant {
     pub(super) fn has_guest(&self, origin: Origin, number: u64) -> bool {
         let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
         let mut guests = prepared.chain(self.aborting.iter().map(|(_, guest)| guest));
-        guests.any(|guest| guest.origin == origin.into() && number < guest.end)
+        guests.any(|guest| guest.origin == origin && number < guest.end)
     }
 
     /// A connection is closed, so the Finish of its prepared request need not store a record that nobody would delete.
     pub(super) fn forget_guest(&mut self, origin: Origin) {
         for id in &self.hosting {
             let guests = self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.guests);
-            guests.filter(|guest| guest.origin == origin.into()).for_each(|guest| guest.record = None);
+            guests.filter(|guest| guest.origin == origin).for_each(|guest| guest.record = None);
         }
     }
 
@@ -170,7 +170,7 @@ impl Participant {
     }
 
     /// Holds an answer back until the entry with this stamp is applied.
-    pub(super) fn answer_at(&mut self, stamp: Stamp, to: u64, answer: Box<Answer>, is_awaited: bool) {
+    pub(super) fn answer_at(&mut self, stamp: Stamp, to: NodeId, answer: Box<Answer>, is_awaited: bool) {
         if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back((stamp, to, answer));
     }
 

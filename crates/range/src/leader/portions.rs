@@ -121,7 +121,7 @@ impl Leader {
         bytes_max: usize,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        let is_inherited = !part.parties.contains(&Party { range: replica.id().0, term: self.proposals.term().0 });
+        let is_inherited = !part.parties.contains(&Party { range: replica.id(), term: self.proposals.term() });
         if is_inherited
             && part.changes.iter().filter_map(WireChange::to_change).any(|change| bytes_of(&change) > bytes_max)
         {

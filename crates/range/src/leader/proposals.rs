@@ -25,7 +25,7 @@ use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
 use dstore_transaction::messages::Id;
 use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::{History, KeySet};
-use dstore_wire::{Done, Now, Origin, Outgoing, ReplyBudget, planted};
+use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
 use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
@@ -41,6 +41,7 @@ use crate::format::feeds::LocalFeeds;
 use crate::format::{entry, request_record};
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
+use crate::replica::tracking::Author;
 use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
 use crate::tally::{Delta, Tally};
@@ -57,7 +58,7 @@ pub(crate) struct Proposals {
     /// Effects of the current command. Empty between commands; kept to reuse its memory.
     effects: Vec<WriteOp>,
     /// The connection whose command is being evaluated.
-    writer: Option<Origin>,
+    writer: Option<Author>,
     /// The watched prefixes; see [`Feeds::add`].
     feeds: Feeds,
     /// Those with new changes, and swept keys: clients may wait for them.
@@ -283,12 +284,12 @@ impl Proposals {
     pub(super) fn name_writers(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last().next();
         for Writer { origin, key } in writers {
-            replica.state_mut().tracking().replace_writer((index, key.clone()), self.writer, (*origin).into());
+            replica.state_mut().tracking().replace_writer((index, key.clone()), self.writer, *origin);
         }
     }
 
     /// Names the connection that the next effects come from.
-    pub(super) fn set_writer(&mut self, writer: Option<Origin>) {
+    pub(super) fn set_writer(&mut self, writer: Option<Author>) {
         self.writer = writer;
     }
 

@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use dstore_kv::{Change, View, ViewError};
+use dstore_raft::NodeId;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::{
@@ -18,7 +19,7 @@ use dstore_transaction::messages::{
     Why, WireKeys,
 };
 use dstore_transaction::{HoldState, KeySet, LockOwner, Locks};
-use dstore_wire::{Now, Origin, planted};
+use dstore_wire::{Now, planted};
 use prost::Message as _;
 
 use super::Leader;
@@ -34,6 +35,7 @@ use crate::format::{entry, transaction_record};
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
+use crate::replica::tracking::Author;
 use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Reason, Scheduler};
 
@@ -59,11 +61,11 @@ pub(super) enum Response {
 pub(super) const CONFLICT: Response = Response::Now(Verdict::CONFLICT);
 
 /// The answer to a step for which this node is not the leader.
-pub(crate) fn not_leader(to: u64, subject: Subject) -> Output {
+pub(crate) fn not_leader(to: NodeId, subject: Subject) -> Output {
     answer(to, subject, Verdict::NotLeader(()))
 }
 
-pub(super) fn answer(to: u64, subject: Subject, verdict: Verdict) -> Output {
+pub(super) fn answer(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
     Output::Answer(to, Box::new(Answer::new(subject, verdict)))
 }
 
@@ -81,14 +83,14 @@ impl Leader {
     pub(crate) fn handle_step(
         &mut self,
         now: Now,
-        (from, step): (u64, Step),
+        (from, step): (NodeId, Step),
         replica: &mut Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
         executor.note_part(now, &action, replica);
-        let writer = Origin { node: id.node, incarnation: id.incarnation, connection: subject.connection };
+        let writer = subject.origin().map_or(Author::Batch(id), Author::Client);
         let send = match action {
             _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) | Action::Revoke(()) | Action::Prepare(_)
@@ -147,7 +149,7 @@ impl Leader {
     /// Whether a step asks for a vote that may be forgotten, so that a No would be wrong. Records do not wait for a coordinator that is removed.
     fn may_be_forgotten(
         &self,
-        from: u64,
+        from: NodeId,
         id: Id,
         action: &Action,
         replica: &Replica<impl Engine>,
@@ -156,12 +158,12 @@ impl Leader {
         if from != id.node || is_first_vote || self.participant.has(id) {
             return Ok(false);
         }
-        Ok(self.proposals.view(IoMode::Blocking, replica).get(&local::removed_key(replica.id(), from))?.is_some())
+        Ok(self.proposals.view(IoMode::Blocking, replica).get(&local::removed_key(replica.id(), from.0))?.is_some())
     }
 
     /// The node is congested. Returns the refusal of a step that would add to that, or lead to such a step.
     /// If the range `is_stalled`, it also refuses those whose transactions would wait for it with keys of other ranges.
-    pub(crate) fn refuse_for_load(&mut self, from: u64, step: &Step, is_stalled: bool) -> Option<Output> {
+    pub(crate) fn refuse_for_load(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
             Action::Probe(()) if is_stalled => return Some(answer(from, subject, Verdict::Waiting(()))),
@@ -174,13 +176,13 @@ impl Leader {
             Action::Hold(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.holds.accepts(id),
             action => matches!(action, Action::Stage(_)),
         };
-        is_refused.then(|| answer(from, subject, Why::Busy(range).into()))
+        is_refused.then(|| answer(from, subject, Why::Busy(range.0).into()))
     }
 
     fn respond(
         &mut self,
         now: Now,
-        (from, subject): (u64, Subject),
+        (from, subject): (NodeId, Subject),
         response: Response,
         replica: &Replica<impl Engine>,
         scheduler: &mut Scheduler,
@@ -196,7 +198,7 @@ impl Leader {
     pub(super) fn answer_after_commit(
         &mut self,
         now: Now,
-        (to, subject): (u64, Subject),
+        (to, subject): (NodeId, Subject),
         verdict: Verdict,
         is_awaited: bool,
         replica: &Replica<impl Engine>,
@@ -353,7 +355,7 @@ impl Leader {
         }
         let is_its_turn = checked
             .is_some_and(|was_held| was_held || !(self.holds.are_awaited(&locks) || self.locks.takes_turn(&locks)));
-        let own = Party { range: replica.id().0, term: self.proposals.term().0 };
+        let own = Party { range: replica.id(), term: self.proposals.term() };
         if !part.parties.contains(&own)
             || !is_its_turn
             || self.locks.conflicts_with(&locks)

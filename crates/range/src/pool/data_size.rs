@@ -80,7 +80,7 @@ impl ClusterSize {
     }
 
     /// The databases in which eviction does not keep up with the writes.
-    pub(crate) fn outrun(&self) -> DatabaseSet {
+    pub fn outrun(&self) -> DatabaseSet {
         self.lock().outrun
     }
 

@@ -37,8 +37,10 @@ pub struct NodePool {
     pub uses: Arc<UseTable>,
     removals: Arc<Mutex<Removals>>,
     latest_library: Arc<AtomicU64>,
-    pub(crate) scratch: Arc<dyn Scratch>,
-    pub(crate) turn: Arc<TurnBudget>,
+    /// Makes temporary files.
+    pub scratch: Arc<dyn Scratch>,
+    /// The work that is left for this turn of the loop.
+    pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
 }
@@ -94,7 +96,7 @@ impl NodePool {
 /// So no client delays heartbeats or small requests for long: neither one with a lot of work, nor many at once. No
 /// batch can silence a leader, so any batch may be resent to the next one.
 #[derive(Debug, Default)]
-pub(crate) struct TurnBudget {
+pub struct TurnBudget {
     bytes_max: u64,
     read_bytes: AtomicU64,
     /// The part of it that was read to wake blocked clients. They have a limit of their own, so that busy turns do not change their order.
@@ -110,11 +112,11 @@ impl TurnBudget {
         self.read_bytes.load(Relaxed)
     }
 
-    pub(crate) fn spend(&self, bytes: u64) {
+    pub fn spend(&self, bytes: u64) {
         self.read_bytes.store(self.read_bytes() + bytes, Relaxed);
     }
 
-    pub(crate) fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.read_bytes() >= self.bytes_max
     }
 

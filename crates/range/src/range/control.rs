@@ -303,7 +303,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn forget_node(&mut self, now: Now, node: u64) -> Result<(), NodeError> {
+    pub fn forget_node(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
         let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
             return Ok(());
         };
@@ -462,13 +462,13 @@ impl<E: Engine> Range<E> {
     /// The data cannot be read: the node must stop.
     pub fn handle_checksum(&mut self, result: Result<SpanSum, EngineError>) -> Result<(), NodeError> {
         if let Some((me, sum)) = self.replica.report_checksum(result?) {
-            self.note_sum(me.0, &sum);
+            self.note_sum(me, &sum);
         }
         Ok(())
     }
 
     /// Takes in a replica's checksum.
-    pub fn note_sum(&mut self, node: u64, sum: &Sum) {
+    pub fn note_sum(&mut self, node: NodeId, sum: &Sum) {
         if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
             check.note_sum(node, sum, &mut self.replica);
         }

@@ -1,48 +1,71 @@
-//! What the batches of this node's coordinator need of a range besides its data.
+//! What this node's dispatcher reads of a range, and the guests that the two exchange.
 
-use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use bytes::Bytes;
+use dstore_cache::Cached;
 use dstore_storage::Engine;
 use dstore_transaction::messages::{Id, Subject};
-use dstore_transaction::{Coordinator, Member, Waiter, Waiters};
-use dstore_wire::{Command, Hint, Now, Refused};
+use dstore_transaction::{Member, Waiter, Waiters};
+use dstore_wire::{Hint, Now, Refused};
 
 use super::{Range, serving};
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
-use crate::leader::Leader;
-use crate::leader::guests::destination;
+
+use crate::eval::Settings;
+use crate::eval::ownership::Ownership;
+use crate::replica::applied::Applied;
 use crate::scheduler::Task;
 
+/// The applied state of a replica, read-only.
+pub struct AppliedView<'a, E> {
+    /// The node's data.
+    pub engine: &'a Cached<E>,
+    /// The replica's span and its prepared parts.
+    pub ownership: &'a Arc<Ownership>,
+    /// The last applied entry.
+    pub applied: Applied,
+    /// The settings that the replica evaluates commands with.
+    pub settings: &'a Arc<Settings>,
+    /// The version of the library that these settings come from.
+    pub library_version: u64,
+    /// The replica's date.
+    pub date_ms: u64,
+    /// The bug that the simulator has planted.
+    #[cfg(feature = "planted")]
+    pub planted: Option<dstore_wire::Planted>,
+}
+
 impl<E: Engine> Range<E> {
-    /// The prepared parts whose outcome is known: to the leader, if that is here, or as `known` tells.
-    pub(crate) fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> Decided {
-        let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.outcome(id, &self.replica));
-        self.replica.state().ownership().map(|ownership| Decided::of(ownership, outcome)).unwrap_or_default()
+    /// The applied state; none while the replica has no span, or a snapshot replaces its data.
+    pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
+        let state = self.replica.state();
+        Some(AppliedView {
+            engine: state.engine(),
+            ownership: state.ownership().filter(|_| !self.replica.is_being_replaced())?,
+            applied: state.applied(),
+            settings: self.executor.settings(),
+            library_version: self.executor.library_version(),
+            date_ms: self.replica.date_ms(now),
+            #[cfg(feature = "planted")]
+            planted: self.replica.planted,
+        })
     }
 
-    /// The clients that are blocked on the keys of a batch at this home, by data key. For a key of another range, these are the home's own guests.
-    pub(crate) fn waiters(&self, members: &[Member], coordinator: &Coordinator) -> BTreeMap<Bytes, Waiters> {
-        let (mut all, home, me) = (BTreeMap::new(), self.id(), self.replica.raft().id().0);
-        let has_any = |leader: &&Leader| leader.has_blocked_clients() || coordinator.has_blocked_guests(home);
-        let leader = self.serving_leader().filter(|_| self.executor.has_homes()).filter(has_any);
-        let Some((leader, ownership)) = leader.zip(self.replica.state().ownership()) else { return all };
-        let guest = |subject: Subject| coordinator.waiter(home, subject.connection).filter(|_| subject.id.node == me);
-        let writing = members.iter().flat_map(|member| member.request.batch.commands()).filter(|it| it.spec.writes());
-        let mut keys = Vec::from_iter(writing.flat_map(Command::data_keys));
-        while let Some(key) = keys.pop() {
-            if all.contains_key(&key[..]) {
-                continue;
-            }
-            let waiters = match ownership.has(&key) {
-                true => leader.waiters(&key, guest, &self.scheduler),
-                false => coordinator.waiters(home, &key),
-            };
-            keys.extend(waiters.iter().flat_map(|it| &it.first).filter_map(|it| destination(&it.member.request.batch)));
-            all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
-        }
-        all
+    /// Whether clients are blocked on keys of this range; none unless the range serves here and may be a home.
+    pub fn has_blocked_clients(&self) -> Option<bool> {
+        Some(self.serving_leader().filter(|_| self.executor.has_homes())?.has_blocked_clients())
+    }
+
+    /// The clients that are blocked on a key of this range. `guest` finds a client that waits at a coordinator.
+    pub fn waiters(&self, data_key: &[u8], guest: impl Fn(Subject) -> Option<Waiter>) -> Option<Waiters> {
+        self.serving_leader()?.waiters(data_key, guest, &self.scheduler)
+    }
+
+    /// The prepared parts whose outcome is known: to the leader, if that is here, or as `known` tells.
+    pub fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> Decided {
+        let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.outcome(id, &self.replica));
+        self.replica.state().ownership().map(|ownership| Decided::of(ownership, outcome)).unwrap_or_default()
     }
 
     /// Keeps the ticket of a guest that waits for data. False if it has ended.

@@ -8,7 +8,7 @@ mod control;
 mod currency;
 pub(crate) mod cut;
 mod eviction;
-mod home;
+pub(crate) mod home;
 mod lease;
 mod load;
 mod requests;
@@ -82,11 +82,6 @@ impl<E: Engine> Range<E> {
     /// [`Range::end_turn`] last reported.
     pub fn serving(&self) -> Option<Term> {
         self.serving_leader().map(|leader| leader.proposals().term())
-    }
-
-    /// What a draft of a transaction reads from.
-    pub(crate) fn for_drafts(&self) -> (&Replica<E>, &Executor) {
-        (&self.replica, &self.executor)
     }
 
     fn serving_leader(&self) -> Option<&Leader> {

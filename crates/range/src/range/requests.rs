@@ -13,8 +13,8 @@ use dstore_raft::{NodeId, ReadId, Time};
 use dstore_resp::Reply;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
-use dstore_wire::messages::{Awaited, Forget, UNBLOCKED, Unblock};
-use dstore_wire::{Batch, Done, Item, Now, Origin, Refused, Request, Way, Work, planted};
+use dstore_wire::messages::{Awaited, Forget, UNBLOCKED};
+use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Way, Work, planted};
 
 use super::{Range, serving};
 use crate::error::NodeError;
@@ -64,7 +64,7 @@ impl<E: Engine> Range<E> {
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let origin = request.origin;
-        match self.admit(term, origin.node, (origin.incarnation, epoch)) {
+        match self.admit(term, origin.node, (origin.incarnation.0, epoch)) {
             Err(why) => self.scheduler.refuse(Task::new(request), why),
             Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
             Ok(()) => {
@@ -81,7 +81,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn handle_step(&mut self, now: Now, from: u64, step: Step, is_congested: bool) -> Result<(), NodeError> {
+    pub fn handle_step(&mut self, now: Now, from: NodeId, step: Step, is_congested: bool) -> Result<(), NodeError> {
         let Range { replica, leader, executor, scheduler, .. } = self;
         executor.note_step(now, &step, replica);
         let Some(leader) = serving(leader, replica).filter(|leader| leader.proposals().ownership().is_some()) else {
@@ -113,7 +113,7 @@ impl<E: Engine> Range<E> {
         Ok(!applied.shape().is_sealed() && self.executor.load_library(version, &self.replica)?)
     }
 
-    fn admit(&mut self, term: u64, node: u64, life: Life) -> Result<(), Refused> {
+    fn admit(&mut self, term: u64, node: NodeId, life: Life) -> Result<(), Refused> {
         self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(Term(term), node, life, &self.replica)
     }
 
@@ -321,9 +321,6 @@ impl<E: Engine> Range<E> {
                 long_reads.cancel(token, Refused::Elsewhere, scheduler)
             }
             Read::Cut(cut) => self.found_cut(now, token, cut),
-            Read::Draft { .. } | Read::Page(_) | Read::Spilled | Read::Loaded(_) => {
-                unreachable!("drafts belong to no range")
-            }
             Read::Elsewhere
             | Read::Nothing
             | Read::Prefetched(_)
@@ -381,12 +378,13 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn forget(&mut self, now: Now, node: u64, forget: &Forget) -> Result<(), NodeError> {
+    pub fn forget(&mut self, now: Now, node: NodeId, forget: &Forget) -> Result<(), NodeError> {
         let Forget { term, epoch, incarnation, .. } = *forget;
         if self.admit(term, node, (incarnation, epoch)).is_err() {
             return Ok(());
         }
-        let origins = forget.connections.iter().map(|&connection| Origin { node, incarnation, connection });
+        let origins =
+            forget.connections.iter().map(|&connection| Origin::from_numbers(node.0, incarnation, connection));
         origins.clone().for_each(|origin| self.leave(origin));
         let Some(leader) = &mut self.leader else { return Ok(()) };
         origins.clone().for_each(|origin| leader.forget_guest(origin));
@@ -398,29 +396,29 @@ impl<E: Engine> Range<E> {
         self.replica.raft_mut().peer_lost(now, peer);
         self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
         // Nobody would get the elements that its blocked clients take. If it lives, it sends them again, with their times of arrival.
-        for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer.0) {
+        for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer) {
             self.cancel(Reason::Key, token);
         }
     }
 
     /// Ends a client's wait early: CLIENT UNBLOCK.
-    pub fn unblock(&mut self, now: Now, node: u64, unblock: &Unblock) {
+    pub fn unblock(&mut self, now: Now, client: (NodeId, LaneId), with_error: bool) {
         let Some(leader) = serving(&mut self.leader, &self.replica) else { return };
-        for token in self.scheduler.select(Reason::Key, |of| (of.node, of.connection) == (node, unblock.connection)) {
-            let error = unblock.with_error.then(|| Reply::error(UNBLOCKED));
+        for token in self.scheduler.select(Reason::Key, |of| (of.node, of.lane) == client) {
+            let error = with_error.then(|| Reply::error(UNBLOCKED));
             leader.unblock(now, token, error, &mut self.replica, &mut self.scheduler);
         }
     }
 
     /// Those of a gateway's batches that are long work, or wait behind other work. Their clients wait as long as that takes.
     /// Writes count only while entries are committed in time.
-    pub fn working_on(&self, now: Now, gateway: u64, awaited: &Awaited) -> Awaited {
+    pub fn working_on(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
         let timeout = self.executor.settings().limits.request_timeout;
         let commits = self.replica.commits().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
         let reasons = [Reason::Lock, Reason::NextTurn, Reason::LongWrite].into_iter().filter(|_| commits);
         let waiters = reasons.chain([Reason::LongRead]).flat_map(|reason| self.scheduler.waiting(reason).values());
         let origins = waiters.map(|waiter| waiter.task.origin()).filter(|origin| awaited.has(gateway, *origin));
-        let mut connections: Vec<u64> = origins.map(|origin| origin.connection).collect();
+        let mut connections: Vec<u64> = origins.map(|origin| origin.lane.encode()).collect();
         connections.sort_unstable();
         Awaited { connections, ..*awaited }
     }
@@ -431,7 +429,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// A gateway on another node still waits for these batches.
-    pub fn renew(&mut self, now: Now, gateway: u64, awaited: &Awaited) {
+    pub fn renew(&mut self, now: Now, gateway: NodeId, awaited: &Awaited) {
         self.long_reads
             .renew(now.mono + self.executor.settings().limits.request_timeout, |origin| awaited.has(gateway, origin));
     }

@@ -23,7 +23,7 @@ pub(crate) mod retention;
 mod snapshot;
 pub(crate) mod start;
 mod state_machine;
-mod tracking;
+pub(crate) mod tracking;
 pub(crate) mod validator;
 
 use std::collections::VecDeque;

@@ -224,7 +224,7 @@ impl<E: Engine> StateMachine<E> {
 
     /// The applied data.
     pub(crate) fn view(&self, io: IoMode) -> OverlayView<'_, Cached<E>> {
-        OverlayView { range: self.range(), engine: &self.engine, overlay: None, io, ownership: None }
+        OverlayView { range: Some(self.range()), engine: &self.engine, overlay: None, io, ownership: None }
     }
 
     pub(crate) fn last(&self) -> LogIndex {

@@ -17,6 +17,20 @@ use crate::eval::ownership::Ownership;
 use crate::format::spans::LIBRARY_RANGE;
 use crate::format::transaction_record;
 
+/// Who has changed a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Author {
+    Client(Origin),
+    /// A transaction that names its clients afterwards, key by key.
+    Batch(dstore_transaction::messages::Id),
+}
+
+impl Author {
+    fn client(self) -> Option<Origin> {
+        if let Author::Client(origin) = self { Some(origin) } else { None }
+    }
+}
+
 /// Maximum number of entries whose writers a follower keeps.
 const HEARD_MAX: usize = 64;
 
@@ -28,7 +42,7 @@ pub(crate) struct Tracking {
     /// Whether this node led at that call, and the last entry that it may have committed as a leader but had not applied then.
     led: (bool, Option<LogIndex>),
     /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
-    writers: BTreeMap<(LogIndex, Bytes), Option<Origin>>,
+    writers: BTreeMap<(LogIndex, Bytes), Option<Author>>,
     /// The writers up to this entry were passed on.
     told: LogIndex,
     /// The writers that leaders have told.
@@ -53,7 +67,7 @@ impl Tracking {
     }
 
     /// A connection, or the range itself, writes a record in this entry.
-    pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Origin>) {
+    pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Author>) {
         if self.changes.is_some()
             && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
         {
@@ -64,8 +78,12 @@ impl Tracking {
     }
 
     /// Names another writer for a key in an entry, if it has only had this one.
-    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<Origin>, writer: Origin) {
-        self.writers.get_mut(&change).filter(|it| **it == known).into_iter().for_each(|it| *it = Some(writer));
+    pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<Author>, writer: Origin) {
+        self.writers
+            .get_mut(&change)
+            .filter(|it| **it == known)
+            .into_iter()
+            .for_each(|it| *it = Some(Author::Client(writer)));
     }
 
     /// The next entry up to `last` whose writers were not passed on yet, with these.
@@ -73,7 +91,7 @@ impl Tracking {
         let untold = self.writers.range((self.told.next(), Bytes::new())..);
         self.told = untold.clone().next().map(|((index, _), _)| *index).filter(|index| *index <= last)?;
         let of_entry = untold.take_while(|((index, _), _)| *index == self.told);
-        Some((self.told, of_entry.filter_map(|((_, key), writer)| Some((key.clone(), (*writer)?))).collect()))
+        Some((self.told, of_entry.filter_map(|((_, key), writer)| Some((key.clone(), (*writer)?.client()?))).collect()))
     }
 
     /// A leader tells the writers of an entry.
@@ -97,7 +115,7 @@ impl Tracking {
         for op in ops {
             match op {
                 WriteOp::Put { key, .. } | WriteOp::Delete { key } if key::is_head(key) == Ok(true) => {
-                    let writer = self.writers.get(&(index, key.clone())).copied().flatten();
+                    let writer = self.writers.get(&(index, key.clone())).and_then(|author| (*author)?.client());
                     touched
                         .keys
                         .push((key.clone(), writer.or_else(|| self.heard.get(&(index, term))?.get(key).copied())));
@@ -167,7 +185,7 @@ fn take_part(
 ) -> Option<(FinishedPart, Touched)> {
     let id = transaction_record::id_of(key).filter(|_| key::is_users(&ownership.span().start))?;
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
-    let parts = record.part.parties.iter().filter(|party| party.range != LIBRARY_RANGE.0).count() as u32;
+    let parts = record.part.parties.iter().filter(|party| party.range != LIBRARY_RANGE).count() as u32;
     // A replica that applies Prepare and Finish at once does not know the keys. They are reported without waiting for other ranges.
     let unknown = KeySet::default();
     let writes = ownership.writes_of(id).unwrap_or(&unknown);
@@ -183,11 +201,12 @@ mod tests {
 
     #[test]
     fn a_key_has_a_writer_if_its_changes_in_an_entry_are_by_one() {
-        let origin = |connection| Origin { node: 1, incarnation: 1, connection };
+        let origin = |connection| Origin::from_numbers(1, 1, connection);
         let (mut tracking, key) = (Tracking::default(), key::encode(0, b"k"));
         let op = WriteOp::Delete { key };
         tracking.tell_changes(true);
-        let mut note = |connection, index| tracking.note(&op, LogIndex(index), &Some(origin(connection)));
+        let mut note =
+            |connection, index| tracking.note(&op, LogIndex(index), &Some(Author::Client(origin(connection))));
         [(1, 1), (1, 1), (2, 2), (1, 3), (2, 3)].into_iter().for_each(|(connection, index)| note(connection, index));
         let writer = |tracking: &Tracking, index| {
             tracking

@@ -15,7 +15,7 @@ use crate::format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
 /// No clock shows the year 2248. A later stamp would leave no room for further stamps.
-pub(crate) const STAMP_MAX: u64 = u64::MAX / 2;
+pub const STAMP_MAX: u64 = u64::MAX / 2;
 
 /// Validates the entries for one range.
 #[derive(Debug)]

@@ -190,7 +190,7 @@ impl World {
             let coordinator = &self.machines[machine_of(u64::from_be_bytes(*node))];
             let lives = spared.contains(&coordinator.id) && coordinator.incarnation == u64::from_be_bytes(*incarnation);
             let Record { part, is_committed, .. } = Record::decode(value).expect("it is a transaction record");
-            if !lives && !is_committed && part.parties.iter().any(|it| !leaders.contains_key(&RangeId(it.range))) {
+            if !lives && !is_committed && part.parties.iter().any(|it| !leaders.contains_key(&it.range)) {
                 locks.push(Locks::of(&part));
             }
         }

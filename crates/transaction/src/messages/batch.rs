@@ -1,7 +1,8 @@
 //! What a part says about the members of a batch.
 
 use bytes::Bytes;
-use dstore_wire::Origin;
+use dstore_storage::Term;
+use dstore_wire::{Origin, id_message};
 
 use super::Grant;
 
@@ -17,15 +18,15 @@ pub struct Reserved {
 }
 
 /// A leader's permission to run a request that it has handed to its node's coordinator. It ends with the term, and when the request comes again.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ticket {
     /// The leader's term.
-    #[prost(uint64, tag = "1")]
-    pub term: u64,
+    pub term: Term,
     /// It is unique within that term.
-    #[prost(uint64, tag = "2")]
     pub number: u64,
 }
+
+id_message!(Ticket { term = 1, number = 2 });
 
 /// Several tickets.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -40,7 +41,7 @@ pub struct Tickets {
 pub struct Guest {
     /// Its connection.
     #[prost(message, required, tag = "1")]
-    pub origin: WireOrigin,
+    pub origin: Origin,
     /// Prepare fails unless it is valid.
     #[prost(message, required, tag = "2")]
     pub ticket: Ticket,
@@ -57,31 +58,8 @@ pub struct Guest {
 pub struct Writer {
     /// The connection.
     #[prost(message, required, tag = "1")]
-    pub origin: WireOrigin,
+    pub origin: Origin,
     /// The data key.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-}
-
-/// An [`Origin`], encoded.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct WireOrigin {
-    #[prost(uint64, tag = "1")]
-    node: u64,
-    #[prost(uint64, tag = "2")]
-    incarnation: u64,
-    #[prost(uint64, tag = "3")]
-    connection: u64,
-}
-
-impl From<Origin> for WireOrigin {
-    fn from(Origin { node, incarnation, connection }: Origin) -> WireOrigin {
-        WireOrigin { node, incarnation, connection }
-    }
-}
-
-impl From<WireOrigin> for Origin {
-    fn from(WireOrigin { node, incarnation, connection }: WireOrigin) -> Origin {
-        Origin { node, incarnation, connection }
-    }
 }

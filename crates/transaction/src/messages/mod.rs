@@ -2,9 +2,8 @@
 
 pub mod batch;
 pub mod fetch;
+mod ids;
 pub mod read;
-
-use std::fmt;
 
 use bytes::Bytes;
 use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
@@ -12,6 +11,7 @@ use dstore_storage::layout::{Head, key};
 
 use self::batch::{Guest, Reserved, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
+pub use self::ids::{Id, Party, Subject, TransactionName};
 use self::read::{Reads, Replies};
 use crate::key_set::KeySet;
 
@@ -36,34 +36,6 @@ pub struct Envelope {
     /// About the states that it has pinned.
     #[prost(message, repeated, tag = "6")]
     pub pins: Vec<Pin>,
-}
-
-/// Names one attempt of a transaction, or its holds. The ids of a node only rise.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
-pub struct Id {
-    /// The coordinator's node.
-    #[prost(uint64, tag = "1")]
-    pub node: u64,
-    /// That node's start.
-    #[prost(uint64, tag = "2")]
-    pub incarnation: u64,
-    /// Counts within the start.
-    #[prost(uint64, tag = "3")]
-    pub number: u64,
-}
-
-/// What a step and its answers are about.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Subject {
-    /// The range.
-    #[prost(uint64, tag = "1")]
-    pub range: u64,
-    /// The attempt.
-    #[prost(message, required, tag = "2")]
-    pub id: Id,
-    /// The client's connection at the coordinator.
-    #[prost(uint64, tag = "3")]
-    pub connection: u64,
 }
 
 /// A request to the leader of a range.
@@ -125,7 +97,7 @@ pub enum Action {
     /// Keep a woken client's turn at these keys: only holds may pass it. It is renewed and released like a hold. No answer.
     #[prost(message, tag = "33")]
     KeepTurn(Box<WireKeys>),
-    /// Tell how far the followers are. Answer: Followers.
+    /// Only from older releases: tell how far the followers are. Answer: Followers.
     #[prost(message, tag = "34")]
     Followers(()),
     /// Evaluate commands that only read, and confirm that their keys are unchanged. Answer: Replies.
@@ -351,17 +323,6 @@ pub struct Basis {
     pub is_staged: bool,
 }
 
-/// A range that takes part in a transaction.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Party {
-    /// The range.
-    #[prost(uint64, tag = "1")]
-    pub range: u64,
-    /// The only term in which it may prepare.
-    #[prost(uint64, tag = "2")]
-    pub term: u64,
-}
-
 /// What a range stores of a transaction, from Prepare to Forget.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
@@ -554,12 +515,6 @@ pub struct WireChange {
     /// The replaced head, without its value.
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub was: Option<Bytes>,
-}
-
-impl fmt::Display for Id {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:016x}-{}-{}", self.node, self.incarnation, self.number)
-    }
 }
 
 impl Step {

@@ -234,7 +234,8 @@ fn a_silent_leader_fails_a_request_in_time_but_a_slow_disk_does_not() {
     let cluster = &mut with_small_pages();
     run(cluster, 1, &format!("MSET {}", many("b# #", 100)));
     cluster.withholds = |_, _, method, body| {
-        method == TRANSACT && Envelope::decode(body).unwrap().fetches.iter().any(|fetch| fetch.subject.range == 4)
+        method == TRANSACT
+            && Envelope::decode(body).unwrap().fetches.iter().any(|fetch| fetch.subject.range == RangeId(4))
     };
     let began = cluster.now.mono;
     assert!(run(cluster, 3, "MSET y 1 z 1; EVAL return(redis.call('get','z')) 2 a z").contains("no quorum of range 4"));
@@ -246,6 +247,27 @@ fn a_silent_leader_fails_a_request_in_time_but_a_slow_disk_does_not() {
     assert_eq!((cluster.take_replies(3).len(), cluster.machine(1).readings.len()), (0, 1));
     cluster.read(1);
     assert!(replies(cluster, 3, 1)[0].starts_with("*102 "));
+}
+
+#[test]
+fn work_that_waits_for_a_stalled_disk_gives_up_its_keys() {
+    let cluster = &mut with_small_pages();
+    run(cluster, 1, &format!("MSET{}", String::from_iter((0..3000).map(|number| format!(" z{number} v")))));
+    cluster.machine(1).reads_stand_still = true;
+    begin(cluster, 3, "KEYS *");
+    // The writes make its first attempt fail. The next one locks all keys, and then waits for a fetch.
+    let is_locked = (0..1000).any(|number| {
+        cluster.read(1);
+        cluster.machine(1).reads_stand_still = true;
+        begin(cluster, 1, &format!("SET a{number} 1"));
+        cluster.pass(3);
+        cluster.take_replies(1).is_empty()
+    });
+    assert!(is_locked);
+    cluster.pass(2 * ELECTION_TIMEOUT);
+    assert_eq!((cluster.take_replies(1), cluster.take_replies(3).len()), (vec!["+OK".to_owned()], 0));
+    cluster.read(1);
+    assert!(replies(cluster, 3, 1)[0].starts_with("*3"));
 }
 
 #[test]

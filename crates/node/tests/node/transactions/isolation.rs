@@ -34,7 +34,11 @@ fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster:
     let keys = WireKeys { keys: vec![dstore_storage::layout::key::encode(0, b"y")], bounds: Vec::new() };
     let hold = Hold { reads: keys.clone(), writes: keys, ..Hold::default() };
     for (number, work) in (1..).zip(["DBSIZE", "KEYS *", "FLUSHDB", "CONFIG SET maxmemory 1gb", "MSET a 1 y 1"]) {
-        let subject = Subject { range: 4, id: Id { node: 3, incarnation: 1, number }, connection: 0 };
+        let subject = Subject {
+            range: RangeId(4),
+            id: Id { node: dstore_rpc::NodeId(3), incarnation: dstore_rpc::Incarnation(1), number },
+            name: Default::default(),
+        };
         let term = status(cluster, 1, RangeId(4)).term;
         let step = |action| Step { subject, term, action: Some(action) };
         deliver(cluster, 1, &[step(Action::Hold(hold.clone().into())), step(Action::Renew(()))]);

@@ -119,9 +119,9 @@ fn a_new_leader_refuses_a_draft_from_before_its_history(cluster: &mut Cluster) {
     // As from a coordinator that knows the new terms, but has not applied the SET.
     let term = |range| status(cluster, 2, RangeId(range)).term;
     for step in &mut prepares {
-        step.term = term(step.subject.range);
+        step.term = term(step.subject.range.0);
         if let Some(Action::Prepare(part)) = &mut step.action {
-            part.parties.iter_mut().for_each(|party| party.term = term(party.range));
+            part.parties.iter_mut().for_each(|party| party.term = dstore_storage::Term(term(party.range.0)));
         }
     }
     deliver(cluster, 2, &prepares);

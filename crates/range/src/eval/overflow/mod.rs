@@ -36,7 +36,7 @@ const PORTION_BYTES_MAX: usize = 4 << 20;
 const SPILLED_PORTION_BYTES_MAX: usize = 1 << 20;
 
 /// See the [module](self).
-pub(crate) struct WorkMemory {
+pub struct WorkMemory {
     claim: Claim,
     file: BlockFile,
     buffer_bytes_max: usize,
@@ -73,7 +73,8 @@ pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
 }
 
 impl WorkMemory {
-    pub(crate) fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
+    /// Creates the memory of one piece of long work.
+    pub fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
         // In a MULTI, values that stay in the buffer count against the size of an entry.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, portion_bytes_max(limits).min(SPILLED_PORTION_BYTES_MAX));

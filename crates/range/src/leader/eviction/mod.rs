@@ -29,7 +29,7 @@ use crate::replica::Replica;
 use crate::shares::Allowance;
 
 /// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
-pub(crate) const WAIT_MAX: Duration = Duration::from_millis(500);
+pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Keys are ranked once the data is within this share of its limit. A large range begins earlier, and so does the bookkeeping.
 pub const NEAR_SHARE: u64 = 64;
@@ -54,7 +54,7 @@ pub(crate) struct Eviction {
 }
 
 /// Whether a batch may grow one of these databases.
-pub(crate) fn may_grow(batch: &Batch, databases: DatabaseSet) -> bool {
+pub fn may_grow(batch: &Batch, databases: DatabaseSet) -> bool {
     let grows = |it: &Command| it.spec.group == Group::Scripting || it.spec.flags.has(CommandFlags::DENYOOM);
     !databases.is_empty()
         && batch.items.iter().flat_map(|item| item.work.commands()).any(|it| databases.has(it.db) && grows(it))

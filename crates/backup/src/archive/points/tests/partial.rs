@@ -62,7 +62,11 @@ impl Cluster {
     /// Logs a record in some ranges. A transaction writes the key with its number.
     fn record(&mut self, ranges: &[u64], (number, parties): (u8, [u64; 2]), is_committed: bool) {
         let changes = Vec::from_iter((!is_committed).then(|| WireChange { key: key(number), ..WireChange::default() }));
-        let part = Part { changes, parties: parties.map(|range| Party { range, term: 1 }).into(), ..Part::default() };
+        let part = Part {
+            changes,
+            parties: parties.map(|range| Party { range: RangeId(range), term: dstore_storage::Term(1) }).into(),
+            ..Part::default()
+        };
         let record = Record { part, is_committed, ..Record::default() };
         for &range in ranges {
             self.log(

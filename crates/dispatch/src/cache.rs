@@ -1,0 +1,301 @@
+//! [`RangeCache`]: the one table that says which range has a key, and which node leads that range.
+//!
+//! The node fills it from descriptors, from the leaders' reports and from its own replicas. Each of these may lag, so the highest
+//! generation wins. An outdated entry only costs time: a node refuses keys that its range lacks, and a range that it does not lead.
+//!
+//! A range loses its keys only when a later range has its first key. That *heir* has its request records, so batches may be resent there.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_raft::NodeId;
+use dstore_storage::layout::{Stamp, key, tag};
+use dstore_storage::{RangeId, Term};
+use dstore_transaction::messages::Party;
+use dstore_wire::PerRange;
+
+/// How requests reach a range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Route {
+    /// The leader and its term, if known.
+    pub leader: Option<(NodeId, Term)>,
+    /// Whether this node leads the range and executes commands.
+    pub is_served_here: bool,
+    /// Whether this node lacks a replica that it could read from.
+    pub is_remote: bool,
+    /// Whether the range has had no leader for so long that no request waits for one.
+    pub is_down: bool,
+}
+
+/// The state of a range that this node's transactions read.
+#[derive(Debug, Default)]
+pub(crate) struct ReadState {
+    /// The span of the local replica, which may lag behind a split or a merge; or the last known span of a remote range.
+    pub(crate) span: Range<Bytes>,
+    /// The stamp that the local replica has applied; none for a remote range.
+    pub(crate) applied: Option<Stamp>,
+    /// The highest stamp that a leader has reported as applied.
+    pub(crate) heard: u64,
+    /// A transaction has waited in vain for this stamp. No transaction takes holds that need the replica until the stamp is applied.
+    pub(crate) missed: u64,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    /// The highest known generation; 0 before the first split.
+    generation: u64,
+    /// The keys of that generation, while the range is among the owners.
+    span: Option<Range<Bytes>>,
+    route: Route,
+    /// None while the range can take part in no transaction.
+    state: Option<ReadState>,
+}
+
+/// The span, generation and leader of each range, as far as this node knows them.
+#[derive(Debug)]
+pub struct RangeCache {
+    entries: PerRange<Entry>,
+    /// The ranges that own keys, in the order of their keys. Keys without a known owner count for the range before them.
+    owners: Vec<RangeId>,
+    /// The first data key of each owner, ascending from the empty key.
+    starts: Vec<Bytes>,
+    /// The ranges that have come, changed or gone.
+    changed: Vec<RangeId>,
+    /// The ranges that have gone, each with its first key.
+    absorbed: Vec<(RangeId, Bytes)>,
+}
+
+impl RangeCache {
+    /// A cache in which one range has all keys.
+    pub(crate) fn new(first: RangeId) -> RangeCache {
+        RangeCache {
+            entries: PerRange::default(),
+            owners: vec![first],
+            starts: vec![Bytes::new()],
+            changed: Vec::new(),
+            absorbed: Vec::new(),
+        }
+    }
+
+    /// Takes in that a range had these keys in this generation. An empty end stands for all later keys.
+    pub fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
+        if self.generation(range) >= generation {
+            return;
+        }
+        let start = if start[..] == [tag::USER] { Bytes::new() } else { start.clone() };
+        let is_below = |key: &Bytes, end: &[u8]| end.is_empty() || key[..] < *end;
+        let overlaps = |at: &usize| is_below(&self.starts[*at], end) && is_below(&start, self.end_of(self.owners[*at]));
+        let overlapped = Vec::from_iter((0..self.owners.len()).filter(overlaps));
+        if overlapped.iter().any(|at| self.generation(self.owners[*at]) >= generation) {
+            return;
+        }
+        self.changed.extend(overlapped.iter().map(|at| self.owners[*at]).chain([range]));
+        for at in overlapped.into_iter().rev() {
+            if self.starts[at] >= start {
+                let old = self.owners.remove(at);
+                self.entries.get_or_default(old).span = None;
+                self.absorbed.push((old, self.starts.remove(at)));
+            }
+        }
+        let at = self.starts.partition_point(|other| *other < start);
+        self.starts.insert(at, start.clone());
+        self.owners.insert(at, range);
+        let entry = self.entries.get_or_default(range);
+        entry.generation = generation;
+        entry.span = Some(start..end.clone());
+        // The local replica may not have reached this generation.
+        entry.route.is_served_here = false;
+    }
+
+    /// The ranges that have come, changed or gone since the last call, if any. Their routes must be set again.
+    #[inline]
+    pub fn take_changed(&mut self) -> Option<Vec<RangeId>> {
+        (!self.changed.is_empty()).then(|| std::mem::take(&mut self.changed))
+    }
+
+    /// The ranges that have gone since the last call, each with its heir.
+    pub(crate) fn take_heirs(&mut self) -> BTreeMap<RangeId, RangeId> {
+        let absorbed = std::mem::take(&mut self.absorbed).into_iter();
+        absorbed.map(|(range, start)| (range, self.range_at(&start))).filter(|(range, heir)| range != heir).collect()
+    }
+
+    /// Returns the previous route.
+    pub(crate) fn set_route(&mut self, range: RangeId, route: Route) -> Route {
+        let entry = self.entries.get_or_default(range);
+        if let Some(state) = &mut entry.state
+            && entry.route.leader != route.leader
+        {
+            // The missed entry may be lost with its leader.
+            state.missed = 0;
+        }
+        std::mem::replace(&mut entry.route, route)
+    }
+
+    pub(crate) fn state_or_default(&mut self, range: RangeId) -> &mut ReadState {
+        self.entries.get_or_default(range).state.get_or_insert_default()
+    }
+
+    /// The node has neither a replica nor a span of a range. True if transactions could use the range until now.
+    pub(crate) fn forget(&mut self, range: RangeId) -> bool {
+        let had_state = self.entries.get_mut(range).and_then(|entry| entry.state.take()).is_some();
+        if !self.owners.contains(&range) {
+            self.entries.remove(range);
+        }
+        had_state
+    }
+
+    /// The ranges that own keys, in the order of their keys.
+    #[inline]
+    pub fn ids(&self) -> &[RangeId] {
+        &self.owners
+    }
+
+    /// The ranges that own keys, each behind its first data key.
+    pub fn starts(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
+        self.starts.iter().zip(&self.owners)
+    }
+
+    /// The owners whose leader is known, each with that leader.
+    pub fn leaders(&self) -> impl Iterator<Item = (RangeId, NodeId)> {
+        self.owners.iter().filter_map(|range| Some((*range, self.leader(*range)?)))
+    }
+
+    /// The highest known generation of a range; 0 if it has none.
+    #[inline]
+    pub fn generation(&self, range: RangeId) -> u64 {
+        self.entries.get(range).map_or(0, |entry| entry.generation)
+    }
+
+    /// The keys that a range is known to own; none before the first split.
+    pub fn span(&self, range: RangeId) -> Option<Range<Bytes>> {
+        let Range { start, end } = self.entries.get(range)?.span.as_ref().filter(|span| !span.end.is_empty())?;
+        let end = self.starts.get(self.place_at(start) + 1).map_or(end, |next| end.min(next)).clone();
+        Some(if start.is_empty() { Bytes::from_static(&[tag::USER]) } else { start.clone() }..end)
+    }
+
+    fn end_of(&self, range: RangeId) -> &[u8] {
+        self.entries.get(range).and_then(|entry| entry.span.as_ref()).map_or(&[], |span| &span.end)
+    }
+
+    /// The place among [`RangeCache::ids`] of the range that gets the requests for a data key.
+    pub(crate) fn place_at(&self, data_key: &[u8]) -> usize {
+        self.starts.partition_point(|start| start[..] <= *data_key) - 1
+    }
+
+    /// The range that gets the requests for a data key.
+    pub(crate) fn range_at(&self, data_key: &[u8]) -> RangeId {
+        self.owners[self.place_at(data_key)]
+    }
+
+    /// The range of a data key; none if the key lies in a gap between the known spans.
+    pub(crate) fn owner_of(&self, data_key: &[u8]) -> Option<RangeId> {
+        Some(self.range_at(data_key)).filter(|range| data_key < self.end_of(*range))
+    }
+
+    #[inline]
+    pub(crate) fn route(&self, range: RangeId) -> Route {
+        self.entries.get(range).map_or(Route::default(), |entry| entry.route)
+    }
+
+    /// The node that is known to lead a range.
+    pub fn leader(&self, range: RangeId) -> Option<NodeId> {
+        Some(self.route(range).leader?.0)
+    }
+
+    /// The ranges that are [down](Route::is_down).
+    pub(crate) fn down(&self) -> impl Iterator<Item = RangeId> {
+        self.entries.iter().filter(|(_, entry)| entry.route.is_down).map(|(range, _)| range)
+    }
+
+    /// A range with its current term, if it has a leader and can take part in transactions.
+    pub(crate) fn party(&self, range: RangeId) -> Option<Party> {
+        let (_, term) = self.entries.get(range).filter(|entry| entry.state.is_some())?.route.leader?;
+        Some(Party { range, term })
+    }
+
+    pub(crate) fn state(&self, range: RangeId) -> Option<&ReadState> {
+        self.entries.get(range)?.state.as_ref()
+    }
+
+    pub(crate) fn state_mut(&mut self, range: RangeId) -> Option<&mut ReadState> {
+        self.entries.get_mut(range)?.state.as_mut()
+    }
+
+    /// The ranges that transactions can read, in the order of their ids.
+    pub(crate) fn states(&self) -> impl Iterator<Item = (RangeId, &ReadState)> + Clone {
+        self.entries.iter().filter_map(|(range, entry)| Some((range, entry.state.as_ref()?)))
+    }
+
+    /// Whether transactions can read some keys from no range, as in the middle of a split or a merge.
+    pub(crate) fn has_gap(&self) -> bool {
+        let (all, spans) = (key::user_span(), self.states().map(|(_, state)| &state.span));
+        let is_continued = |end: &Bytes| *end >= all.end || spans.clone().any(|span| span.contains(end));
+        !is_continued(&all.start.clone().into())
+            || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
+    }
+
+    /// The stamp of this node's replica. None for a remote range, whose leader lets fetches wait instead.
+    pub(crate) fn applied(&self, range: RangeId) -> Option<u64> {
+        self.state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
+    }
+
+    /// The highest stamp that a range is known to have applied.
+    pub(crate) fn known_stamp(&self, range: RangeId) -> u64 {
+        self.state(range).map_or(0, |state| state.heard.max(state.applied.map_or(0, Stamp::as_u64)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn learned(reports: &[(u64, &'static str, &'static str, u64)]) -> RangeCache {
+        let mut cache = RangeCache::new(RangeId(1));
+        for (range, start, end, generation) in reports {
+            cache.learn(RangeId(*range), (&Bytes::from(*start), &Bytes::from(*end)), *generation);
+        }
+        cache.take_changed().unwrap();
+        cache
+    }
+
+    /// The owners after the cache has learned of these ranges, each with its keys and generation.
+    fn after(reports: &[(u64, &'static str, &'static str, u64)]) -> String {
+        learned(reports).starts().map(|(start, range)| format!("{}{range} ", start.escape_ascii())).collect()
+    }
+
+    #[test]
+    fn a_key_in_a_gap_has_no_owner_and_goes_to_the_range_before_it() {
+        let cache = learned(&[(1, "", "m", 4)]);
+        assert_eq!(
+            (cache.owner_of(b"a"), cache.owner_of(b"m"), cache.range_at(b"m")),
+            (Some(RangeId(1)), None, RangeId(1))
+        );
+    }
+
+    #[test]
+    fn the_heir_of_a_merged_range_is_the_latest_owner_of_its_first_key() {
+        let mut cache = learned(&[(1, "", "m", 4), (4, "m", "z", 4), (1, "", "z", 5), (6, "k", "z", 6)]);
+        assert_eq!(cache.take_heirs(), [(RangeId(4), RangeId(6))].into());
+    }
+
+    #[test]
+    fn a_child_is_known_before_or_after_its_parent_has_shrunk() {
+        assert_eq!(after(&[(1, "", "z", 3), (4, "m", "z", 4), (1, "", "m", 4)]), "1 m4 ");
+        assert_eq!(after(&[(1, "", "z", 3), (1, "", "m", 4), (4, "m", "z", 4)]), "1 m4 ");
+    }
+
+    #[test]
+    fn old_news_bring_no_range_back_and_take_none_away() {
+        assert_eq!(after(&[(1, "", "z", 5), (4, "m", "z", 4)]), "1 ");
+        assert_eq!(after(&[(4, "m", "z", 4), (1, "", "z", 3)]), "1 m4 ");
+    }
+
+    #[test]
+    fn a_range_leaves_only_when_a_later_one_has_its_first_key() {
+        let split = [(1, "", "m", 4), (4, "m", "z", 4)];
+        assert_eq!(after(&[split[0], split[1], (1, "", "z", 5)]), "1 ");
+        assert_eq!(after(&[split[0], split[1], (6, "p", "z", 6)]), "1 m4 p6 ");
+        assert_eq!(after(&[split[0], split[1], (6, "m", "z", 6)]), "1 m6 ");
+    }
+}

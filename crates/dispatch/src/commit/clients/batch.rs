@@ -1,0 +1,257 @@
+//! [`BatchClient`]: the requests of many clients in one transaction. It makes one attempt; after a [`Setback`], its members are batched anew.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::batch::Reserved;
+use dstore_transaction::messages::{Refusal, Verdict, Why};
+use dstore_transaction::{Locks, Member, Waiter};
+use dstore_wire::{Done, Origin, Refused, Told};
+
+use crate::commit::commits::Commits;
+use crate::commit::context::Context;
+use crate::commit::line::LineId;
+use crate::commit::outbox::{Outbox, Output};
+use crate::commit::transaction::{Event, Transaction};
+use crate::draft::{Draft, DraftRequest, MemberResult, Members, Regroup};
+
+/// A batch may take one interval, and another for every so many commands. On a saturated node, a large one is slow without any fault.
+const COMMANDS_PER_INTERVAL: usize = 64;
+const INTERVALS_MAX: usize = 4;
+
+/// A member at the coordinator.
+#[derive(Debug)]
+pub(in crate::commit) struct Seat {
+    pub(in crate::commit) member: Member,
+    /// Its client gets an error at this time.
+    pub(in crate::commit) deadline: Time,
+    /// The batches that leaders have refused while it was a member.
+    pub(in crate::commit) refusals: u32,
+    /// How often it has travelled as commands in vain.
+    pub(in crate::commit) rounds: u32,
+    /// Whether it was too much for a batch of its own.
+    pub(in crate::commit) is_long: bool,
+    /// Whether it must not share a batch with those before it.
+    pub(in crate::commit) begins_batch: bool,
+    /// Whether its client has left since its batch began. It joins no other.
+    pub(in crate::commit) has_left: bool,
+    /// Until this time it begins no batch by itself, and waits for other members.
+    pub(in crate::commit) rests_until: Time,
+    /// One of its keys that its batch could not reserve, with its range.
+    pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
+}
+
+impl Seat {
+    pub(in crate::commit) fn new(member: Member, deadline: Time) -> Seat {
+        Seat {
+            member,
+            deadline,
+            refusals: 0,
+            rounds: 0,
+            is_long: false,
+            begins_batch: false,
+            has_left: false,
+            rests_until: Time::default(),
+            taken: None,
+        }
+    }
+}
+
+/// Why an attempt has changed nothing.
+#[derive(Debug)]
+pub(in crate::commit) enum Setback {
+    /// The batch is too slow, or a range is unavailable.
+    Apart,
+    /// The members need other batches.
+    Regroup(Regroup),
+    /// A leader has refused the batch, or would.
+    Refused(Refusal),
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(in crate::commit) struct BatchClient {
+    /// The members that have no outcome yet.
+    pub(in crate::commit) seats: Vec<Seat>,
+    /// Those that its draft had no room for, and those whose keys were taken.
+    pub(in crate::commit) postponed: Vec<Seat>,
+    /// The blocked clients that its draft has served, while they have no outcome.
+    pub(in crate::commit) woken: Vec<Waiter>,
+    /// The members that have found nothing and must wait, once it is confirmed; each with its result after a timeout.
+    pub(in crate::commit) blocked: Vec<(Seat, Done)>,
+    /// The line in which it runs.
+    pub(in crate::commit) line: Option<LineId>,
+    /// The ranges of its draft.
+    pub(in crate::commit) ranges: Vec<RangeId>,
+    /// The keys of its draft, after a setback.
+    pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
+    pub(in crate::commit) setback: Option<Setback>,
+    /// The number of members that it began with.
+    pub(in crate::commit) size: usize,
+    /// Whether the first of them may write.
+    pub(in crate::commit) writes: bool,
+    began: Time,
+}
+
+impl BatchClient {
+    /// A batch of these members, of which there is at least one.
+    pub(super) fn new(now: Time, seats: Vec<Seat>, line: Option<LineId>) -> BatchClient {
+        BatchClient {
+            size: seats.len(),
+            writes: seats[0].member.request.batch.writes(),
+            seats,
+            line,
+            began: now,
+            ..BatchClient::default()
+        }
+    }
+
+    pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let outdated = Setback::Regroup(Regroup::Outdated);
+        match event {
+            Event::Begun => transaction.advance_holds(context),
+            Event::Reserved(range, reserved) => self.handle_reserved(range, reserved, transaction, context),
+            Event::Held => {
+                let members = Some(self.members(context.commits).into());
+                transaction.begin_draft(DraftRequest { members, ..transaction.draft_request(context.now) }, context);
+            }
+            Event::Drafted(mut draft) => {
+                self.note_draft(&mut draft);
+                transaction.check(draft, context);
+            }
+            Event::Checked(mut draft, parties) => {
+                draft.flag_parts(self.is_tracking(), !self.woken.is_empty());
+                transaction.send(draft, parties, context);
+            }
+            Event::Confirmed { has_written } => {
+                let draft = transaction.conclude(
+                    has_written,
+                    self.seats.iter().map(|seat| &*seat.member.request.batch),
+                    context,
+                );
+                self.succeed(*draft, &mut context.outbox);
+            }
+            Event::Regroup(how) => self.give_up(Setback::Regroup(how), transaction, context),
+            // The next draft finds the members that need this range.
+            Event::Refused(Refusal { why: Some(Why::Stalled(range)), .. })
+                if context.outbox.ranges.party(RangeId(range)).is_none() =>
+            {
+                self.give_up(outdated, transaction, context)
+            }
+            Event::Refused(refusal) => self.give_up(Setback::Refused(refusal), transaction, context),
+            Event::Obstructed(obstacle) if dstore_wire::planted!(context.commits, BatchPastLeaderless) => {
+                transaction.back_off(obstacle, context)
+            }
+            Event::Obstructed(_) | Event::Lagged | Event::Failed(_) => {
+                self.give_up(Setback::Apart, transaction, context)
+            }
+            Event::Reshaped { is_void: true } => self.give_up(outdated, transaction, context),
+            Event::Lost => {
+                transaction.end(context);
+                self.lose(&mut context.outbox);
+            }
+            Event::Reshaped { is_void: false } => {}
+            // A batch never leaves its transaction idle.
+            Event::Answer(..) | Event::Applied | Event::Timeout => {}
+        }
+    }
+
+    /// A reservation lacks some keys. The batch goes on without the members that name them.
+    fn handle_reserved(
+        &mut self,
+        range: RangeId,
+        Reserved { grant, taken }: Reserved,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
+        let taken = BTreeSet::from_iter(taken);
+        self.postponed.extend(self.seats.extract_if(.., |seat| {
+            let key = seat.member.request.batch.data_keys().find_map(|key| taken.get(&key[..]));
+            seat.taken = key.map(|key| (range, key.clone()));
+            seat.taken.is_some()
+        }));
+        let Some(first) = self.seats.first() else {
+            return self.give_up(Setback::Regroup(Regroup::Outdated), transaction, context);
+        };
+        transaction.work = first.member.request.batch.clone();
+        transaction.handle_verdict(range, Verdict::Granted(grant), context);
+    }
+
+    /// Ends the attempt, which has changed nothing.
+    pub(super) fn give_up(&mut self, setback: Setback, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let parts = transaction.draft.iter_mut().flat_map(|draft| std::mem::take(&mut draft.parts));
+        self.locks = parts.map(|(range, (locks, _))| (range, locks)).collect();
+        self.setback = Some(setback);
+        transaction.end(context);
+    }
+
+    /// The client of a member no longer waits.
+    pub(in crate::commit) fn leave(&mut self, origin: Origin) {
+        for seat in self.seats.iter_mut().chain(&mut self.postponed) {
+            seat.has_left |= seat.member.request.origin == origin;
+        }
+    }
+
+    /// Whether it takes longer than its size explains.
+    pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
+        let commands: usize = self.seats.iter().map(|seat| seat.member.request.batch.commands().count()).sum();
+        now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(INTERVALS_MAX) as u32
+    }
+
+    fn members(&self, commits: &Commits) -> Members {
+        let all = self.seats.iter().map(|seat| seat.member.clone()).collect();
+        Members { all, home: self.line.and_then(LineId::home), outcomes: commits.outcomes() }
+    }
+
+    fn is_tracking(&self) -> bool {
+        self.seats
+            .iter()
+            .map(|seat| &seat.member)
+            .chain(self.woken.iter().map(|it| &it.member))
+            .any(|member| member.request.batch.is_tracking())
+    }
+
+    /// Whether its home has refused it because of this guest's ticket.
+    pub(in crate::commit) fn has_dismissed(&self, guest: &Member) -> bool {
+        let Some(Setback::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.setback else {
+            return false;
+        };
+        guest.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
+    }
+
+    fn note_draft(&mut self, draft: &mut Draft) {
+        self.woken = std::mem::take(&mut draft.woken);
+        self.postponed.extend(self.seats.drain(draft.results.len() - self.woken.len()..));
+        self.ranges = draft.parts.keys().copied().collect();
+    }
+
+    /// Sends the results of a draft that is validated or committed.
+    fn succeed(&mut self, draft: Draft, outbox: &mut Outbox<'_>) {
+        let mut results = draft.results.into_iter();
+        for (seat, mut result) in self.seats.drain(..).zip(&mut results) {
+            match result.done.pop_if(|_| result.blocks) {
+                Some(nothing) => self.blocked.push((seat, nothing)),
+                None => send(seat.member, result, outbox),
+            }
+        }
+        self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, outbox));
+    }
+
+    /// The outcome is not known in time.
+    fn lose(&mut self, outbox: &mut Outbox<'_>) {
+        let members = self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..).map(|it| it.member));
+        members.for_each(|member| outbox.answer(member.request, Err(Refused::Lost)));
+    }
+}
+
+fn send(
+    Member { request, .. }: Member,
+    MemberResult { done, script_calls, .. }: MemberResult,
+    outbox: &mut Outbox<'_>,
+) {
+    outbox.outputs.extend(script_calls.map(|calls| Output::Tell(Told::ScriptCalls(request.reply_to, calls))));
+    outbox.answer(request, Ok(done));
+}

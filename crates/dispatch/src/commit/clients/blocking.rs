@@ -1,0 +1,265 @@
+//! [`BlockingClient`]: a blocking command, such as BLPOP.
+//!
+//! While the command finds no data, its transaction is idle, and the client has a place among the blocked clients of each of its ranges.
+//! A leader *offers* it a key by granting a hold, and the next attempt runs under that hold.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, Group, Reply};
+use dstore_storage::RangeId;
+use dstore_storage::layout::Kind;
+use dstore_transaction::messages::batch::Ticket;
+use dstore_transaction::messages::{Action, Part, Party, Refusal, Verdict, Wait, Why};
+use dstore_transaction::{Member, awaited_keys};
+use dstore_wire::messages::UNBLOCKED;
+use dstore_wire::{Done, Hint, Refused};
+
+use super::single::SingleClient;
+use crate::commit::context::Context;
+use crate::commit::transaction::{Event, Obstacle, Transaction};
+use crate::draft::{Draft, DraftRequest};
+
+/// The state of a blocking command.
+#[derive(Debug)]
+pub(super) struct BlockingClient {
+    pub(super) single: SingleClient,
+    /// Set if the client waits at its home.
+    guest: Option<(RangeId, Ticket)>,
+    /// It is answered without data from this time on.
+    until: Time,
+    /// Instead with an error: CLIENT UNBLOCK.
+    fails: bool,
+    /// It has found nothing before. What that has changed, such as a new consumer, is committed.
+    has_found_nothing: bool,
+    /// A leader has offered it a key of the right type since it last began to wait.
+    was_offered: bool,
+    /// Its result after a timeout, if a batch that was confirmed has found nothing for it. It needs no further draft for that.
+    nothing: Option<Done>,
+    /// It renews its waits at multiples of this time.
+    renewal_step: Duration,
+}
+
+impl BlockingClient {
+    /// A client that waits for data for at most `timeout` after its arrival.
+    pub(super) fn new(single: SingleClient, timeout: Option<Duration>) -> BlockingClient {
+        let batch = &single.request.batch;
+        BlockingClient {
+            until: timeout.map_or(Time::default(), |timeout| batch.items[0].arrived + timeout),
+            has_found_nothing: batch.items[0].has_waited && batch.taker().is_some(),
+            single,
+            guest: None,
+            fails: false,
+            was_offered: false,
+            nothing: None,
+            renewal_step: Duration::ZERO,
+        }
+    }
+
+    /// The same client after a batch of its home has found nothing for it.
+    pub(super) fn after_batch(self, guest: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
+        BlockingClient { guest, nothing: Some(nothing), ..self }
+    }
+
+    pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
+        match event {
+            Event::Begun if self.only_lacks_place(context) => self.wait_again(transaction, context),
+            Event::Held => {
+                let request =
+                    DraftRequest { guest: self.guest(), ..self.single.draft_request(transaction, context.now) };
+                transaction.begin_draft(request, context);
+            }
+            Event::Checked(mut draft, parties) => {
+                draft.flag_parts(false, self.was_offered);
+                if !self.goes_on_waiting(&draft, context) {
+                    self.single.handle(Event::Checked(draft, parties), transaction, context);
+                } else if draft.writes() && !self.has_found_nothing {
+                    transaction.send(draft, parties, context);
+                } else {
+                    self.block(&parties, &mut draft, transaction, context);
+                    transaction.draft = Some(draft);
+                }
+            }
+            Event::Confirmed { has_written: true }
+                if transaction.draft.as_ref().is_some_and(|draft| self.goes_on_waiting(draft, context)) =>
+            {
+                self.has_found_nothing = true;
+                transaction.begin_attempt(context);
+            }
+            Event::Confirmed { .. } => {
+                if let Some(draft) = transaction.draft.as_mut().filter(|draft| self.has_nothing(draft)) {
+                    if self.fails {
+                        draft.done = vec![Done::Reply(Reply::error(UNBLOCKED))];
+                    } else if matches!(draft.done[0], Done::Reply(Reply::Error(_))) {
+                        draft.done = vec![Done::Reply(Reply::NullArray)];
+                    }
+                }
+                self.single.handle(event, transaction, context);
+            }
+            Event::Refused(Refusal { why: Some(Why::Dismissed(_)), .. }) => self.dismiss(transaction, context),
+            Event::Answer(subject, verdict) if transaction.holding.is_about(subject) => {
+                if let Verdict::Granted(_) = verdict {
+                    mark!(TransactionWoken);
+                    self.was_offered = true;
+                    transaction.holding.keep_only(subject.range, &mut context.outbox);
+                    transaction.forget_conflicts();
+                }
+                transaction.handle_verdict(subject.range, verdict, context);
+            }
+            Event::Timeout if context.now >= self.until => match self.nothing.take() {
+                Some(_) if self.fails => transaction.fail(UNBLOCKED),
+                Some(nothing) => self.single.answer(Ok(vec![nothing]), transaction, context),
+                None => transaction.begin_attempt(context),
+            },
+            Event::Timeout => renew(transaction, context),
+            other => self.single.handle(other, transaction, context),
+        }
+    }
+
+    /// Whether the command has found no data.
+    fn has_nothing(&self, draft: &Draft) -> bool {
+        let Some(command) = self.single.request.batch.waiting_command() else {
+            return false;
+        };
+        // With data in its source, the wrong type of a move is that of its destination.
+        let stays_on_wrong_type = match command.spec.id {
+            CommandId::BLMove | CommandId::BRPopLPush => !self.was_offered,
+            id => id != CommandId::XReadGroup,
+        };
+        match &draft.done[0] {
+            Done::Reply(Reply::Error(text)) => {
+                self.has_found_nothing && stays_on_wrong_type && text.starts_with(b"WRONGTYPE")
+            }
+            done => matches!(done, Done::Reply(Reply::Null | Reply::NullArray)),
+        }
+    }
+
+    pub(super) fn goes_on_waiting(&self, draft: &Draft, context: &Context<'_>) -> bool {
+        context.now < self.until && self.has_nothing(draft)
+    }
+
+    /// Puts the client in line for its keys, after a draft that has found nothing.
+    fn block(
+        &mut self,
+        parties: &[Party],
+        draft: &mut Draft,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
+        let (keys, mut wait) = self.begin_wait(transaction, context);
+        // The source of a move may have data all the same.
+        wait.is_unchecked =
+            matches!(draft.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
+        for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
+            let keys = keys.iter().filter(|key| locks.reads.has(key)).cloned().collect();
+            let part = Part { changes: Vec::new(), ..std::mem::take(part) };
+            transaction.holding.ask(
+                *party,
+                Action::Wait(Wait { part, keys, ..wait.clone() }.into()),
+                &mut context.outbox,
+            );
+        }
+        // A draft that has stopped at a key of the wrong type has not read the later ones.
+        if wait.is_unchecked {
+            self.wait_unchecked(&keys, &wait, transaction, context);
+        }
+    }
+
+    /// Whether it has waited, and lost its place to a split, a merge or a new leader. A draft could take an earlier client's element.
+    fn only_lacks_place(&self, context: &Context<'_>) -> bool {
+        let BlockingClient { has_found_nothing, was_offered, until, .. } = *self;
+        has_found_nothing
+            && !was_offered
+            && context.now < until
+            && context.outbox.has_isolation
+            && self.single.request.batch.taker().is_some()
+    }
+
+    /// Takes its places again, by the time of its arrival.
+    pub(super) fn wait_again(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let (keys, wait) = self.begin_wait(transaction, context);
+        if !self.wait_unchecked(&keys, &Wait { is_unchecked: true, ..wait }, transaction, context) {
+            transaction.back_off(Obstacle::Replicas, context);
+        }
+    }
+
+    /// Waits in those ranges of these keys that were not asked yet. False if one has no leader.
+    fn wait_unchecked(
+        &mut self,
+        keys: &[Bytes],
+        wait: &Wait,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let mut by_range = BTreeMap::<_, Vec<Bytes>>::new();
+        keys.iter().for_each(|key| by_range.entry(context.outbox.ranges.owner_of(key)).or_default().push(key.clone()));
+        by_range.into_iter().all(|(range, keys)| {
+            let Some(party) = range.and_then(|range| context.outbox.ranges.party(range)) else { return false };
+            if !transaction.holding.has(party.range) {
+                transaction.holding.ask(party, Action::Wait(Wait { keys, ..wait.clone() }.into()), &mut context.outbox);
+            }
+            true
+        })
+    }
+
+    /// Leaves the transaction idle. Returns the data keys that it waits for, and what all its waits have in common.
+    fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
+        let command = self.single.request.batch.waiting_command().expect("it has found nothing");
+        transaction.holding.end_turn(&mut context.outbox);
+        let kind = match command.spec.group {
+            Group::List => Kind::List as u32,
+            Group::SortedSet => Kind::SortedSet as u32,
+            _ if command.spec.id == CommandId::XRead => Kind::Stream as u32,
+            _ => 0,
+        };
+        let claim_interval_ms =
+            dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
+        let waited_us = context.now.since(self.single.request.batch.items[0].arrived).as_micros() as u64;
+        self.renewal_step = context.interval / 4;
+        let home = self.guest.map(|(home, _)| home.0);
+        self.has_found_nothing = true;
+        self.was_offered = false;
+        transaction.go_idle(None);
+        (awaited_keys(command), Wait { kind, waited_us, claim_interval_ms, home, ..Wait::default() })
+    }
+
+    /// The client's home and its request, if it is a guest.
+    pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
+        self.guest.map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
+    }
+
+    pub(super) fn was_offered(&self) -> bool {
+        self.was_offered
+    }
+
+    /// When the client renews its waits, or they end. All blocked clients renew at the same times, so that they share their messages.
+    pub(super) fn wait_timer(&self, timer: Time) -> Time {
+        let step = self.renewal_step.as_nanos() as u64;
+        timer.as_nanos().checked_next_multiple_of(step).map_or(timer, Time::from_nanos).min(self.until)
+    }
+
+    /// A guest's ticket has ended. Its node sends the request again, if the client still waits.
+    pub(super) fn dismiss(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
+        mark!(GuestDismissed);
+        transaction.end(context);
+        context.outbox.refuse(
+            self.single.request.clone(),
+            Refused::NotLeader,
+            Hint { has_waited: true, ..Hint::default() },
+        );
+    }
+
+    pub(super) fn unblock(&mut self, now: Time, with_error: bool) {
+        self.until = now;
+        self.fails = with_error;
+    }
+}
+
+/// Keeps a client's places, or begins again if one has ended with its term.
+pub(super) fn renew(transaction: &mut Transaction, context: &mut Context<'_>) {
+    if !transaction.holding.renew(&mut context.outbox) {
+        transaction.begin_attempt(context);
+    }
+}

@@ -1,0 +1,239 @@
+//! The clients of a [`Transaction`]. Each takes its [`Event`]s, decides the next step, and answers its requests.
+//!
+//! [`SingleClient`] takes the usual step after each event. The clients for blocking commands, feeds and backup points handle the events
+//! that they treat differently, and pass the others on to it.
+
+mod batch;
+mod blocking;
+mod feed;
+mod single;
+
+pub(super) use self::batch::{BatchClient, Seat, Setback};
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_resp::CommandId;
+use dstore_storage::RangeId;
+use dstore_transaction::Member;
+use dstore_transaction::messages::TransactionName;
+use dstore_wire::{Done, Request, Work};
+
+use self::blocking::BlockingClient;
+use self::feed::FeedClient;
+use self::single::SingleClient;
+use super::commits::Commits;
+use super::context::Context;
+use super::holding::{BatchHolds, Holding};
+use super::line::LineId;
+use super::transaction::{Event, Transaction};
+use crate::cache::RangeCache;
+use crate::draft::asks_for_point;
+use crate::status::OpenTransaction;
+
+#[derive(Debug)]
+enum Client {
+    Single(SingleClient),
+    Batch(BatchClient),
+    Blocking(BlockingClient),
+    Feed(FeedClient),
+    /// `KV.BACKUP POINT`, a read of all keys.
+    Point(SingleClient),
+}
+
+/// A transaction with its client.
+#[derive(Debug)]
+pub(super) struct Run {
+    pub(super) transaction: Transaction,
+    client: Client,
+}
+
+impl Run {
+    /// For a request of this node that runs alone.
+    pub(super) fn alone(seat: Seat) -> Run {
+        let name = TransactionName::Lane(seat.member.request.origin.lane);
+        Run::of_seat(name, seat, |single, timeout| match &single.request.batch.items[0].work {
+            Work::One(command)
+                if command.spec.id == CommandId::KvWatch && dstore_kv::feed_cursor(&command.args).is_some() =>
+            {
+                Client::Feed(FeedClient::new(BlockingClient::new(single, timeout)))
+            }
+            _ if timeout.is_some() => Client::Blocking(BlockingClient::new(single, timeout)),
+            _ if asks_for_point(&single.request.batch) => Client::Point(single),
+            _ => Client::Single(single),
+        })
+    }
+
+    /// For a guest that has found nothing in a batch of its home.
+    pub(super) fn of_blocked(name: TransactionName, home: RangeId, seat: Seat, nothing: Done) -> Run {
+        let guest = seat.member.ticket.map(|ticket| (home, ticket));
+        Run::of_seat(name, seat, |single, timeout| {
+            Client::Blocking(BlockingClient::new(single, timeout).after_batch(guest, nothing))
+        })
+    }
+
+    /// `client` also gets the time for which the request may wait for data.
+    fn of_seat(
+        name: TransactionName,
+        seat: Seat,
+        client: impl FnOnce(SingleClient, Option<Duration>) -> Client,
+    ) -> Run {
+        let Seat { member: Member { request, .. }, deadline, is_long, .. } = seat;
+        let timeout = request
+            .batch
+            .waiting_command()
+            .and_then(|it| dstore_kv::Wait::of(it.spec, &it.args))
+            .map(|wait| wait.timeout);
+        let transaction =
+            Transaction::new(request.batch.clone(), Holding::new(name), deadline + timeout.unwrap_or_default());
+        Run { transaction, client: client(SingleClient { request, is_long }, timeout) }
+    }
+
+    /// For one attempt of these members, of which there is at least one.
+    pub(super) fn of_batch(
+        now: Time,
+        name: TransactionName,
+        seats: Vec<Seat>,
+        line: Option<LineId>,
+        holds: BatchHolds,
+    ) -> Run {
+        let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
+        let transaction =
+            Transaction::new(seats[0].member.request.batch.clone(), Holding::for_batch(name, holds), deadline);
+        Run { transaction, client: Client::Batch(BatchClient::new(now, seats, line)) }
+    }
+
+    /// Passes the transaction's events to its client, until both wait for input.
+    pub(super) fn handle_events(&mut self, context: &mut Context<'_>) {
+        let transaction = &mut self.transaction;
+        while let Some(event) = transaction.poll_event() {
+            match &mut self.client {
+                // A point holds all keys, and a backup can use another node.
+                Client::Point(_) if matches!(event, Event::Lagged) => {
+                    transaction.fail("TRYAGAIN this node does not have all data yet")
+                }
+                Client::Single(client) | Client::Point(client) => client.handle(event, transaction, context),
+                Client::Batch(client) => client.handle(event, transaction, context),
+                Client::Blocking(client) => client.handle(event, transaction, context),
+                Client::Feed(client) => client.handle(event, transaction, context),
+            }
+        }
+    }
+
+    /// When [`Run::handle_timeout`] is due.
+    pub(super) fn timer(&self) -> Time {
+        match &self.client {
+            Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. })
+                if self.transaction.is_idle() && !self.is_catching_up() =>
+            {
+                blocking.wait_timer(self.transaction.timer)
+            }
+            _ => self.transaction.timer,
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
+        match &mut self.client {
+            // Its members may wait for a range that only one of them needs.
+            Client::Batch(batch) if !self.transaction.is_voting() && batch.is_slow(context.now, context.interval) => {
+                batch.give_up(Setback::Apart, &mut self.transaction, context)
+            }
+            _ => self.transaction.handle_timeout(context),
+        }
+    }
+
+    /// Whether the transaction or its client waits for a replica on this node.
+    pub(super) fn is_catching_up(&self) -> bool {
+        self.transaction.is_catching_up()
+            || matches!(&self.client, Client::Feed(feed) if feed.is_catching_up(&self.transaction))
+    }
+
+    /// Ends the transaction without an answer.
+    pub(super) fn end(&mut self, context: &mut Context<'_>) {
+        self.transaction.end(context);
+    }
+
+    pub(super) fn batch(&self) -> Option<&BatchClient> {
+        if let Client::Batch(batch) = &self.client { Some(batch) } else { None }
+    }
+
+    pub(super) fn batch_mut(&mut self) -> Option<&mut BatchClient> {
+        if let Client::Batch(batch) = &mut self.client { Some(batch) } else { None }
+    }
+
+    pub(super) fn into_batch(self) -> Option<BatchClient> {
+        if let Client::Batch(batch) = self.client { Some(batch) } else { None }
+    }
+
+    /// The home and the request of a blocked guest.
+    pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
+        if let Client::Blocking(blocking) = &self.client { blocking.guest() } else { None }
+    }
+
+    fn was_offered(&self) -> bool {
+        matches!(&self.client, Client::Blocking(blocking) if blocking.was_offered())
+    }
+
+    /// Whether a batch may serve a guest: it waits for data, or for its next attempt to take an offered element.
+    pub(super) fn may_be_served(&self) -> bool {
+        self.transaction.is_idle() || (self.was_offered() && self.transaction.is_between_attempts())
+    }
+
+    /// Whether a guest is amid an attempt to take an offered element.
+    pub(super) fn is_taking(&self) -> bool {
+        self.was_offered() && !self.may_be_served()
+    }
+
+    /// Gives a guest its places after its batch. Its keys may have changed since, so their leaders look again.
+    pub(super) fn begin_wait(&mut self, context: &mut Context<'_>) {
+        if let Client::Blocking(blocking) = &mut self.client {
+            self.transaction.timer = context.now + context.interval;
+            blocking.wait_again(&mut self.transaction, context);
+        }
+    }
+
+    /// Goes on after a batch that would have served a guest has failed. The guest has missed the answers meanwhile, so it asks again.
+    pub(super) fn resume_wait(&mut self, context: &mut Context<'_>) {
+        blocking::renew(&mut self.transaction, context);
+    }
+
+    /// A guest's ticket has ended. If its Prepares are sent, the home's vote decides.
+    pub(super) fn dismiss(&mut self, context: &mut Context<'_>) {
+        if let Client::Blocking(blocking) = &self.client
+            && !self.transaction.is_voting()
+        {
+            blocking.dismiss(&mut self.transaction, context);
+        }
+    }
+
+    /// CLIENT UNBLOCK
+    pub(super) fn unblock(&mut self, with_error: bool, context: &Context<'_>) {
+        if let Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) = &mut self.client {
+            blocking.unblock(context.now, with_error);
+            self.transaction.hurry(context);
+        }
+    }
+
+    /// Calls `add` with each unanswered request and its status.
+    pub(super) fn describe(
+        &self,
+        ranges: &RangeCache,
+        commits: &Commits,
+        add: &mut impl FnMut(&Request, OpenTransaction),
+    ) {
+        let mut status = self.transaction.status(ranges, commits);
+        if self.is_catching_up() {
+            status.phase = "catching-up";
+        }
+        match &self.client {
+            Client::Single(single) | Client::Point(single) => add(&single.request, status),
+            Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) => {
+                add(&blocking.single.request, status)
+            }
+            Client::Batch(batch) => {
+                for seat in batch.seats.iter().chain(&batch.postponed) {
+                    add(&seat.member.request, OpenTransaction { conflicts: seat.refusals, ..status });
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! [`SingleClient`]: one request that runs alone, and tries again until it succeeds or times out.
+
+use dstore_raft::Time;
+use dstore_wire::{Done, Refused, Request, Told, Work};
+
+use crate::commit::context::Context;
+use crate::commit::outbox::Output;
+use crate::commit::transaction::{Event, Obstacle, Transaction};
+use crate::draft::DraftRequest;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct SingleClient {
+    pub(super) request: Request,
+    /// See [`DraftRequest::is_long`].
+    pub(super) is_long: bool,
+}
+
+impl SingleClient {
+    pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
+        match event {
+            Event::Begun => transaction.advance_holds(context),
+            Event::Held => transaction.begin_draft(self.draft_request(transaction, context.now), context),
+            Event::Drafted(draft) => transaction.check(draft, context),
+            Event::Checked(mut draft, parties) => {
+                self.request.sign(0, &mut draft.messages);
+                transaction.send(draft, parties, context);
+            }
+            Event::Confirmed { has_written } => self.succeed(has_written, transaction, context),
+            Event::Refused(refusal) => transaction.retry(refusal, context),
+            Event::Obstructed(obstacle) => transaction.back_off(obstacle, context),
+            Event::Lagged => transaction.back_off(Obstacle::Replicas, context),
+            Event::Reshaped { is_void: true } => {
+                transaction.forget_conflicts();
+                transaction.begin_attempt(context);
+            }
+            Event::Failed(done) => self.answer(Ok(vec![done]), transaction, context),
+            Event::Lost => self.answer(Err(Refused::Lost), transaction, context),
+            Event::Reshaped { is_void: false } => {}
+            // This client is no batch, and never leaves its transaction idle.
+            Event::Reserved(..) | Event::Regroup(_) | Event::Answer(..) | Event::Applied | Event::Timeout => {}
+        }
+    }
+
+    pub(super) fn draft_request(&self, transaction: &Transaction, now: Time) -> DraftRequest {
+        DraftRequest { is_long: self.is_long, ..transaction.draft_request(now) }
+    }
+
+    fn succeed(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let mut draft = transaction.conclude(has_written, std::iter::once(&*self.request.batch), context);
+        if let Work::Watch { keys, .. } = &self.request.batch.items[0].work {
+            // No key has the version 0, so EXEC fails if a leader has left one out.
+            draft.done =
+                vec![Done::Versions(keys.iter().map(|name| transaction.watched_version(name).unwrap_or(0)).collect())];
+        }
+        let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
+        let flush = draft.flushes_nothing.then_some(Told::FlushedNothing);
+        context.outbox.outputs.extend(calls.into_iter().chain(flush).map(Output::Tell));
+        context.outbox.answer(self.request.clone(), Ok(draft.done));
+    }
+
+    pub(super) fn answer(
+        &self,
+        result: Result<Vec<Done>, Refused>,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
+        transaction.end(context);
+        context.outbox.answer(self.request.clone(), result);
+    }
+}

@@ -1,0 +1,293 @@
+//! [`Commits`]: atomic commit, from Prepare to Forget. It goes on when the client has its answer, or is gone.
+//!
+//! ```text
+//!  Voting ── all say Yes to the coordinator ──────────────────────────┬─> Finishing(commit) ──> Forgetting
+//!     ├───── all say Yes to recovery ──> Confirming ─┬─ all confirmed ─┘
+//!     └───── a range is silent ────────> Revoking ───┘
+//!
+//!  in each of these three: one says No ──> Finishing(abort)
+//! ```
+//!
+//! A transaction is committed once its coordinator has all votes, or all its parts are confirmed. Until then the coordinator can revoke
+//! any part that is not confirmed. So any number of nodes may run this at once. A leader that recovers a transaction begins with Probes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Action, Id, Party, Refusal, Subject, TransactionName, Verdict, Why};
+use dstore_transaction::{LockBag, Locks, Overdue};
+use dstore_wire::{Outgoing, Told, planted};
+use prost::Message as _;
+
+use super::outbox::{Outbox, Output};
+use crate::draft::Draft;
+
+/// Recovery gives a large transaction time to reach its ranges at this rate.
+const BYTES_PER_MS: u64 = 5_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Voting,
+    Confirming,
+    Revoking { silent: RangeId },
+    Finishing { commits: bool },
+    Forgetting,
+}
+
+#[derive(Debug)]
+struct Commit {
+    name: TransactionName,
+    phase: Phase,
+    parties: Vec<Party>,
+    /// Those that have not answered in this phase.
+    pending: Vec<Party>,
+    sent_at: Time,
+    /// When it began, or a pending party last answered.
+    advanced_at: Time,
+    /// Whether the coordinator can no longer take a forgotten part for a refused one.
+    may_forget: bool,
+    /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](dstore_transaction::messages::Part::is_awaited).
+    is_awaited: bool,
+    is_batch: bool,
+    /// Set if this node may revoke it: the time in which a healthy range votes.
+    vote_time: Option<Duration>,
+    /// Whether another node may revoke it.
+    must_confirm: bool,
+    /// A range whose leader has said that it cannot vote now.
+    stalled: Option<RangeId>,
+    locks: Vec<Locks>,
+    messages: Vec<Outgoing>,
+}
+
+impl Commit {
+    fn new(now: Time, parties: Vec<Party>, may_forget: bool) -> Commit {
+        let (pending, locks, messages) = (parties.clone(), Vec::new(), Vec::new());
+        Commit {
+            name: TransactionName::default(),
+            phase: Phase::Voting,
+            parties,
+            pending,
+            sent_at: now,
+            advanced_at: now,
+            may_forget,
+            is_awaited: false,
+            is_batch: false,
+            vote_time: None,
+            must_confirm: false,
+            stalled: None,
+            locks,
+            messages,
+        }
+    }
+
+    /// The range whose late vote is a reason to revoke the transaction. A range that is stalled or has no leader gets only `vote_time`.
+    /// Any other gets half a request timeout more.
+    fn silent_range(&self, now: Time, request_timeout: Duration, outbox: &Outbox<'_>) -> Option<RangeId> {
+        let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
+        self.pending.iter().map(|party| party.range).find(|range| {
+            late >= request_timeout / 2 || self.stalled == Some(*range) || outbox.ranges.party(*range).is_none()
+        })
+    }
+
+    fn is_undecided(&self) -> bool {
+        matches!(self.phase, Phase::Voting | Phase::Confirming | Phase::Revoking { .. })
+    }
+
+    fn enter(&mut self, now: Time, id: Id, phase: Phase, outbox: &mut Outbox<'_>) {
+        (self.phase, self.pending) = (phase, self.parties.clone());
+        self.send(now, id, outbox);
+    }
+
+    fn send(&mut self, now: Time, id: Id, outbox: &mut Outbox<'_>) {
+        self.sent_at = now;
+        let action = match self.phase {
+            Phase::Voting => {
+                mark!(TransactionProbed);
+                Action::Probe(())
+            }
+            Phase::Confirming => Action::Confirm(()),
+            Phase::Revoking { .. } => Action::Revoke(()),
+            Phase::Finishing { commits } => Action::Finish(commits),
+            Phase::Forgetting => Action::Forget(()),
+        };
+        self.pending.iter().for_each(|party| outbox.send(*party, (id, self.name), action.clone()));
+    }
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Commits {
+    all: BTreeMap<Id, Commit>,
+    /// The locks of those that are not finished.
+    locked: LockBag,
+    /// Whether each is committed, from its last vote until all parts are finished.
+    finishing: BTreeMap<Id, bool>,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
+}
+
+impl Commits {
+    pub(super) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    pub(super) fn has(&self, id: Id) -> bool {
+        self.all.contains_key(&id)
+    }
+
+    pub(super) fn advanced_at(&self, id: Id) -> Option<Time> {
+        Some(self.all.get(&id)?.advanced_at)
+    }
+
+    /// A range whose answer is missing.
+    pub(super) fn awaited(&self, id: Id) -> Option<RangeId> {
+        Some(self.all.get(&id)?.pending.first()?.range)
+    }
+
+    /// Whether each transaction is committed, for those whose parts are being finished.
+    pub(super) fn outcomes(&self) -> BTreeMap<Id, bool> {
+        self.finishing.clone()
+    }
+
+    /// Whether a transaction is known to be committed, and not yet finished.
+    pub(super) fn is_committed(&self, id: Id) -> bool {
+        self.finishing.get(&id) == Some(&true)
+    }
+
+    /// Whether these locks conflict with an earlier transaction of this node.
+    pub(super) fn conflict_with(&self, locks: &Locks) -> bool {
+        self.locked.conflicts_with(locks)
+    }
+
+    /// The single keys that cause such a conflict.
+    pub(super) fn conflicting_keys(&self, locks: &Locks) -> impl Iterator<Item = Bytes> {
+        locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
+    }
+
+    /// Sends the parts of a draft, which has one for each party. Takes its changes and messages.
+    pub(super) fn prepare(
+        &mut self,
+        now: Time,
+        (name, timeout): (TransactionName, Duration),
+        parties: Vec<Party>,
+        draft: &mut Draft,
+        outbox: &mut Outbox<'_>,
+    ) -> Id {
+        let (id, messages) = (outbox.next_id(), std::mem::take(&mut draft.messages));
+        let mut commit = Commit { name, messages, ..Commit::new(now, parties, true) };
+        let bytes: u64 = draft.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
+        for (party, (locks, part)) in commit.parties.iter().zip(draft.parts.values_mut()) {
+            (part.parties, part.timeout_ms) =
+                (commit.parties.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
+            part.is_revocable = outbox.has_isolation && commit.parties.len() > 1;
+            commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
+            (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.basis.is_batch);
+            outbox.send(*party, (id, name), Action::Prepare(std::mem::take(part).into()));
+            self.locked.add(locks);
+            commit.locks.push(locks.clone());
+        }
+        self.all.insert(id, commit);
+        id
+    }
+
+    /// Takes over a transaction of which a range has a record.
+    pub(super) fn recover(
+        &mut self,
+        now: Time,
+        Overdue { id, parties, is_committed, is_revocable }: Overdue,
+        may_forget: bool,
+        outbox: &mut Outbox<'_>,
+    ) {
+        mark!(TransactionRecovered);
+        let phase = match is_committed {
+            true => Phase::Finishing { commits: true },
+            false if planted!(self, RecoveryAborts) => Phase::Finishing { commits: false },
+            false => Phase::Voting,
+        };
+        let mut commit = Commit::new(now, parties, may_forget || planted!(self, ForgetBeforeCoordinator));
+        commit.must_confirm = is_revocable && !planted!(self, CommitUnconfirmed);
+        self.all.entry(id).or_insert(commit).enter(now, id, phase, outbox);
+    }
+
+    /// Takes an answer. If it completes the vote, returns the transaction and the outcome.
+    pub(super) fn handle_answer(
+        &mut self,
+        now: Time,
+        Subject { range, id, .. }: Subject,
+        verdict: Verdict,
+        outbox: &mut Outbox<'_>,
+    ) -> Option<(TransactionName, Result<(), Refusal>)> {
+        let commit = self.all.get_mut(&id)?;
+        let at = commit.pending.iter().position(|party| party.range == range)?;
+        let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
+        commit.is_awaited |=
+            commit.phase == Phase::Voting && matches!(&verdict, Verdict::Yes(yes) if yes.continues_chain);
+        match (commit.phase, if is_no { Verdict::CONFLICT } else { verdict }) {
+            (phase, Verdict::No(mut refusal)) if commit.is_undecided() => {
+                mark!(TransactionAborted);
+                if let Phase::Revoking { silent } = phase {
+                    refusal = Refusal { why: Some(Why::Stalled(silent.0)), keys: Vec::new() };
+                }
+                if commit.parties.len() > 1 {
+                    commit.parties.retain(|party| party.range != range);
+                }
+                commit.enter(now, id, Phase::Finishing { commits: false }, outbox);
+                self.finishing.insert(id, false);
+                commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+                return Some((commit.name, Err(refusal)));
+            }
+            (Phase::Voting, Verdict::Yes(_))
+            | (Phase::Confirming | Phase::Revoking { .. }, Verdict::Confirmed(()))
+            | (Phase::Finishing { .. }, Verdict::Finished(()))
+            | (Phase::Forgetting, Verdict::Forgotten(())) => {
+                commit.pending.swap_remove(at);
+                commit.advanced_at = now;
+            }
+            (Phase::Voting, Verdict::Waiting(())) => {
+                commit.stalled = Some(range);
+                return None;
+            }
+            _ => return None,
+        }
+        let is_hasty = planted!(self, CommitAtFirstYes) && commit.phase == Phase::Voting;
+        if !commit.pending.is_empty() && !is_hasty {
+            return None;
+        }
+        if commit.phase == Phase::Voting && commit.must_confirm {
+            commit.enter(now, id, Phase::Confirming, outbox);
+            return None;
+        } else if commit.is_undecided() {
+            mark!(TransactionCommitted);
+            commit.enter(now, id, Phase::Finishing { commits: true }, outbox);
+            self.finishing.insert(id, true);
+            outbox.outputs.extend(commit.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
+            // Later batches read a committed batch without waiting for its Finish.
+            if commit.is_batch {
+                commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+            }
+            return (!commit.is_awaited).then_some((commit.name, Ok(())));
+        }
+        commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
+        self.finishing.remove(&id);
+        if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
+            // `repeat` sends it, so that many transactions share an entry.
+            (commit.phase, commit.pending) = (Phase::Forgetting, commit.parties.clone());
+            return commit.is_awaited.then_some((commit.name, Ok(())));
+        }
+        self.all.remove(&id);
+        None
+    }
+
+    /// Repeats the steps that have had no answer for `interval`, and revokes the transactions that wait for a silent range.
+    pub(super) fn repeat(&mut self, now: Time, interval: Duration, request_timeout: Duration, outbox: &mut Outbox<'_>) {
+        for (id, commit) in self.all.iter_mut().filter(|(_, commit)| now.since(commit.sent_at) >= interval) {
+            match commit.silent_range(now, request_timeout, outbox).filter(|_| !planted!(self, NeverRevoke)) {
+                Some(silent) => commit.enter(now, *id, Phase::Revoking { silent }, outbox),
+                None => commit.send(now, *id, outbox),
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! [`Context`]: what all transactions of a node use.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_transaction::messages::Id;
+
+use super::commits::Commits;
+use super::crossings::Crossings;
+use super::outbox::{Outbox, Output};
+use crate::cache::RangeCache;
+use crate::status::TransactionCounts;
+
+/// The state that the transactions share.
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    pub(super) request_timeout: Duration,
+    /// After this time without a message, leaders end holds and begin recovery.
+    pub(super) election_timeout: Duration,
+    pub(super) has_isolation: bool,
+    pub(super) last_id: Id,
+    pub(super) outputs: VecDeque<Output>,
+    pub(super) commits: Commits,
+    pub(super) counts: TransactionCounts,
+    pub(super) crossings: Crossings,
+}
+
+/// The shared state during one event, with the time and the ranges.
+pub(super) struct Context<'a> {
+    pub(super) now: Time,
+    pub(super) request_timeout: Duration,
+    pub(super) election_timeout: Duration,
+    /// See [`Shared::interval`].
+    pub(super) interval: Duration,
+    pub(super) outbox: Outbox<'a>,
+    pub(super) commits: &'a mut Commits,
+    pub(super) counts: &'a mut TransactionCounts,
+    pub(super) crossings: &'a mut Crossings,
+}
+
+impl Shared {
+    /// Steps are repeated, and holds renewed, at this interval.
+    pub(super) fn interval(&self) -> Duration {
+        self.election_timeout / 4
+    }
+
+    pub(super) fn outbox<'a>(&'a mut self, ranges: &'a mut RangeCache) -> Outbox<'a> {
+        Outbox { ranges, last_id: &mut self.last_id, outputs: &mut self.outputs, has_isolation: self.has_isolation }
+    }
+
+    pub(super) fn context<'a>(&'a mut self, now: Time, ranges: &'a mut RangeCache) -> Context<'a> {
+        Context {
+            now,
+            request_timeout: self.request_timeout,
+            election_timeout: self.election_timeout,
+            interval: self.interval(),
+            outbox: Outbox {
+                ranges,
+                last_id: &mut self.last_id,
+                outputs: &mut self.outputs,
+                has_isolation: self.has_isolation,
+            },
+            commits: &mut self.commits,
+            counts: &mut self.counts,
+            crossings: &mut self.crossings,
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! [`Crossings`]: counts the commands that need several ranges, by the ranges of their lowest and their highest key.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_storage::RangeId;
+use dstore_wire::traffic::{Crossing, Traffic};
+use dstore_wire::{Batch, Work};
+
+use super::outbox::Outbox;
+
+/// Further pairs of ranges count only in the sum.
+const PAIRS_MAX: usize = 256;
+
+/// Longer keys are shortened.
+const KEY_BYTES_MAX: usize = 66;
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Crossings {
+    commands: u64,
+    by_ranges: BTreeMap<(RangeId, RangeId), Crossing>,
+}
+
+impl Crossings {
+    /// Counts requests that have run together. One of them has these lowest and highest head keys, and stands for all.
+    /// `keys`: the number of keys in their parts, if they had any.
+    pub(super) fn note<'a>(
+        &mut self,
+        (first, last): (&[u8], &[u8]),
+        all: impl Iterator<Item = &'a Batch>,
+        keys: usize,
+        outbox: &Outbox<'_>,
+    ) {
+        let Some(pair) =
+            outbox.ranges.owner_of(first).zip(outbox.ranges.owner_of(last)).filter(|(left, right)| left != right)
+        else {
+            return;
+        };
+        // MULTI and EXEC count as commands elsewhere.
+        let count = |work: &Work| if let Work::Block { commands, .. } = work { commands.len() as u64 + 2 } else { 1 };
+        let commands = all.flat_map(|batch| &batch.items).map(|item| count(&item.work)).sum();
+        let (first, last, load) = (prefix(first), prefix(last), u64::max(commands, keys as u64));
+        let crossing = Crossing { left: pair.0.0, right: pair.1.0, first, last, commands, load };
+        self.commands += commands;
+        if self.by_ranges.len() < PAIRS_MAX || self.by_ranges.contains_key(&pair) {
+            self.by_ranges.entry(pair).and_modify(|known| known.add(&crossing)).or_insert(crossing);
+        }
+    }
+
+    /// What was counted since the last call.
+    pub(super) fn take(&mut self) -> Traffic {
+        let Crossings { commands, by_ranges } = std::mem::take(self);
+        Traffic { crossing: commands, crossings: by_ranges.into_values().collect(), ..Traffic::default() }
+    }
+}
+
+/// The start of a head key's name. It ends before the first zero, which begins an escape or the end of the name.
+fn prefix(head: &[u8]) -> Bytes {
+    let name = &head[..head.len().min(KEY_BYTES_MAX)];
+    let end = name.iter().skip(2).position(|byte| *byte == 0).map_or(name.len(), |at| at + 2);
+    Bytes::copy_from_slice(&name[..end])
+}

@@ -1,0 +1,369 @@
+//! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
+
+mod batches;
+mod blocked;
+mod clients;
+mod commits;
+mod conflicts;
+mod context;
+mod crossings;
+mod holding;
+mod line;
+mod outbox;
+mod regulars;
+mod scatter;
+mod staging;
+mod transaction;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+
+use dstore_raft::{NodeId, Time};
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Answer, Id, TransactionName, Verdict};
+use dstore_transaction::{Member, Overdue};
+use dstore_wire::traffic::Traffic;
+use dstore_wire::{LaneId, NodeLimits, Origin, Request};
+
+use self::batches::Batches;
+use self::blocked::BlockedGuests;
+use self::clients::{Run, Seat};
+use self::context::{Context, Shared};
+use self::line::LineId;
+pub(crate) use self::outbox::Output;
+use self::scatter::{Scatter, Scattered};
+use crate::cache::RangeCache;
+use crate::draft::Drafted;
+use crate::status::{OpenTransaction, TransactionCounts};
+
+/// Runs the requests of this node's clients that need several ranges. It keeps nothing on disk.
+#[derive(Debug, Default)]
+pub(crate) struct Coordinator {
+    shared: Shared,
+
+    transactions: BTreeMap<TransactionName, Run>,
+    batches: Batches,
+    blocked: BlockedGuests,
+    /// By their numbers, which rise.
+    scatters: BTreeMap<TransactionName, Scatter>,
+    timers: BTreeSet<(Time, TransactionName)>,
+    /// Those that have their holds, and wait for this node's replicas.
+    catching_up: BTreeSet<TransactionName>,
+    repeats_at: Time,
+
+    /// Whether a change of the library may leave out the ranges that are down.
+    may_skip: bool,
+}
+
+impl Coordinator {
+    /// Creates the coordinator for one start of a node. Its ids follow `last_id`.
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits) -> Coordinator {
+        let NodeLimits { request_timeout, election_timeout, .. } = *limits;
+        Coordinator {
+            shared: Shared { request_timeout, election_timeout, last_id, ..Shared::default() },
+            ..Coordinator::default()
+        }
+    }
+
+    pub(crate) fn node(&self) -> NodeId {
+        self.shared.last_id.node
+    }
+
+    /// Whether a change of the library may leave out the ranges that are down.
+    pub(crate) fn may_skip_ranges(&self) -> bool {
+        self.may_skip
+    }
+
+    /// A replica on this node has applied entries.
+    pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
+        for name in self.catching_up.clone() {
+            self.with(now, ranges, name, |run, context| run.transaction.handle_applied(context));
+        }
+    }
+
+    /// A range has another span, or is gone.
+    pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
+        for name in Vec::from_iter(self.transactions.keys().copied()) {
+            self.with(now, ranges, name, |run, _| run.transaction.handle_reshaped(range));
+        }
+    }
+
+    /// Sets whether all nodes have feature level 11, and whether this node hears from more than half of them.
+    pub(crate) fn set_cluster(&mut self, has_isolation: bool, hears_majority: bool) {
+        (self.shared.has_isolation, self.may_skip) = (has_isolation, has_isolation && hears_majority);
+    }
+
+    /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
+    pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
+        let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
+        self.with(now, ranges, name, Run::end);
+        if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
+            self.batches.gather(Seat::new(Member { request, ticket: None }, deadline));
+        } else {
+            self.begin(now, ranges, Run::alone(Seat::new(Member { request, ticket: None }, deadline)));
+        }
+    }
+
+    /// Takes a request that a range has handed over, because it is led here and is the request's home. The same for its result.
+    pub(crate) fn handle_guest(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, guest: Member) {
+        self.shared.counts.guests += 1;
+        let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
+        let seat = Seat { rests_until, ..Seat::new(guest, now + self.shared.request_timeout) };
+        self.batches.line_up(LineId::Home(home), seat, &mut self.shared.outbox(ranges));
+    }
+
+    /// Begins the batches of the requests so far; false if there are none. The later in a turn, the more requests share one.
+    /// `has_homes`: whether all nodes know homes.
+    #[inline]
+    pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
+        if !self.batches.has_work() {
+            return false;
+        }
+        self.batches.has_homes = has_homes;
+        while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.shared.outbox(ranges)) {
+            scatter.send(number, &mut self.shared.outbox(ranges));
+            self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));
+        }
+        while let Some(run) = self.batches.poll(now, &self.shared.outbox(ranges)) {
+            self.begin(now, ranges, run);
+        }
+        true
+    }
+
+    fn begin(&mut self, now: Time, ranges: &mut RangeCache, run: Run) {
+        let name = run.transaction.name();
+        // A member that leaves its batch may be one that its client has given up.
+        if let Entry::Vacant(place) = self.transactions.entry(name) {
+            place.insert(run);
+            self.with(now, ranges, name, |run, context| run.transaction.begin_attempt(context));
+        }
+    }
+
+    /// The range in whose line a batch runs, if that batch waits for its draft.
+    pub(crate) fn drafting_line(&self, name: TransactionName) -> Option<RangeId> {
+        self.transactions.get(&name).filter(|run| run.transaction.awaits_draft())?.batch()?.line?.home()
+    }
+
+    /// Takes the result of [`Output::Draft`].
+    pub(crate) fn handle_drafted(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        name: TransactionName,
+        drafted: Drafted,
+    ) {
+        if let Drafted::Done(draft) = &drafted {
+            self.borrow(name, &draft.woken);
+        }
+        self.with(now, ranges, name, |run, context| run.transaction.handle_drafted(drafted, context));
+    }
+
+    /// The job of an [`Output::Load`] has ended.
+    pub(crate) fn handle_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
+        self.with(now, ranges, name, |run, context| run.transaction.stage(context));
+    }
+
+    /// Takes a leader's answer.
+    pub(crate) fn handle_answer(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        Answer { subject, verdict, applied }: Answer,
+    ) {
+        let Some(verdict) = verdict else { return };
+        if let Some(state) = ranges.state_mut(subject.range) {
+            state.heard = state.heard.max(applied);
+        }
+        let Context { commits, mut outbox, .. } = self.shared.context(now, ranges);
+        if let Some(scatter) = self.scatters.get_mut(&subject.name).filter(|it| it.id == subject.id) {
+            let replies = if let Verdict::Replies(replies) = verdict { Some(replies) } else { None };
+            let ended = scatter.handle_replies(subject.range, replies);
+            if scatter.has_ended() {
+                self.scatters.remove(&subject.name);
+            }
+            self.end_reads(now, ranges, ended);
+        } else if !commits.has(subject.id) {
+            self.with(now, ranges, subject.name, |run, context| {
+                run.transaction.handle_answer(subject, verdict, context)
+            });
+        } else if let Some((name, vote)) = commits.handle_answer(now, subject, verdict, &mut outbox) {
+            self.with(now, ranges, name, |run, context| run.transaction.handle_vote(subject.id, vote, context));
+        }
+    }
+
+    /// Answers the reads that have travelled as commands, and batches those without a result again.
+    fn end_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<Scattered>) {
+        let mut context = self.shared.context(now, ranges);
+        let done = || ended.iter().filter_map(Scattered::done);
+        if let Some((first, last)) =
+            done().next().and_then(|batch| batch.data_keys().min().zip(batch.data_keys().max()))
+        {
+            context.crossings.note((&first, &last), done(), 0, &context.outbox);
+        }
+        for scattered in ended {
+            match scattered {
+                Scattered::Done(seat, done) => {
+                    context.counts.reads += 1;
+                    context.outbox.answer(seat.member.request, Ok(done));
+                }
+                Scattered::Failed(seat) => self.batches.gather(seat),
+            }
+        }
+    }
+
+    /// When the oldest reads that travel as commands are given up. A message may be lost.
+    fn scatter_deadline(&self) -> Time {
+        self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.shared.interval())
+    }
+
+    /// A client of this node no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
+    pub(crate) fn leave(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
+        self.batches.leave(|request| request.origin == origin);
+        for batch in self.transactions.values_mut().filter_map(Run::batch_mut) {
+            batch.leave(origin);
+        }
+        self.with(now, ranges, TransactionName::Lane(origin.lane), Run::end);
+    }
+
+    /// A client of this node has closed its sending side.
+    pub(crate) fn note_end_of_input(&mut self, lane: LaneId) {
+        self.transactions.entry(TransactionName::Lane(lane)).and_modify(|run| run.transaction.note_end_of_input());
+    }
+
+    /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
+    pub(crate) fn unblock(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        (node, lane): (NodeId, LaneId),
+        with_error: bool,
+    ) {
+        let own = Some(TransactionName::Lane(lane)).filter(|_| node == self.node());
+        let Some(name) = self.blocked.name_of(node, lane).or(own) else { return };
+        self.with(now, ranges, name, |run, context| run.unblock(with_error, context));
+    }
+
+    /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
+    pub(crate) fn recover(&mut self, now: Time, ranges: &mut RangeCache, overdue: Overdue, is_orphan: bool) {
+        let Context { commits, outbox, counts, .. } = &mut self.shared.context(now, ranges);
+        if !commits.has(overdue.id) && (is_orphan || !overdue.is_committed) {
+            counts.recoveries += 1;
+            commits.recover(now, overdue, is_orphan, outbox);
+        }
+    }
+
+    /// Runs everything that is due.
+    pub(crate) fn handle_timeout(&mut self, now: Time, ranges: &mut RangeCache) {
+        if now >= self.repeats_at {
+            let interval = self.shared.interval() / 2;
+            self.repeats_at = now + interval;
+            let mut context = self.shared.context(now, ranges);
+            context.commits.repeat(now, interval, context.request_timeout, &mut context.outbox);
+            self.batches.tidy(now);
+        }
+        self.batches.handle_timeout(now);
+        while self.scatter_deadline() <= now
+            && let Some((_, scatter)) = self.scatters.pop_first()
+        {
+            self.end_reads(now, ranges, scatter.give_up().collect());
+        }
+        let due: Vec<TransactionName> =
+            self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
+        for name in due {
+            if let Some(attempt) = self.transactions.get(&name).and_then(Run::batch)
+                && attempt.is_slow(now, self.shared.interval())
+            {
+                self.batches.pass(name, attempt);
+            }
+            self.with(now, ranges, name, Run::handle_timeout);
+        }
+    }
+
+    /// The next time at which [`Coordinator::handle_timeout`] has work.
+    pub(crate) fn deadline(&self) -> Time {
+        if !self.shared.outputs.is_empty() || self.batches.has_work() {
+            return Time::default();
+        }
+        let repeat = if self.shared.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
+        self.timers
+            .first()
+            .map_or(repeat, |(at, _)| repeat.min(*at))
+            .min(self.scatter_deadline())
+            .min(self.batches.deadline())
+    }
+
+    #[inline]
+    pub(crate) fn has_output(&self) -> bool {
+        !self.shared.outputs.is_empty()
+    }
+
+    /// The next output to carry out.
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<Output> {
+        self.shared.outputs.pop_front()
+    }
+
+    /// The commands that have needed several ranges since the last call.
+    pub(crate) fn take_crossings(&mut self) -> Traffic {
+        self.shared.crossings.take()
+    }
+
+    /// The counters.
+    pub(crate) fn counts(&self) -> TransactionCounts {
+        self.shared.counts
+    }
+
+    /// The transactions whose clients wait at this node.
+    pub(crate) fn open(&self, ranges: &RangeCache) -> Vec<OpenTransaction> {
+        let mut open = Vec::new();
+        let mut add = |Request { origin, batch, .. }: &Request, status: OpenTransaction| {
+            if origin.node == self.node() {
+                open.push(OpenTransaction { client: origin.lane.client(), arrived: batch.items[0].arrived, ..status });
+            }
+        };
+        for run in self.transactions.values() {
+            run.describe(ranges, &self.shared.commits, &mut add);
+        }
+        let queued = self.batches.waiting().map(|waiting| ("queued", waiting));
+        let reading = self.scatters.values().flat_map(Scatter::waiting).map(|waiting| ("validating", waiting));
+        for (phase, (range, seat)) in queued.chain(reading) {
+            add(
+                &seat.member.request,
+                OpenTransaction { conflicts: seat.refusals, ..OpenTransaction::waiting(phase, range) },
+            );
+        }
+        open
+    }
+
+    /// Passes input to a transaction and the resulting events to its client, and keeps its timer in step.
+    fn with(
+        &mut self,
+        now: Time,
+        ranges: &mut RangeCache,
+        name: TransactionName,
+        input: impl FnOnce(&mut Run, &mut Context<'_>),
+    ) {
+        let Some(run) = self.transactions.get_mut(&name) else { return };
+        let context = &mut self.shared.context(now, ranges);
+        self.timers.remove(&(run.timer(), name));
+        self.catching_up.remove(&name);
+        input(run, context);
+        run.handle_events(context);
+        if !run.transaction.has_ended() {
+            self.timers.insert((run.timer(), name));
+            self.catching_up.extend(run.is_catching_up().then_some(name));
+        } else if let Some(run) = self.transactions.remove(&name) {
+            self.blocked.remove(name, &run);
+            if let Some(mut batch) = run.into_batch() {
+                self.settle_blocked(now, ranges, name, &mut batch);
+                self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
+            }
+        }
+    }
+
+    /// Plants a bug for the simulator to find.
+    #[cfg(feature = "planted")]
+    pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
+        self.shared.commits.planted = Some(bug);
+    }
+}

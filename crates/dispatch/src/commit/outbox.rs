@@ -1,0 +1,64 @@
+//! [`Outbox`]: addresses and queues everything that leaves the coordinator.
+
+use std::collections::VecDeque;
+
+use dstore_raft::NodeId;
+use dstore_storage::RangeId;
+use dstore_transaction::Member;
+use dstore_transaction::messages::{Action, Id, Party, Step, Subject, TransactionName};
+use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
+
+use crate::cache::RangeCache;
+use crate::draft::DraftRequest;
+
+/// An action for the dispatcher. Outputs are carried out in order.
+#[derive(Debug)]
+pub(crate) enum Output {
+    /// Pass a step to a node, which may be this one. It may be lost.
+    Step(NodeId, Step),
+    /// Evaluate a batch; then call [`Coordinator::handle_drafted`](super::Coordinator::handle_drafted).
+    Draft(DraftRequest),
+    /// The draft for this transaction is no longer needed. Its result must not be passed in.
+    CancelDraft(TransactionName),
+    /// Run this on another thread, then call [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
+    Load(TransactionName, dstore_transaction::PortionLoad),
+    /// Pass the result of a request to the gateway.
+    Outcome(Outcome),
+    /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.
+    Return(RangeId, Member),
+    /// Tell the gateway.
+    Tell(Told),
+}
+
+/// See the [module](self).
+pub(super) struct Outbox<'a> {
+    pub(super) ranges: &'a mut RangeCache,
+    pub(super) last_id: &'a mut Id,
+    pub(super) outputs: &'a mut VecDeque<Output>,
+    /// Whether all nodes know reservations and revocation.
+    pub(super) has_isolation: bool,
+}
+
+impl Outbox<'_> {
+    /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.
+    pub(super) fn send(&mut self, Party { range, term }: Party, (id, name): (Id, TransactionName), action: Action) {
+        let step = Step { subject: Subject { range, id, name }, term: term.0, action: Some(action) };
+        self.outputs.push_back(Output::Step(self.ranges.leader(range).unwrap_or(self.last_id.node), step));
+    }
+
+    /// Sends the result of a request to its gateway.
+    pub(super) fn answer(&mut self, request: Request, result: Result<Vec<Done>, Refused>) {
+        self.outputs.push_back(Output::Outcome(request.outcome(result)));
+    }
+
+    /// Refuses a request, and tells its gateway how to go on.
+    pub(super) fn refuse(&mut self, request: Request, why: Refused, hint: Hint) {
+        self.outputs.push_back(Output::Tell(Told::Hint(request.reply_to, hint.into())));
+        self.answer(request, Err(why));
+    }
+
+    pub(super) fn next_id(&mut self) -> Id {
+        self.last_id.number += 1;
+        *self.last_id
+    }
+}

@@ -1,0 +1,179 @@
+//! [`Scatter`]: reads that travel to their leaders as commands, in one round trip. All reads of a turn share one step for each range.
+//!
+//! Each step names a stamp that its range had applied before any step was sent. A leader answers a command only if its keys have not
+//! changed since. So all values that a request gets were current together, at the moment of sending.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::read::{OUTDATED, Read, Reads, Replies};
+use dstore_transaction::messages::{Action, Id, Party, TransactionName};
+use dstore_wire::{Batch, Done};
+
+use super::clients::Seat;
+use super::outbox::Outbox;
+use crate::cache::RangeCache;
+use crate::divide::{self, Divided, Merge, divide};
+
+/// A request is sent so often before it needs a draft. The first time, this node may not have heard from a leader for long.
+const ROUNDS_MAX: u32 = 3;
+
+/// What became of a request.
+pub(super) enum Scattered {
+    Done(Seat, Vec<Done>),
+    /// It has no result. Its seat says whether it may be sent again.
+    Failed(Seat),
+}
+
+impl Scattered {
+    /// Its work, if that has a result.
+    pub(super) fn done(&self) -> Option<&Batch> {
+        if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }
+    }
+}
+
+/// A request whose commands are under way.
+#[derive(Debug)]
+struct Reader {
+    seat: Seat,
+    /// For each item: how its shares merge, their places in [`Reader::shares`], and the order of its keys.
+    items: Vec<(Merge, Range<usize>, Vec<usize>)>,
+    /// The places of each share's pieces in [`Scatter::pieces`].
+    shares: Vec<Range<usize>>,
+    missing: usize,
+    is_outdated: bool,
+}
+
+/// One range.
+#[derive(Debug)]
+struct Asked {
+    party: Party,
+
+    is_remote: bool,
+    commands: Vec<Read>,
+    /// The reader and the share of each command, until the range has answered.
+    senders: Vec<(usize, usize)>,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Scatter {
+    pub(super) id: Id,
+    pub(super) began: Time,
+    /// None once it has its result.
+    readers: Vec<Option<Reader>>,
+    /// The ranges with a leader, in the order of their ids.
+    ranges: Vec<Asked>,
+    pieces: Vec<Bytes>,
+}
+
+impl Scatter {
+    pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> Scatter {
+        let asked = |range: &RangeId| {
+            Some(Asked {
+                party: outbox.ranges.party(*range)?,
+                is_remote: outbox.ranges.applied(*range).is_none(),
+                commands: Vec::new(),
+                senders: Vec::new(),
+            })
+        };
+        let mut ranges = Vec::from_iter(outbox.ranges.ids().iter().filter_map(asked));
+        ranges.sort_by_key(|asked| asked.party.range);
+        Scatter { id: outbox.next_id(), began: now, readers: Vec::new(), ranges, pieces: Vec::new() }
+    }
+
+    /// Adds a request that only reads. Returns it if a draft is better: over local replicas, that moves no values between nodes.
+    pub(super) fn add(&mut self, seat: Seat, cache: &RangeCache) -> Option<Seat> {
+        if seat.rounds >= ROUNDS_MAX {
+            return Some(seat);
+        }
+        let locate =
+            |key: &[u8]| self.ranges.binary_search_by_key(&cache.range_at(key), |asked| asked.party.range).ok();
+        let items = seat.member.request.batch.items.iter().map(|item| divide(item, locate));
+        let is_remote = |item: &Divided| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
+        let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {
+            return Some(seat);
+        };
+        let (mut items, mut count) = (Vec::with_capacity(divided.len()), 0);
+        for Divided { merge, shares, order } in divided {
+            items.push((merge, count..count + shares.len(), order));
+            for share in shares {
+                self.ranges[share.range].commands.push(share.read);
+                self.ranges[share.range].senders.push((self.readers.len(), count));
+                count += 1;
+            }
+        }
+        self.readers.push(Some(Reader { seat, items, shares: vec![0..0; count], missing: count, is_outdated: false }));
+        None
+    }
+
+    /// Sends the commands. The answers are about this name.
+    pub(super) fn send(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) {
+        self.ranges.retain(|asked| !asked.commands.is_empty());
+        for Asked { party, commands, .. } in &mut self.ranges {
+            mark!(ReadsScattered);
+            let reads = Reads { since: outbox.ranges.known_stamp(party.range), commands: std::mem::take(commands) };
+            outbox.send(*party, (self.id, name), Action::Read(reads));
+        }
+    }
+
+    /// Whether no range is still to answer.
+    pub(super) fn has_ended(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
+    /// The requests without a result, each with a range that it may wait for.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
+        let range = self.ranges.first().map(|asked| asked.party.range);
+        self.readers.iter().flatten().map(move |reader| (range, &reader.seat))
+    }
+
+    /// Takes the answer of a range; none if it has refused all commands. Returns the requests that this completes.
+    pub(super) fn handle_replies(&mut self, range: RangeId, replies: Option<Replies>) -> Vec<Scattered> {
+        let Some(at) = self.ranges.iter().position(|asked| asked.party.range == range) else { return Vec::new() };
+        let Replies { counts, lengths, mut data } = replies.unwrap_or_default();
+        let (mut counts, mut lengths, mut ended) = (counts.into_iter(), lengths.into_iter(), Vec::new());
+        for (reader, share) in self.ranges.remove(at).senders {
+            let (count, first) = (counts.next(), self.pieces.len());
+            let pieces = lengths.by_ref().take(count.map_or(0, |count| count.max(0) as usize));
+            self.pieces
+                .extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
+            let Some(waiting) = &mut self.readers[reader] else { continue };
+            (waiting.shares[share], waiting.missing) = (first..self.pieces.len(), waiting.missing - 1);
+            // It is sent again only when all its leaders have told their stamps.
+            waiting.is_outdated |= count == Some(OUTDATED);
+            let is_refused = first == self.pieces.len() && count != Some(OUTDATED);
+            if waiting.missing == 0 || is_refused {
+                ended.extend(self.readers[reader].take().map(|reader| reader.end(is_refused, &self.pieces)));
+            }
+        }
+        ended
+    }
+
+    /// Ends the requests that still wait.
+    pub(super) fn give_up(self) -> impl Iterator<Item = Scattered> {
+        self.readers.into_iter().flatten().map(|reader| reader.end(true, &[]))
+    }
+}
+
+impl Reader {
+    fn end(self, is_refused: bool, pieces: &[Bytes]) -> Scattered {
+        let Reader { seat, items, shares, is_outdated, .. } = self;
+        if is_outdated && !is_refused {
+            mark!(ReadOutdated);
+            return Scattered::Failed(Seat { rounds: seat.rounds + 1, ..seat });
+        }
+        let mut of_item = Vec::new();
+        let done = items.into_iter().map(|(merge, places, order)| {
+            of_item.clear();
+            of_item.extend(shares[places].iter().map(|share| &pieces[share.clone()]));
+            divide::merge(merge, &order, &of_item).map(Done::Reply)
+        });
+        match (!is_refused).then(|| done.collect()).flatten() {
+            Some(done) => Scattered::Done(seat, done),
+            None => Scattered::Failed(Seat { rounds: ROUNDS_MAX, ..seat }),
+        }
+    }
+}

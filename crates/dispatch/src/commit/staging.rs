@@ -1,0 +1,77 @@
+//! [`Staging`]: sends the [`Staged`] records of a draft to their leaders, under its holds and before its Prepare.
+//!
+//! One portion is in flight at a time, and the next follows when it is committed. A portion that waits in a file is loaded first.
+
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Action, Portion, TransactionName};
+
+use super::holding::Holding;
+use super::outbox::{Outbox, Output};
+use crate::draft::{Draft, Staged};
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Staging {
+    left: Staged,
+    /// The portions that the current range has logged.
+    logged: u64,
+    /// Whether any range has logged one.
+    has_begun: bool,
+    /// When the current portion is sent, or sent again.
+    sends_at: Time,
+}
+
+impl Staging {
+    pub(super) fn new(left: Staged) -> Staging {
+        Staging { left, logged: 0, has_begun: false, sends_at: Time::default() }
+    }
+
+    /// The range of the current portion; none if all are logged.
+    pub(super) fn range(&self) -> Option<RangeId> {
+        self.left.portions.front().map(|(range, _)| *range)
+    }
+
+    /// Has the current portion loaded for the transaction with this name, if that is needed. False until it is in memory.
+    pub(super) fn load(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
+        let Some((_, portion)) = self.left.portions.front_mut() else { return true };
+        outbox.outputs.extend(portion.take_load().map(|load| Output::Load(name, load)));
+        portion.changes().is_some()
+    }
+
+    /// Sends the current portion if it is due. Without an answer, it is due again after `timeout`.
+    pub(super) fn send(
+        &mut self,
+        now: Time,
+        timeout: Duration,
+        draft: &Draft,
+        holding: &Holding,
+        outbox: &mut Outbox<'_>,
+    ) {
+        let Some((range, portion)) = self.left.portions.front().filter(|_| self.sends_at <= now) else { return };
+        let Some(changes) = portion.changes() else { return };
+        let (_, part) = &draft.parts[range];
+        let (basis, changes) = (part.basis.clone(), changes.iter().cloned().map(Into::into).collect());
+        let portion = Portion { basis, since: part.since, number: self.logged, has_begun: self.has_begun, changes };
+        holding.send(*range, Action::Stage(portion.into()), outbox);
+        self.sends_at = now + timeout;
+    }
+
+    /// The leader had no room for the current portion.
+    pub(super) fn put_off(&mut self, until: Time) {
+        self.sends_at = until;
+    }
+
+    /// A range has logged so many portions. True if the current one is the last of them.
+    pub(super) fn note_logged(&mut self, range: RangeId, count: u64) -> bool {
+        if self.range() != Some(range) || count != self.logged + 1 {
+            return false;
+        }
+        self.left.portions.pop_front();
+        self.has_begun = true;
+        (self.logged, self.sends_at) = (if self.range() == Some(range) { count } else { 0 }, Time::default());
+        true
+    }
+}

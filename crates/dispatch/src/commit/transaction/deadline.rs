@@ -1,0 +1,83 @@
+//! The deadline of a transaction: what moves it, and the error when it has passed.
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::InDoubt;
+
+use super::{Obstacle, Phase, QUICK_CONFLICTS, Transaction};
+use crate::commit::context::Context;
+
+impl Transaction {
+    pub(super) fn prolong(&mut self, context: &Context<'_>) {
+        if self.conflicts < QUICK_CONFLICTS {
+            self.deadline = self.deadline.max(context.now + context.request_timeout);
+        }
+    }
+
+    pub(in crate::commit) fn deadline(&self) -> Time {
+        self.deadline
+    }
+
+    /// The client no longer wants to wait for data, so only the usual timeout is left.
+    pub(in crate::commit) fn hurry(&mut self, context: &Context<'_>) {
+        self.deadline = self.deadline.min(context.now + context.request_timeout);
+    }
+
+    /// Its client has closed its sending side. It may still read the reply, but has probably given up.
+    pub(in crate::commit) fn note_end_of_input(&mut self) {
+        self.is_half_closed = true;
+    }
+
+    /// One of its holds waits in the queue of a range.
+    pub(super) fn handle_queued(&mut self, range: RangeId, context: &mut Context<'_>) {
+        self.holding.note_queued(range, &mut context.outbox);
+        if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
+            self.holding.note_stalled(range, &mut context.outbox);
+        }
+        // Changes of the library run one at a time. Clients that give up and try again would queue behind their own earlier requests.
+        if self.changes_library && self.is_half_closed {
+            self.obstacle = Obstacle::Queue;
+            self.deadline = self.item().arrived + context.request_timeout;
+        } else {
+            self.prolong(context);
+        }
+    }
+
+    /// A change of the library waits for two commits in every range. Each of them is progress.
+    pub(super) fn prolong_commit(&mut self, context: &Context<'_>) {
+        if let Phase::Voting(id) = self.phase
+            && self.changes_library
+            && let Some(at) = context.commits.advanced_at(id)
+        {
+            self.deadline = self.deadline.max(at + context.request_timeout);
+        }
+    }
+
+    /// Whether it waits for a range that is down. A blocking command waits all the same.
+    pub(super) fn is_hopeless(&self, context: &Context<'_>) -> bool {
+        let is_down = |range| context.outbox.ranges.route(range).is_down;
+        self.work.waiting_command().is_none()
+            && match &self.obstacle {
+                Obstacle::Range(range) => is_down(*range),
+                Obstacle::InDoubt(InDoubt { parties, .. }) => parties.iter().any(|party| is_down(party.range)),
+                _ => false,
+            }
+    }
+
+    pub(super) fn time_out(&mut self, context: &mut Context<'_>) {
+        let why = match &self.obstacle {
+            Obstacle::Range(range) => format!("no quorum of range {range} answered"),
+            Obstacle::Busy(range) => format!("the leader of range {range} did not catch up with its writes"),
+            Obstacle::Replicas => "this node's replicas did not catch up".to_owned(),
+            Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
+            Obstacle::Queue => "earlier transactions did not end".to_owned(),
+            Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
+            Obstacle::InDoubt(InDoubt { id, parties }) => {
+                let silent = parties.iter().find(|party| context.outbox.ranges.party(party.range).is_none());
+                let range = silent.map_or("one of its ranges".to_owned(), |party| format!("range {}", party.range));
+                format!("transaction {id} has locked a key, and no quorum of {range} answered")
+            }
+        };
+        self.fail(&format!("NOQUORUM not executed: {why} within {} ms", context.request_timeout.as_millis()));
+    }
+}

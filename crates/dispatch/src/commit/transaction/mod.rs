@@ -1,0 +1,666 @@
+//! [`Transaction`]: evaluates work over several ranges and commits it, through as many attempts as that takes.
+//!
+//! ```text
+//!  Holding ──> Drafting ──> Validating, or Voting ──> confirmed
+//!     ^
+//!     └── Backoff <── a conflict, or a leader is gone
+//! ```
+//!
+//! The first attempt wants no holds, so it passes `Holding` at once. A large draft needs holds, and is `Staging` before `Voting`.
+//!
+//! A transaction knows no request and answers nobody. At each decision it gives an [`Event`] to its [client](super::clients), which
+//! calls the next step. A client may also leave it `Idle`, and talk to the leaders by itself.
+
+mod deadline;
+mod status;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::Time;
+use dstore_resp::{CommandId, Reply};
+use dstore_storage::RangeId;
+use dstore_transaction::Locks;
+use dstore_transaction::messages::batch::Reserved;
+use dstore_transaction::messages::{
+    Action, Basis, Id, InDoubt, Part, Party, Refusal, Room, Subject, TransactionName, Verdict, Why,
+};
+use dstore_wire::{Batch, Done, Item, Told};
+
+use super::context::Context;
+use super::holding::{Awaits, Holding};
+use super::outbox::Output;
+use super::staging::Staging;
+use crate::draft::{Draft, DraftRequest, Drafted, Regroup};
+
+/// The delay of the next attempt while a range or a key is unavailable.
+const BACKOFF: Duration = Duration::from_millis(20);
+
+/// After so many conflicts, the next attempts are delayed too, and their work no longer extends the timeout.
+const QUICK_CONFLICTS: u32 = 8;
+
+#[derive(Debug)]
+enum Phase {
+    Backoff,
+    Holding(Awaits),
+    /// `is_long` once the work runs on frozen data.
+    Drafting {
+        is_long: bool,
+    },
+    Staging(Staging),
+    /// Until all parties have said Yes. A long read under holds is validated before its draft is there.
+    Validating {
+        id: Id,
+        pending: Vec<Party>,
+    },
+    Voting(Id),
+    /// The client waits for something else than the attempt, and gets all input as events.
+    Idle,
+    Ended,
+}
+
+/// What a transaction tells its client. Each event names the step that usually follows.
+#[derive(Debug)]
+pub(super) enum Event {
+    /// An attempt begins: [`Transaction::advance_holds`].
+    Begun,
+    /// A reservation lacks some keys of this range: [`Transaction::handle_verdict`] with its grant.
+    Reserved(RangeId, Reserved),
+    /// The attempt has its holds: [`Transaction::begin_draft`].
+    Held,
+    /// The work is evaluated: [`Transaction::check`].
+    Drafted(Box<Draft>),
+    /// The members of a batch cannot be evaluated together.
+    Regroup(Regroup),
+    /// No conflict is known, and these leaders can take the parts: [`Transaction::send`].
+    Checked(Box<Draft>, Vec<Party>),
+    /// All leaders have said Yes: [`Transaction::conclude`].
+    Confirmed { has_written: bool },
+    /// A leader has refused the attempt, or would: [`Transaction::retry`].
+    Refused(Refusal),
+    /// A range or a key is unavailable: [`Transaction::back_off`].
+    Obstructed(Obstacle),
+    /// A replica on this node has kept the holds waiting for too long: [`Transaction::back_off`].
+    Lagged,
+    /// A range has split or merged. If the attempt `is_void`: [`Transaction::begin_attempt`].
+    Reshaped { is_void: bool },
+    /// Nothing was changed, and this is the result.
+    Failed(Done),
+    /// The outcome of the Prepares is not known in time.
+    Lost,
+    /// While it is idle: a leader has answered.
+    Answer(Subject, Verdict),
+    /// While it is idle: a replica has applied entries.
+    Applied,
+    /// While it is idle: its timer is due.
+    Timeout,
+}
+
+/// Why a transaction has not got on lately.
+#[derive(Debug)]
+pub(super) enum Obstacle {
+    Range(RangeId),
+    Busy(RangeId),
+    InDoubt(InDoubt),
+    Replicas,
+    Conflicts,
+    Prepared,
+    Queue,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Transaction {
+    /// For a batch, the work of its first member.
+    pub(super) work: Arc<Batch>,
+    phase: Phase,
+    /// The event that the client has not taken yet.
+    event: Option<Event>,
+    pub(super) holding: Holding,
+    /// The draft of this attempt, once it is there.
+    pub(super) draft: Option<Box<Draft>>,
+    /// The versions that leaders have told a WATCH.
+    versions: BTreeMap<Bytes, u64>,
+    /// How often a draft has taken so long that its holds were given up.
+    stuck_drafts: u32,
+    room: Room,
+    conflicts: u32,
+    obstacle: Obstacle,
+    /// The client gets an error at this time. Signs of progress move it.
+    deadline: Time,
+    /// When the current draft began, and the deadline then.
+    before_draft: (Time, Time),
+    /// The stamp at which a long read was validated.
+    frozen_at: u64,
+    /// Whether its last draft changes the library.
+    changes_library: bool,
+    /// Whether its client has closed its sending side.
+    is_half_closed: bool,
+    /// Whether an attempt was revoked because a vote was slow. The next one waits until the deadline.
+    was_revoked: bool,
+    /// When [`Transaction::handle_timeout`] is due.
+    pub(super) timer: Time,
+}
+
+impl Transaction {
+    pub(super) fn new(work: Arc<Batch>, holding: Holding, deadline: Time) -> Transaction {
+        Transaction {
+            work,
+            holding,
+            deadline,
+            phase: Phase::Backoff,
+            event: None,
+            draft: None,
+            versions: BTreeMap::new(),
+            stuck_drafts: 0,
+            room: Room::default(),
+            conflicts: 0,
+            obstacle: Obstacle::Conflicts,
+            before_draft: Default::default(),
+            frozen_at: 0,
+            changes_library: false,
+            is_half_closed: false,
+            was_revoked: false,
+            timer: Time::default(),
+        }
+    }
+
+    pub(super) fn name(&self) -> TransactionName {
+        self.holding.name()
+    }
+
+    /// Each step ends with at most one event.
+    fn emit(&mut self, event: Event) {
+        let untaken = self.event.replace(event);
+        assert!(untaken.is_none(), "the client has not taken {untaken:?}");
+    }
+
+    pub(super) fn poll_event(&mut self) -> Option<Event> {
+        self.event.take()
+    }
+
+    pub(super) fn has_ended(&self) -> bool {
+        matches!(self.phase, Phase::Ended)
+    }
+
+    fn item(&self) -> &Item {
+        &self.work.items[0]
+    }
+
+    pub(super) fn awaits_draft(&self) -> bool {
+        matches!(self.phase, Phase::Drafting { .. } | Phase::Validating { .. }) && self.draft.is_none()
+    }
+
+    /// Whether the transaction has no draft under way, and will ask for one.
+    pub(super) fn is_between_attempts(&self) -> bool {
+        matches!(self.phase, Phase::Backoff | Phase::Holding(_))
+    }
+
+    /// Whether its Prepares are sent, so that it may commit whatever happens here.
+    pub(super) fn is_voting(&self) -> bool {
+        matches!(self.phase, Phase::Voting(_))
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        matches!(self.phase, Phase::Idle)
+    }
+
+    /// Leaves all input to the client. The obstacle, if any, is named in the error after a timeout.
+    pub(super) fn go_idle(&mut self, obstacle: Option<Obstacle>) {
+        self.phase = Phase::Idle;
+        if let Some(obstacle) = obstacle {
+            self.obstacle = obstacle;
+        }
+    }
+
+    /// Whether it has its holds, and waits for a replica on this node.
+    pub(super) fn is_catching_up(&self) -> bool {
+        matches!(self.phase, Phase::Holding(Awaits::Replica(_)))
+    }
+
+    /// A replica has applied entries that the transaction or its client waits for.
+    pub(super) fn handle_applied(&mut self, context: &mut Context<'_>) {
+        if self.is_idle() { self.emit(Event::Applied) } else { self.advance_holds(context) }
+    }
+
+    /// A range has split or merged. Its leader has dropped all holds and waits, and finds no earlier draft current.
+    pub(super) fn handle_reshaped(&mut self, range: RangeId) {
+        let is_void = match &self.phase {
+            Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
+            Phase::Validating { pending, .. } => pending.iter().any(|party| party.range == range),
+            Phase::Holding(_) | Phase::Drafting { .. } | Phase::Staging(_) | Phase::Idle => {
+                self.holding.concerns(range)
+            }
+        };
+        self.emit(Event::Reshaped { is_void });
+    }
+
+    /// Earlier conflicts no longer delay the next attempts.
+    pub(super) fn forget_conflicts(&mut self) {
+        self.conflicts = 0;
+    }
+
+    pub(super) fn begin_attempt(&mut self, context: &mut Context<'_>) {
+        self.end_attempt(context);
+        self.timer = context.now + context.interval;
+        self.emit(Event::Begun);
+    }
+
+    /// Takes the next hold, until the draft may begin.
+    pub(super) fn advance_holds(&mut self, context: &mut Context<'_>) {
+        match self.holding.advance(&mut context.outbox) {
+            Some(Awaits::Leader(range)) => self.emit(Event::Obstructed(Obstacle::Range(range))),
+            Some(awaits @ Awaits::Grant(range)) => {
+                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Range(range))
+            }
+            Some(awaits @ Awaits::Replica(_)) => {
+                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Replicas)
+            }
+            None => self.emit(Event::Held),
+        }
+    }
+
+    /// The request for a draft of the work alone, under the current holds.
+    pub(super) fn draft_request(&self, now: Time) -> DraftRequest {
+        DraftRequest {
+            name: self.name(),
+            batch: self.work.clone(),
+            members: None,
+            guest: None,
+            is_long: false,
+            date_ms: self.holding.date_ms(now),
+            room: self.room.clone(),
+            at_least: self.holding.changed_at(),
+        }
+    }
+
+    pub(super) fn begin_draft(&mut self, request: DraftRequest, context: &mut Context<'_>) {
+        self.phase = Phase::Drafting { is_long: false };
+        self.draft = None;
+        self.before_draft = (context.now, self.deadline);
+        context.outbox.outputs.push_back(Output::Draft(request));
+    }
+
+    pub(super) fn handle_drafted(&mut self, drafted: Drafted, context: &mut Context<'_>) {
+        let is_validated = matches!(self.phase, Phase::Validating { .. });
+        match drafted {
+            _ if !self.awaits_draft() => {}
+            Drafted::Refused(error) => self.emit(Event::Failed(error)),
+            Drafted::Regroup(how) => self.emit(Event::Regroup(how)),
+            Drafted::Unavailable => self.emit(Event::Obstructed(Obstacle::Replicas)),
+            Drafted::Unreachable(range) => {
+                // Waiting for a silent leader is no progress. Only work that took longer than that keeps the time it has gained.
+                let (began, deadline) = self.before_draft;
+                if context.now.since(began) < context.election_timeout * 2 {
+                    self.deadline = self.deadline.min(deadline);
+                } else {
+                    self.conflicts += 1;
+                }
+                self.emit(Event::Obstructed(Obstacle::Range(range)))
+            }
+            // It begins again, on other data than what was validated.
+            Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting { is_long: true },
+            Drafted::Frozen(basis) => {
+                self.phase = Phase::Drafting { is_long: true };
+                self.validate_holds(&basis, context);
+                // Splits and merges wait for holds that were renewed.
+                self.holding.renew(&mut context.outbox);
+            }
+            Drafted::Done(draft) if is_validated && draft.is_read_at(self.frozen_at) && self.holding.covers(&draft) => {
+                self.draft = Some(draft);
+                self.maybe_validated();
+            }
+            Drafted::Done(draft) => self.emit(Event::Drafted(draft)),
+        }
+    }
+
+    /// A long read has frozen its data under holds. They end now, so that writers do not wait for the evaluation.
+    fn validate_holds(&mut self, basis: &Basis, context: &mut Context<'_>) {
+        let (hold, batch) = (self.holding.number(), &self.work);
+        if hold == 0
+            || !batch.only_reads()
+            || batch.watches()
+            || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
+            || self.holding.wanted().values().any(|locks| !locks.writes.is_empty())
+        {
+            return;
+        }
+        mark!(TransactionFrozen);
+        let changed_at = self.holding.changed_at();
+        self.frozen_at = basis.stamp;
+        let parts = self.holding.wanted().iter().map(|(range, locks)| {
+            let (basis, since) = (Basis { needs_time: true, ..basis.clone() }, *changed_at.get(range)?);
+            Some((
+                context.outbox.ranges.party(*range)?,
+                Part { basis, since, locks: locks.into(), hold, ..Part::default() },
+            ))
+        });
+        if let Some((parties, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
+            self.holding.release(&parties, &mut context.outbox);
+            self.validate(parties, parts, context);
+        }
+    }
+
+    /// Checks whether a draft can be sent, and stages its large values first.
+    pub(super) fn check(&mut self, mut draft: Box<Draft>, context: &mut Context<'_>) {
+        let parties = draft.parts.keys().map(|range| context.outbox.ranges.party(*range).ok_or(*range));
+        let parties: Vec<Party> = match parties.collect() {
+            Ok(parties) => parties,
+            Err(range) => return self.emit(Event::Obstructed(Obstacle::Range(range))),
+        };
+        self.holding.keep_turn(&draft, &mut context.outbox);
+        if draft.staged.is_some() {
+            return self.begin_staging(draft, context);
+        }
+        let hold = self.holding.number();
+        // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
+        let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
+        self.changes_library = locks_all;
+        if let Some(keys) = self.foreseen_conflict(&mut draft, context).or((hold == 0 && locks_all).then(Vec::new)) {
+            self.draft = Some(draft);
+            return self.refuse(Refusal { why: None, keys }, context);
+        }
+        self.holding.release(&parties, &mut context.outbox);
+        // Nodes read users and settings without looking at locks. Clients that cache keys hear of a write or a flush when it is finished.
+        let flushes = draft.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
+        draft.flag_parts(locks_all || flushes || self.work.is_tracking(), false);
+        for (_, part) in draft.parts.values_mut() {
+            part.hold = hold;
+        }
+        self.emit(Event::Checked(draft, parties));
+    }
+
+    /// Sends the parts of a checked draft to their leaders: with Prepare if it writes, else with Validate.
+    pub(super) fn send(&mut self, mut draft: Box<Draft>, parties: Vec<Party>, context: &mut Context<'_>) {
+        if draft.writes() {
+            let timeout = context.election_timeout + context.request_timeout / 2 * self.was_revoked.into();
+            self.phase = Phase::Voting(context.commits.prepare(
+                context.now,
+                (self.name(), timeout),
+                parties,
+                &mut draft,
+                &mut context.outbox,
+            ));
+        } else {
+            self.validate(parties, draft.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
+        }
+        self.draft = Some(draft);
+    }
+
+    /// Whether this node already knows that a leader would refuse a draft. For a batch, it returns the keys that are the cause.
+    fn foreseen_conflict(&self, draft: &mut Draft, context: &Context<'_>) -> Option<Vec<Bytes>> {
+        // Under a hold, the locks that this node sees may be released already.
+        let is_unheld = |range: &RangeId| match self.holding.is_for_batch() {
+            true => !self.holding.has(*range),
+            false => self.holding.number() == 0,
+        };
+        let unheld = draft.parts.iter().filter(|(range, _)| is_unheld(range)).map(|(_, (locks, _))| locks);
+        let mut conflicting = unheld.filter(|locks| context.commits.conflict_with(locks)).peekable();
+        (conflicting.peek().is_some() || draft.locked_ranges.iter().any(is_unheld)).then(|| {
+            let own = conflicting.flat_map(|locks| context.commits.conflicting_keys(locks));
+            own.chain(std::mem::take(&mut draft.locked_keys)).collect()
+        })
+    }
+
+    /// Only holds keep the sweep from staged records. A draft without them runs again.
+    fn begin_staging(&mut self, mut draft: Box<Draft>, context: &mut Context<'_>) {
+        let is_held = self.holding.number() != 0 && self.holding.covers(&draft);
+        let staged = draft.staged.take().filter(|staged| !staged.portions.is_empty() && is_held);
+        self.draft = Some(draft);
+        let Some(staged) = staged else { return self.refuse(Refusal::default(), context) };
+        self.phase = Phase::Staging(Staging::new(staged));
+        self.stage(context);
+    }
+
+    /// Sends the next portion if it is due, or the parts after the last.
+    pub(super) fn stage(&mut self, context: &mut Context<'_>) {
+        let Phase::Staging(staging) = &mut self.phase else { return };
+        let Some(draft) = self.draft.take() else { return };
+        let Some(range) = staging.range() else { return self.check(draft, context) };
+        if !staging.load(self.holding.name(), &mut context.outbox) {
+            self.deadline = self.deadline.max(context.now + context.request_timeout);
+        }
+        staging.send(context.now, context.election_timeout, &draft, &self.holding, &mut context.outbox);
+        (self.draft, self.obstacle) = (Some(draft), Obstacle::Range(range));
+    }
+
+    /// A congested leader has refused a Hold or a Stage. The attempt keeps what it has, and asks again soon.
+    fn put_off(&mut self, range: RangeId, context: &mut Context<'_>) {
+        mark!(TransactionBusy);
+        (self.obstacle, self.timer) = (Obstacle::Busy(range), self.timer.min(context.now + BACKOFF));
+        match &mut self.phase {
+            Phase::Staging(staging) => staging.put_off(self.timer),
+            _ => self.holding.note_busy(range, &mut context.outbox),
+        }
+    }
+
+    fn validate(&mut self, parties: Vec<Party>, parts: impl IntoIterator<Item = Part>, context: &mut Context<'_>) {
+        let id = context.outbox.next_id();
+        for (party, part) in parties.iter().zip(parts) {
+            context.outbox.send(*party, (id, self.name()), Action::Validate(part.into()));
+        }
+        // If a message is lost, the attempt is repeated then.
+        (self.phase, self.timer) = (Phase::Validating { id, pending: parties }, context.now + context.election_timeout);
+    }
+
+    /// Takes the answer to a Validate, a Hold, a Stage or a Renew, or to a step of the client's own.
+    pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
+        let is_expected = match &self.phase {
+            Phase::Validating { id, pending } => {
+                *id == subject.id && pending.iter().any(|party| party.range == subject.range)
+            }
+            Phase::Holding(_) | Phase::Staging(_) => self.holding.is_about(subject),
+            Phase::Idle => return self.emit(Event::Answer(subject, verdict)),
+            Phase::Backoff | Phase::Drafting { .. } | Phase::Voting(_) | Phase::Ended => false,
+        };
+        if is_expected {
+            self.handle_verdict(subject.range, verdict, context);
+        }
+    }
+
+    /// Takes an answer that is known to be about the current attempt.
+    pub(super) fn handle_verdict(&mut self, range: RangeId, verdict: Verdict, context: &mut Context<'_>) {
+        match (verdict, &mut self.phase) {
+            (Verdict::Yes(versions), Phase::Validating { pending, .. }) => {
+                pending.retain(|party| party.range != range);
+                self.versions.extend(versions.keys.into_iter().filter_map(|key| Some((key.name, key.version?))));
+                self.maybe_validated();
+            }
+            (Verdict::Granted(grant), Phase::Holding(_) | Phase::Idle) => {
+                self.holding.note_grant(context.now, range, grant);
+                if self.holding.note_progress() {
+                    self.prolong(context);
+                }
+                self.advance_holds(context);
+            }
+            (Verdict::Reserved(reserved), Phase::Holding(_)) => self.emit(Event::Reserved(range, reserved)),
+            (Verdict::Staged(count), Phase::Staging(staging)) => {
+                if staging.note_logged(range, count) {
+                    self.deadline = self.deadline.max(context.now + context.request_timeout);
+                    self.stage(context);
+                }
+            }
+            (Verdict::No(Refusal { why: Some(Why::Busy(_)), .. }), Phase::Holding(_) | Phase::Staging(_)) => {
+                self.put_off(range, context)
+            }
+            (Verdict::Waiting(()), Phase::Holding(_)) => self.handle_queued(range, context),
+            (Verdict::Waiting(()), _) => self.prolong(context),
+            (Verdict::No(refusal), _) => self.refuse(refusal, context),
+            (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(Obstacle::Range(range))),
+            (Verdict::Yes(_) | Verdict::Granted(_) | Verdict::Finished(()) | Verdict::Forgotten(()), _) => {}
+            (Verdict::Staged(_) | Verdict::Followers(_) | Verdict::Replies(_), _) => {}
+            (Verdict::Confirmed(()) | Verdict::Reserved(_), _) => {}
+        }
+    }
+
+    fn maybe_validated(&mut self) {
+        if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.draft.is_some() {
+            self.emit(Event::Confirmed { has_written: false });
+        }
+    }
+
+    /// Takes the outcome of a Prepare.
+    pub(super) fn handle_vote(&mut self, id: Id, vote: Result<(), Refusal>, context: &mut Context<'_>) {
+        match vote {
+            _ if !matches!(self.phase, Phase::Voting(own) if own == id) => {}
+            Err(refusal) => self.refuse(refusal, context),
+            Ok(()) => self.emit(Event::Confirmed { has_written: true }),
+        }
+    }
+
+    /// An attempt has failed, and has changed nothing.
+    fn refuse(&mut self, refusal: Refusal, context: &mut Context<'_>) {
+        context.counts.conflicts += u64::from(refusal.why.is_none());
+        self.emit(Event::Refused(refusal));
+    }
+
+    /// Prepares the next attempt so that it avoids a refusal, or fails if no attempt can.
+    pub(super) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
+        match refusal.why {
+            Some(Why::Stalled(range)) => {
+                self.was_revoked = context.outbox.ranges.party(RangeId(range)).is_some();
+                self.emit(Event::Obstructed(Obstacle::Range(RangeId(range))))
+            }
+            Some(Why::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
+            Some(Why::TooLarge(())) => self.fail("ERR the changes are too large for one log entry; nothing was done"),
+            Some(Why::NoRoom(room)) => {
+                self.room = self.room.join(&room);
+                self.begin_attempt(context);
+            }
+            Some(Why::Overtaken(())) => {
+                self.draft.iter().for_each(|draft| self.holding.want_ranges(draft, &context.outbox));
+                self.refuse(Refusal::default(), context);
+            }
+            Some(Why::Busy(range)) => {
+                mark!(TransactionBusy);
+                // A Prepare under holds is admitted. Otherwise one large part could keep the next one out, at every attempt.
+                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.outbox));
+                self.emit(Event::Obstructed(Obstacle::Busy(RangeId(range))));
+            }
+            Some(Why::InDoubt(in_doubt)) => {
+                mark!(TransactionInDoubt);
+                self.emit(Event::Obstructed(Obstacle::InDoubt(in_doubt)));
+            }
+            // The clients that can meet the last two handle them by themselves.
+            None | Some(Why::Observed(()) | Why::Dismissed(_)) => {
+                mark!(TransactionHolds);
+                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.outbox));
+                self.conflicts += 1;
+                if self.conflicts < QUICK_CONFLICTS && context.now < self.deadline {
+                    self.begin_attempt(context)
+                } else {
+                    self.emit(Event::Obstructed(Obstacle::Conflicts))
+                }
+            }
+        }
+    }
+
+    /// Ends the attempt, and begins the next one after a delay.
+    pub(super) fn back_off(&mut self, obstacle: Obstacle, context: &mut Context<'_>) {
+        self.end(context);
+        self.phase = Phase::Backoff;
+        self.obstacle = obstacle;
+        self.timer = context.now + BACKOFF;
+        if self.is_hopeless(context) {
+            self.time_out(context);
+        }
+    }
+
+    pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
+        self.timer = context.now + context.interval;
+        if self.awaits_draft() {
+            self.prolong(context);
+        }
+        self.prolong_commit(context);
+        let is_late = context.now >= self.deadline;
+        match &self.phase {
+            // A Finish is late. The client hears of its write behind the reply then.
+            Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_library => {
+                self.handle_vote(*id, Ok(()), context)
+            }
+            Phase::Voting(_) if is_late => self.emit(Event::Lost),
+            Phase::Validating { pending, .. } if !pending.is_empty() => {
+                self.emit(Event::Obstructed(Obstacle::Range(pending[0].range)))
+            }
+            _ if is_late => self.time_out(context),
+            Phase::Backoff => self.begin_attempt(context),
+            Phase::Idle => self.emit(Event::Timeout),
+            &Phase::Holding(Awaits::Replica(range)) if self.holding.has_lagged_too_long(range, &mut context.outbox) => {
+                self.emit(Event::Lagged)
+            }
+            Phase::Drafting { is_long: false } if self.is_draft_stuck(context) => {
+                self.stuck_drafts += 1;
+                self.holding.release(&[], &mut context.outbox);
+            }
+            Phase::Holding(_) | Phase::Staging(_) => {
+                if !self.holding.renew(&mut context.outbox) {
+                    self.begin_attempt(context);
+                } else if matches!(self.phase, Phase::Staging(_)) {
+                    self.stage(context);
+                }
+            }
+            Phase::Drafting { .. } => _ = self.holding.renew(&mut context.outbox),
+            Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
+        }
+    }
+
+    /// Whether a draft under holds waits for a disk, a thread or a fetch for so long that others must get its keys. The time doubles each
+    /// time, so that slow work cannot starve.
+    fn is_draft_stuck(&self, context: &Context<'_>) -> bool {
+        let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_drafts));
+        self.holding.number() != 0 && context.now.since(self.before_draft.0) >= patience
+    }
+
+    pub(super) fn fail(&mut self, error: &str) {
+        self.emit(Event::Failed(Done::Reply(Reply::error(error.to_owned()))));
+    }
+
+    /// Ends a confirmed transaction, and returns its draft. `requests`: the work of each client that it answers.
+    pub(super) fn conclude<'a>(
+        &mut self,
+        has_written: bool,
+        requests: impl ExactSizeIterator<Item = &'a Batch>,
+        context: &mut Context<'_>,
+    ) -> Box<Draft> {
+        let mut draft = self.draft.take().expect("it was confirmed");
+        self.phase = Phase::Ended;
+        self.end(context);
+        let count = if has_written { &mut context.counts.commits } else { &mut context.counts.reads };
+        *count += requests.len() as u64;
+        if let Some((first, last)) = &draft.ends {
+            let counted =
+                |locks: &Locks| if locks.writes.is_empty() { &locks.reads } else { &locks.writes }.keys().count();
+            let keys = draft.parts.values().map(|(locks, _)| counted(locks)).sum();
+            context.crossings.note((first, last), requests, keys, &context.outbox);
+        }
+        context
+            .outbox
+            .outputs
+            .extend(draft.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
+        draft
+    }
+
+    /// The version that a leader has told for a key of a WATCH.
+    pub(super) fn watched_version(&self, name: &[u8]) -> Option<u64> {
+        self.versions.get(name).copied()
+    }
+
+    /// Ends the attempt, and lets the next blocked client have its turn.
+    pub(super) fn end(&mut self, context: &mut Context<'_>) {
+        self.end_attempt(context);
+        self.holding.end_turn(&mut context.outbox);
+    }
+
+    /// Drops the draft and the holds of this attempt.
+    fn end_attempt(&mut self, context: &mut Context<'_>) {
+        if self.awaits_draft() {
+            let name = self.name();
+            context.outbox.outputs.retain(|output| !matches!(output, Output::Draft(draft) if draft.name == name));
+            context.outbox.outputs.push_back(Output::CancelDraft(name));
+        }
+        self.holding.release(&[], &mut context.outbox);
+        (self.phase, self.draft) = (Phase::Ended, None);
+    }
+}

@@ -1,0 +1,76 @@
+//! What the dispatcher needs of its node, and what it asks the node to do.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::NodeId;
+use dstore_range::{Job, Range};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::{Origin, Outcome, Told};
+
+use crate::evaluate::job::JobDone;
+
+/// The replicas on the dispatcher's node.
+pub trait LocalRanges {
+    /// Their storage engine.
+    type Engine: Engine;
+
+    /// A replica to give input to.
+    fn replica(&mut self, id: RangeId) -> Option<&mut Range<Self::Engine>>;
+
+    /// The replicas with the data of clients that follow their leaders closely. The ranges that are led here are among them.
+    fn readable(&self) -> impl Iterator<Item = &Range<Self::Engine>> + Clone;
+
+    /// Whether a range was merged away.
+    fn is_merged(&self, id: RangeId) -> bool;
+
+    /// Whether this node is still a member of its cluster.
+    fn is_member(&self) -> bool;
+
+    /// Whether the log or the engine lags too far behind the writes.
+    fn lags(&self) -> bool;
+}
+
+/// An action for the node's driver.
+#[derive(Debug)]
+pub enum Output {
+    /// Send a one-way message to a peer. It may be lost.
+    Send {
+        /// The receiving node.
+        to: NodeId,
+        /// The method number.
+        method: u32,
+        /// The message.
+        body: Bytes,
+    },
+    /// Call a peer; when the call ends, successfully or not, call [`Sender::handle_reply`](crate::Sender::handle_reply).
+    Call {
+        /// The node to call.
+        to: NodeId,
+        /// Identifies the call.
+        token: u64,
+        /// The method number.
+        method: u32,
+        /// The request body.
+        body: Bytes,
+        /// The call fails after this time.
+        timeout: Duration,
+    },
+    /// Run this on another thread, then call [`Dispatcher::handle_job`](crate::Dispatcher::handle_job).
+    Job(Job<JobDone>),
+}
+
+/// What the transactions have for the rest of the node. The node handles each before it polls again.
+#[derive(Debug)]
+pub enum Event {
+    /// The result of a request of this node, or of a guest.
+    Outcome(Outcome),
+    /// A message to publish, or a note on the next outcome.
+    Told(Told),
+    /// This range has outputs, which the coordinator waits for.
+    Asked(RangeId),
+    /// A backup point was just evaluated for this client of this node. If it takes a backup, the data must be frozen now.
+    Point(Origin),
+    /// A range that is led here was just read for the backup point of a client whose node lacks the range.
+    PointOf(Origin, RangeId),
+}

@@ -1,0 +1,311 @@
+//! Carries steps, answers, fetches and notices between the dispatcher and the leaders, here and on other nodes.
+
+use std::collections::VecDeque;
+
+use dstore_raft::{NodeId, Time};
+use dstore_range::{NodeError, SYSTEM_RANGE};
+use dstore_storage::RangeId;
+use dstore_transaction::messages::fetch::Page;
+use dstore_transaction::messages::{Action, Answer, Envelope, Step, TransactionName, Verdict};
+use dstore_wire::{Now, Origin, Refused};
+use prost::Message as _;
+
+use super::{Dispatcher, Event, LocalRanges, Output};
+use crate::commit::Output as FromCoordinator;
+use crate::draft::{Drafted, Regroup};
+use crate::evaluate::job::{JobDone, JobResult, job};
+use crate::evaluate::{DraftOutput, Served};
+use crate::send::{Notice, Sent, Target};
+
+impl Dispatcher {
+    /// Whether [`Dispatcher::flush`] has work.
+    #[inline]
+    pub fn has_sent(&self) -> bool {
+        self.sender.has_output()
+    }
+
+    /// Passes on what the sender has for leaders.
+    pub fn flush(
+        &mut self,
+        now: Now,
+        ranges: &mut impl LocalRanges,
+        out: &mut VecDeque<impl From<Output>>,
+    ) -> Result<(), NodeError> {
+        while let Some(sent) = self.sender.poll_output() {
+            match sent {
+                Sent::Message { to, method, body } => out.push_back(Output::Send { to, method, body }.into()),
+                Sent::Call { to, token, method, body, timeout } => {
+                    out.push_back(Output::Call { to, token, method, body, timeout }.into())
+                }
+                Sent::Notice(Target::Range(range), notice) => {
+                    self.handle_notice(now, self.me.node, range, &notice, ranges)?
+                }
+                Sent::Notice(Target::Coordinator, notice) => self.notify_coordinator(now.mono, self.me.node, &notice),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes a node's notice about its clients to a range here, and to the coordinator, whose guests they may be.
+    pub fn handle_notice(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        range: RangeId,
+        notice: &Notice,
+        ranges: &mut impl LocalRanges,
+    ) -> Result<(), NodeError> {
+        let Some(replica) = ranges.replica(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(()) };
+        match notice {
+            Notice::Leave(origin) => replica.leave(*origin),
+            Notice::Unblock { lane, with_error } => replica.unblock(now, (from, *lane), *with_error),
+            Notice::Forget(forget) => replica.forget(now, from, forget)?,
+        }
+        self.notify_coordinator(now.mono, from, notice);
+        Ok(())
+    }
+
+    fn notify_coordinator(&mut self, now: Time, from: NodeId, notice: &Notice) {
+        let (coordinator, cache) = (&mut self.coordinator, self.sender.ranges_mut());
+        match notice {
+            Notice::Leave(origin) => {
+                coordinator.leave(now, cache, *origin);
+                coordinator.dismiss(now, cache, *origin);
+            }
+            Notice::Unblock { lane, with_error } => coordinator.unblock(now, cache, (from, *lane), *with_error),
+            Notice::Forget(forget) => {
+                for &lane in &forget.connections {
+                    coordinator.dismiss(now, cache, Origin::from_numbers(from.0, forget.incarnation, lane));
+                }
+            }
+        }
+    }
+
+    /// Takes what the dispatcher of another node has sent in one turn.
+    pub fn handle_envelope(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        envelope: Envelope,
+        ranges: &mut impl LocalRanges,
+        out: &mut VecDeque<impl From<Output>>,
+    ) -> Result<(), NodeError> {
+        self.sender.note_stamp(envelope.stamp);
+        self.answers.extend(envelope.answers);
+        for page in &envelope.pages {
+            self.drafts.handle_page(from, page);
+        }
+        for fetch in envelope.fetches.into_iter().filter(|fetch| fetch.subject.id.node == from) {
+            self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
+        }
+        for pin in envelope.pins.into_iter().filter(|pin| pin.subject.id.node == from) {
+            self.pages.handle_pin(now.mono, pin);
+        }
+        for step in envelope.steps {
+            // This node lacks the range, so it does not vote. The coordinator's own node answers for merged ranges.
+            if ranges.replica(step.subject.range).is_none() {
+                self.handle_answer(from, Answer::new(step.subject, Verdict::NotLeader(())), out);
+            }
+            take_step(now, from, step, ranges)?;
+        }
+        Ok(())
+    }
+
+    /// A job has ended. [`Dispatcher::poll`] must have run since the last input: the coordinator may have cancelled the job.
+    pub fn handle_job(&mut self, now: Now, done: JobDone, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
+        match done.0? {
+            JobResult::Page(page) => {
+                self.pages.handle_read(&page);
+                self.unsent.push_back(*page);
+            }
+            JobResult::Loaded(name) => self.coordinator.handle_loaded(now.mono, self.sender.ranges_mut(), name),
+            JobResult::Spilled(id) => self.drafts.handle_spilled(id),
+            JobResult::Evaluated { token, result, .. } => {
+                if let Some((name, drafted)) = self.drafts.handle_evaluated(token, *result, self.sender.ranges()) {
+                    self.pass_drafted(now, name, drafted, ranges);
+                }
+            }
+            JobResult::Freed => {}
+        }
+        Ok(())
+    }
+
+    /// Gives the coordinator the result of a draft, and the blocked clients that it has served.
+    fn pass_drafted(&mut self, now: Now, name: TransactionName, mut drafted: Drafted, ranges: &mut impl LocalRanges) {
+        if let Drafted::Done(draft) = &drafted
+            && !draft.woken.is_empty()
+        {
+            let mut guests = draft.woken.iter().filter_map(|woken| woken.transaction);
+            let home = self.coordinator.drafting_line(name);
+            let home = home.filter(|home| guests.all(|name| self.coordinator.waiter(*home, name).is_some()));
+            if !home.and_then(|home| ranges.replica(home)).is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
+                drafted = Drafted::Regroup(Regroup::Outdated);
+            }
+        }
+        self.coordinator.handle_drafted(now.mono, self.sender.ranges_mut(), name, drafted);
+    }
+
+    /// Passes the answer of a range that is led here to the coordinator on a node.
+    pub fn handle_answer(&mut self, to: NodeId, answer: Answer, out: &mut VecDeque<impl From<Output>>) {
+        if to == self.me.node {
+            return self.answers.push_back(answer);
+        }
+        let envelope = self.links.envelope(to, answer.encoded_len(), out);
+        envelope.stamp = envelope.stamp.max(self.sender.stamp());
+        envelope.answers.push(answer);
+    }
+
+    /// The ranges have ended their turn: gives the coordinator the answers so far.
+    #[inline]
+    pub fn take_answers(&mut self, now: Time) {
+        self.pages.wake(now);
+        if !self.answers.is_empty() {
+            self.take_answers_behind(now, 0);
+        }
+    }
+
+    /// How many answers wait for [`Dispatcher::take_answers`].
+    pub fn answer_count(&self) -> usize {
+        self.answers.len()
+    }
+
+    /// Gives the coordinator the answers behind the first so many. A range that is led here has just given them.
+    pub fn take_answers_behind(&mut self, now: Time, count: usize) {
+        for answer in self.answers.drain(count..) {
+            self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
+        }
+    }
+
+    /// Once a second: keeps the tickets of the guests that wait for data, and ends the waits of those that have lost theirs.
+    pub fn renew_tickets(&mut self, now: Now, ranges: &mut impl LocalRanges) {
+        let is_valid = |home, guest: &_| ranges.replica(home).is_some_and(|home| home.renew_ticket(now, guest));
+        self.coordinator.check_tickets(now.mono, self.sender.ranges_mut(), is_valid);
+    }
+
+    /// Whether [`Dispatcher::poll`] certainly has no work.
+    #[inline]
+    pub fn is_idle(&self) -> bool {
+        !self.coordinator.has_output()
+            && self.drafts.is_idle()
+            && self.unsent.is_empty()
+            && !self.pages.poll_timeout().is_zero()
+    }
+
+    /// Carries out the coordinator's outputs and evaluates its drafts, until there is an event for the rest of the node.
+    pub fn poll(
+        &mut self,
+        now: Now,
+        ranges: &mut impl LocalRanges,
+        out: &mut VecDeque<impl From<Output>>,
+    ) -> Result<Option<Event>, NodeError> {
+        loop {
+            while let Some(output) = self.coordinator.poll_output() {
+                if let event @ Some(_) = self.carry_out(now, output, ranges, out)? {
+                    return Ok(event);
+                }
+            }
+            let spawn = |job| out.push_back(Output::Job(job).into());
+            let polled = self.drafts.poll(now, ranges.readable(), self.sender.ranges(), &self.coordinator, spawn)?;
+            let Some((name, drafted)) = polled else { return self.poll_fetches(now, ranges, out) };
+            let is_point = matches!(&drafted, Drafted::Done(draft) if draft.is_point);
+            self.pass_drafted(now, name, drafted, ranges);
+            if is_point && let TransactionName::Lane(lane) = name {
+                return Ok(Some(Event::Point(Origin { node: self.me.node, incarnation: self.me.incarnation, lane })));
+            }
+        }
+    }
+
+    fn carry_out(
+        &mut self,
+        now: Now,
+        output: FromCoordinator,
+        ranges: &mut impl LocalRanges,
+        out: &mut VecDeque<impl From<Output>>,
+    ) -> Result<Option<Event>, NodeError> {
+        match output {
+            FromCoordinator::Outcome(outcome) => return Ok(Some(Event::Outcome(outcome))),
+            FromCoordinator::Tell(told) => return Ok(Some(Event::Told(told))),
+            FromCoordinator::Step(_, step) if ranges.is_merged(step.subject.range) => {
+                // The range may have forgotten the transactions of a node that has left.
+                if ranges.is_member() {
+                    self.coordinator.handle_answer(now.mono, self.sender.ranges_mut(), step.answer_of_gone_range());
+                }
+            }
+            FromCoordinator::Step(to, step) if to == self.me.node => {
+                let (range, is_hold) = (step.subject.range, matches!(step.action, Some(Action::Hold(_))));
+                take_step(now, to, step, ranges)?;
+                // With its grant in this turn, a batch shares its entries with the Finish of the one before it.
+                return Ok(is_hold.then_some(Event::Asked(range)));
+            }
+            FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
+            FromCoordinator::Return(range, woken) => match ranges.replica(range) {
+                Some(home) => home.take_back(now, woken)?,
+                None => return Ok(Some(Event::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),
+            },
+            FromCoordinator::Draft(request) => self.drafts.push(request),
+            FromCoordinator::Load(name, load) => {
+                out.push_back(Output::Job(job(move || Ok(load.run().map(|()| JobResult::Loaded(name))?))).into())
+            }
+            FromCoordinator::CancelDraft(name) => self.drafts.cancel(name),
+        }
+        Ok(None)
+    }
+
+    /// Sends the fetches of this node's drafts, and answers those of others.
+    fn poll_fetches(
+        &mut self,
+        now: Now,
+        ranges: &impl LocalRanges,
+        out: &mut VecDeque<impl From<Output>>,
+    ) -> Result<Option<Event>, NodeError> {
+        while let Some(output) = self.drafts.poll_output() {
+            match output {
+                DraftOutput::Fetch(to, fetch) if to == self.me.node => {
+                    self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
+                    self.pages.wake(now.mono);
+                }
+                DraftOutput::Fetch(to, fetch) => self.links.envelope(to, fetch.encoded_len(), out).fetches.push(fetch),
+                DraftOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
+                DraftOutput::Pin(to, pin) => self.links.envelope(to, pin.encoded_len(), out).pins.push(pin),
+                DraftOutput::Job(job) => out.push_back(Output::Job(job).into()),
+            }
+        }
+        while let Some(page) = self.unsent.pop_front() {
+            self.send_page(page, out);
+        }
+        while let Some(served) = self.pages.poll(now, ranges.readable())? {
+            match served {
+                Served::Page(page) => self.send_page(page, out),
+                Served::Job(job) => out.push_back(Output::Job(job).into()),
+                Served::Point(page) => {
+                    let subject = page.subject;
+                    self.send_page(page, out);
+                    if let Some(origin) = subject.origin() {
+                        return Ok(Some(Event::PointOf(origin, subject.range)));
+                    }
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn send_page(&mut self, page: Page, out: &mut VecDeque<impl From<Output>>) {
+        if page.subject.id.node == self.me.node {
+            return self.drafts.handle_page(self.me.node, &page);
+        }
+        let envelope = self.links.envelope(page.subject.id.node, page.encoded_len(), out);
+        envelope.stamp = envelope.stamp.max(page.state.map_or(0, |state| state.stamp));
+        envelope.pages.push(page);
+    }
+
+    /// Sends what the turn has collected for each peer.
+    pub fn end_turn(&mut self, out: &mut VecDeque<impl From<Output>>) {
+        self.links.send(out);
+    }
+}
+
+fn take_step(now: Now, from: NodeId, step: Step, ranges: &mut impl LocalRanges) -> Result<(), NodeError> {
+    // Requests that wait in the sender do not count as congestion: they may wait for this step.
+    let is_congested = ranges.lags();
+    ranges.replica(step.subject.range).map_or(Ok(()), |replica| replica.handle_step(now, from, step, is_congested))
+}

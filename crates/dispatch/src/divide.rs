@@ -1,0 +1,96 @@
+//! Divides a command that only reads among the ranges of its keys, and merges their replies. The command table says how.
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply, parse_i64};
+use dstore_wire::{Command, Item, Work};
+
+use dstore_transaction::messages::read::Read;
+
+/// How the replies to the shares of a command become one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Merge {
+    /// There is only one share.
+    Whole,
+    /// Each reply has an element for each key: MGET.
+    ByKey,
+    /// Each is a number: EXISTS.
+    Sum,
+}
+
+/// A command's share for one range.
+#[derive(Debug)]
+pub(crate) struct Share {
+    /// The place of that range, as `locate` has told it.
+    pub(crate) range: usize,
+    pub(crate) read: Read,
+}
+
+/// A divided command.
+#[derive(Debug)]
+pub(crate) struct Divided {
+    pub(crate) merge: Merge,
+    pub(crate) shares: Vec<Share>,
+    /// For [`Merge::ByKey`]: the share of each key.
+    pub(crate) order: Vec<usize>,
+}
+
+/// Divides an item. None if it does not divide, or `locate` knows no range for one of its data keys.
+pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Option<Divided> {
+    let Work::One(command) = &item.work else { return None };
+    if !command.names_all_keys() || command.user.is_some() {
+        return None;
+    }
+    let share = |range, args, wants_elements| {
+        let (db, is_resp3) = (command.db.into(), item.version == ProtocolVersion::Resp3);
+        Share { range, read: Read { args, db, is_resp3, no_touch: item.no_touch, wants_elements } }
+    };
+    let mut ranges = command.data_keys().map(|key| locate(&key));
+    let first = ranges.next()??;
+    if ranges.all(|range| range == Some(first)) {
+        let shares = vec![share(first, command.args.clone(), false)];
+        return Some(Divided { merge: Merge::Whole, shares, order: Vec::new() });
+    }
+    let (merge, mut shares, mut order) =
+        (merge_of(command)?, Vec::<Share>::new(), Vec::with_capacity(command.args.len()));
+    for (name, key) in command.keys().zip(command.data_keys()) {
+        let range = locate(&key)?;
+        let at = shares.iter().position(|share| share.range == range).unwrap_or_else(|| {
+            shares.push(share(range, vec![command.args[0].clone()], merge == Merge::ByKey));
+            shares.len() - 1
+        });
+        shares[at].read.args.push(name.clone());
+        order.push(at);
+    }
+    Some(Divided { merge, shares, order })
+}
+
+/// How the shares of a command merge, if it divides by its keys. Then it has no other arguments.
+fn merge_of(command: &Command) -> Option<Merge> {
+    let tip = |prefix| command.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
+    let has_only_keys = command.keys().count() + 1 == command.args.len();
+    match (tip("request_policy:"), tip("response_policy:")) {
+        (Some("multi_shard"), None) if has_only_keys => Some(Merge::ByKey),
+        (Some("multi_shard"), Some("agg_sum")) if has_only_keys => Some(Merge::Sum),
+        _ => None,
+    }
+}
+
+/// Merges the encoded pieces of all shares. None if they are not what the command should return.
+pub(crate) fn merge(merge: Merge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
+    match merge {
+        Merge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),
+        Merge::Sum => {
+            let number = |pieces: &&[Bytes]| parse_i64(pieces.first()?.strip_prefix(b":")?.strip_suffix(b"\r\n")?);
+            shares.iter().try_fold(0_i64, |sum, pieces| sum.checked_add(number(pieces)?)).map(Reply::Integer)
+        }
+        Merge::ByKey => {
+            let mut out = format!("*{}\r\n", order.len()).into_bytes();
+            out.reserve(shares.iter().copied().flatten().map(Bytes::len).sum());
+            let mut left = Vec::from_iter(shares.iter().map(|pieces| pieces.iter()));
+            for share in order {
+                out.extend_from_slice(left[*share].next()?);
+            }
+            Some(Reply::Encoded(out.into()))
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! [`Draft`]: the result of a batch over one applied state of each range. It may be stale, so it counts only once the leaders have confirmed it.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_kv::ScriptCalls;
+use dstore_resp::CommandId;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::fetch::State;
+use dstore_transaction::messages::{Basis, Id, Part, Room, TransactionName};
+use dstore_transaction::{Locks, Member, StagedPortion, Waiter};
+use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
+
+/// Asks the node for a draft.
+#[derive(Clone, Debug)]
+pub(crate) struct DraftRequest {
+    /// The transaction.
+    pub(crate) name: TransactionName,
+    /// The one piece of work of a client that runs alone; or the work of the first member.
+    pub(crate) batch: Arc<Batch>,
+    /// Set for a batch.
+    pub(crate) members: Option<Arc<Members>>,
+    /// Set for a guest that runs alone: its home, and itself.
+    pub(crate) guest: Option<(RangeId, Member)>,
+    /// Whether a batch of this work alone has exceeded the limits of a short draft.
+    pub(crate) is_long: bool,
+    /// The leaders' date, if they have told it; else this node's is used.
+    pub(crate) date_ms: Option<u64>,
+    /// What leaders refuse for lack of space.
+    pub(crate) room: Room,
+    /// The draft reads these ranges at these stamps or later.
+    pub(crate) at_least: BTreeMap<RangeId, u64>,
+}
+
+/// What the draft of a batch needs.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// In the order of their arrival.
+    pub(crate) all: Vec<Member>,
+    /// The range in whose line they have waited.
+    pub(crate) home: Option<RangeId>,
+    /// Whether each of this node's transactions is committed, for those that are decided and may not be finished everywhere.
+    pub(crate) outcomes: BTreeMap<Id, bool>,
+}
+
+impl DraftRequest {
+    /// The work of all its clients.
+    pub(crate) fn batches(&self) -> impl Iterator<Item = &Batch> {
+        let others = self.members.iter().flat_map(|members| &members.all[1..]);
+        std::iter::once(&*self.batch).chain(others.map(|member| &*member.request.batch))
+    }
+}
+
+/// Whether a batch is `KV.BACKUP POINT`: a read of all keys, whose result is the log positions of the ranges.
+pub(crate) fn asks_for_point(batch: &Batch) -> bool {
+    matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
+}
+
+/// What became of a [`DraftRequest`].
+#[derive(Debug)]
+pub(crate) enum Drafted {
+    /// The work is long, and has begun on frozen data, which includes the ranges of [`DraftRequest::at_least`]. Its result follows.
+    Frozen(Basis),
+    /// The result.
+    Done(Box<Draft>),
+    /// The work exceeds a limit. This is its error.
+    Refused(Done),
+    /// This node lacks the data of a range at the moment.
+    Unavailable,
+    /// The leader of this range has not answered a fetch, or has refused it.
+    Unreachable(RangeId),
+    /// The members of a batch cannot be evaluated together.
+    Regroup(Regroup),
+}
+
+/// How the members of a batch must be grouped anew.
+#[derive(Debug)]
+pub(crate) enum Regroup {
+    /// The members read or write too much together.
+    TooMany,
+    /// The members at these places cannot run in a batch. The others need a new draft.
+    Leaving(Vec<usize>),
+    /// The ranges of the batch or its blocked clients have changed. All members need a new draft.
+    Outdated,
+    /// Only so many members can run now. They need a new draft.
+    Fewer(usize),
+}
+
+/// Results and changes that no leader has seen yet.
+#[derive(Debug, Default)]
+pub(crate) struct Draft {
+    /// The result of a client that runs alone. That of a WATCH is not known yet.
+    pub(crate) done: Vec<Done>,
+    /// For a batch: the results of its first members, at least one; then those of `woken`.
+    pub(crate) results: Vec<MemberResult>,
+    /// The blocked clients of its home that a batch has served.
+    pub(crate) woken: Vec<Waiter>,
+    /// The share of each range that it has read or changed; at least one.
+    pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
+    /// The lowest and the highest key of clients that it has read; for a batch, that its first member has.
+    pub(crate) ends: Option<(Bytes, Bytes)>,
+    /// The ranges in which it has read a key that a prepared transaction writes.
+    pub(crate) locked_ranges: Vec<RangeId>,
+    /// For a batch: those keys.
+    pub(crate) locked_keys: Vec<Bytes>,
+    /// Whether it [is a point](asks_for_point). The node's data is as drafted until the node goes on.
+    pub(crate) is_point: bool,
+    /// To publish once it is committed.
+    pub(crate) messages: Vec<Outgoing>,
+    /// What its scripts have called.
+    pub(crate) script_calls: Option<Box<ScriptCalls>>,
+    /// Counts the memory of a large draft.
+    pub(crate) charge: Option<Charge>,
+    /// Set if it only follows a feed. Then it has no parts.
+    pub(crate) feed: Option<FeedRead>,
+    /// Whether it flushes databases that are empty. No range tells clients to drop their caches then.
+    pub(crate) flushes_nothing: bool,
+    /// Set if it creates more than its parts should carry.
+    pub(crate) staged: Option<Staged>,
+}
+
+/// What a member of a batch gets once that is committed.
+#[derive(Debug, Default)]
+pub(crate) struct MemberResult {
+    /// The result of each item.
+    pub(crate) done: Vec<Done>,
+    /// What its scripts have called.
+    pub(crate) script_calls: Option<Box<ScriptCalls>>,
+    /// Whether it is a blocking command that has found nothing. Then its result is the one after a timeout.
+    pub(crate) blocks: bool,
+}
+
+/// The records of the large collections and strings that a draft creates.
+#[derive(Debug, Default)]
+pub(crate) struct Staged {
+    /// One for each log entry, range by range. None if the draft was made without holds.
+    pub(crate) portions: VecDeque<(RangeId, StagedPortion)>,
+    /// Counts it among the node's long drafts until it is dropped. This bounds their memory.
+    pub(crate) slot: Arc<()>,
+}
+
+/// What a `KV.WATCH ... FROM` has read.
+#[derive(Debug)]
+pub(crate) struct FeedRead {
+    /// The data prefix.
+    pub(crate) prefix: Bytes,
+    /// The version behind FROM.
+    pub(crate) cursor: u64,
+    /// The ranges of the prefix, with their applied states.
+    pub(crate) ranges: BTreeMap<RangeId, State>,
+    /// These states have all changes up to this version. The reply has no later ones.
+    pub(crate) complete_to: u64,
+}
+
+impl Draft {
+    /// Tells the leaders that a client waits for the Finish, or that a blocked client was served.
+    pub(crate) fn flag_parts(&mut self, is_awaited: bool, has_woken: bool) {
+        for (_, part) in self.parts.values_mut() {
+            part.is_awaited |= is_awaited;
+            part.has_woken |= has_woken;
+        }
+    }
+
+    /// Whether it only reads, and needs no later time than this stamp. A fetch may have raised its own.
+    pub(crate) fn is_read_at(&self, stamp: u64) -> bool {
+        !self.writes() && self.parts.values().all(|(_, part)| !part.basis.needs_time || part.basis.stamp <= stamp)
+    }
+
+    pub(crate) fn writes(&self) -> bool {
+        self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.guests.is_empty())
+    }
+}

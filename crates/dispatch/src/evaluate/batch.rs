@@ -1,0 +1,415 @@
+//! The draft of a batch: the requests of several clients, each evaluated over the changes of those before it.
+//!
+//! A batch is not a MULTI. Each item has its own limits, and a member that exceeds one, or needs what a batch cannot give, *leaves*: the
+//! draft is dropped and made again without it. One run finds all such members, or all records that the members miss.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
+use dstore_range::eval::ownership::is_of_script;
+use dstore_range::eval::read_set::{Granularity, Recorder};
+use dstore_range::eval::{Evaluator, conclude_calls, done_of, staged};
+use dstore_range::{encoded_for, goes_on_waiting, has_nothing, loop_meter, shares};
+use dstore_resp::Reply;
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Stamp, key};
+use dstore_transaction::messages::batch::{Guest, Writer};
+use dstore_transaction::messages::{Basis, Part};
+use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
+use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
+
+use super::data::AllData;
+use super::filled::Filled;
+use super::sources::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
+use crate::draft::{Draft, Drafted, MemberResult, Members, Regroup};
+
+/// A batch takes no further member once its changes and replies have this size.
+const BYTES_MAX: usize = 512 << 10;
+
+/// A member with more leaves.
+const MEMBER_BYTES_MAX: usize = 2 << 20;
+
+/// Why a member has no result.
+enum Obstacle {
+    /// It cannot run in a batch.
+    Leaves,
+    /// It uses a key that an earlier member has filled for a blocked client. It can run in the next batch.
+    Waits,
+}
+
+/// The result of an item that is not part of the batch yet.
+struct Evaluated {
+    done: Done,
+    outcome: Outcome,
+    script_calls: Option<Box<ScriptCalls>>,
+}
+
+/// A batch while it is evaluated.
+struct Run<'a, 'b> {
+    sources: &'a Sources,
+    data: &'b AllData<'a>,
+    cursors: &'b mut Cursors,
+    block: Block<'b>,
+    filled: Filled<'a>,
+    versions: u64,
+    spent: u64,
+    reply_bytes: usize,
+    messages: Vec<Outgoing>,
+    guests: Vec<Guest>,
+    woken: Vec<(Waiter, MemberResult)>,
+    /// The members that have found nothing so far, each with its place among the results.
+    blocked: Vec<(usize, Member)>,
+    /// The results of the members so far.
+    results: Vec<MemberResult>,
+    /// The keys that some item has deleted.
+    deleted: Vec<Bytes>,
+    /// If a member has NOLOOP: the changed keys, each with its writer if that is the only one and has NOLOOP.
+    writers: Option<BTreeMap<Bytes, Option<Origin>>>,
+}
+
+impl Sources {
+    /// Drafts the first members of a batch, as many as its budget allows. Adds their cost to `meter`.
+    pub(super) fn draft_batch<'a>(
+        &'a self,
+        members: &Members,
+        data: &AllData<'a>,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+    ) -> Result<Drafted, ViewError> {
+        let library = LibraryUse::new(data);
+        let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.basis().stamp)));
+        let mut run = Run::new(self, members, data, cursors, Block::new(&view));
+        let mut ends = None;
+        let results = run.members(&members.all, || ends = view.ends());
+        _ = meter.count_record(run.spent as usize);
+        let results = match results? {
+            ControlFlow::Continue(results) => results,
+            ControlFlow::Break(drafted) => return Ok(drafted),
+        };
+        let Run { block, filled, messages, guests, woken, deleted, writers, .. } = run;
+        let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
+        if !planted!(self, HidePassingKeys) {
+            add_passing_keys(&mut changes, deleted);
+        }
+        let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
+        let basis = Basis {
+            versions: versions_used,
+            expires_at_ms: read.first_deadline_ms(),
+            needs_time,
+            is_pipeline: results.len() + woken.len() > 1 || results[0].done.len() > 1,
+            is_batch: true,
+            ..self.basis().clone()
+        };
+        let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
+        self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
+        if !guests.is_empty() {
+            let Some(home) = members.home.and_then(|home| self.place_of(home)) else { return Ok(Drafted::Unavailable) };
+            shares[home].1.guests = guests;
+        }
+        let results = results.into_iter().chain(of_woken).collect();
+        let draft = Box::new(Draft { results, woken, messages, ends, ..Draft::default() });
+        Ok(self.with_parts(draft, shares, &basis, library.is_needed(), data))
+    }
+
+    /// Adds what the leaders must know about single keys to their shares.
+    fn share_notes(
+        &self,
+        shares: &mut [(Locks, Part)],
+        home: Option<RangeId>,
+        filled: Filled<'_>,
+        writers: BTreeMap<Bytes, Option<Origin>>,
+    ) {
+        let (reused, served) = filled.into_keys();
+        for key in reused {
+            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
+        }
+        // The draft has seen the whole line of its home.
+        for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
+            if self.all[at].range() != home {
+                shares[at].1.served.push(key);
+                shares[at].1.home = home.map(|home| home.0);
+            }
+        }
+        for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?.into()))) {
+            shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });
+        }
+    }
+}
+
+impl<'a, 'b> Run<'a, 'b> {
+    fn new(
+        sources: &'a Sources,
+        members: &Members,
+        data: &'b AllData<'a>,
+        cursors: &'b mut Cursors,
+        block: Block<'b>,
+    ) -> Run<'a, 'b> {
+        let clients =
+            members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
+        let mut items = clients.flat_map(|member| &member.request.batch.items);
+        let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
+        let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
+        let filled = Filled::new(&sources.waiters);
+        Run {
+            sources,
+            data,
+            cursors,
+            block,
+            filled,
+            versions,
+            spent,
+            reply_bytes,
+            messages,
+            guests,
+            woken,
+            blocked: Vec::new(),
+            results: Vec::with_capacity(members.all.len()),
+            deleted,
+            writers,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        self.block.bytes_len() + self.reply_bytes
+    }
+
+    /// Runs members until the budget is spent. Breaks if the draft must be made again with fewer.
+    fn members(
+        &mut self,
+        members: &[Member],
+        after_first: impl FnOnce(),
+    ) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
+        let mut leaving = Vec::new();
+        let mut after_first = Some(after_first);
+        for (at, member) in members.iter().enumerate() {
+            match self.member(member)? {
+                Ok(result) => {
+                    self.blocked.extend(result.blocks.then(|| (self.results.len(), member.clone())));
+                    self.results.push(result);
+                }
+                Err(Obstacle::Leaves) => leaving.push(at),
+                Err(Obstacle::Waits) if leaving.is_empty() => {
+                    return Ok(ControlFlow::Break(Drafted::Regroup(Regroup::Fewer(at))));
+                }
+                Err(Obstacle::Waits) => break,
+            }
+            if planted!(self.sources, ShareErrors)
+                && let [.., before, last] = &mut self.results[..]
+                && matches!(before.done[0], Done::Reply(Reply::Error(_)))
+            {
+                last.done[0] = before.done[0].clone();
+            }
+            after_first.take().into_iter().for_each(|after_first| after_first());
+            if self.bytes() >= BYTES_MAX || self.spent >= self.sources.limits().read_bytes_max {
+                break;
+            }
+        }
+        Ok(if leaving.is_empty() {
+            ControlFlow::Continue(std::mem::take(&mut self.results))
+        } else {
+            ControlFlow::Break(Drafted::Regroup(Regroup::Leaving(leaving)))
+        })
+    }
+
+    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Obstacle>, ViewError> {
+        let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
+        let (mut result, mut has_changed) =
+            (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
+        let was_due = self.filled.has_due();
+        for item in items {
+            let evaluated = self.evaluate(item)?;
+            if self.filled.take_passed() {
+                return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
+            }
+            match evaluated {
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) => {
+                    (result.done, result.blocks) = (vec![done], true)
+                }
+                Some(Evaluated { done, .. }) if item.has_waited && goes_on_waiting(&item.work, &done) => {
+                    (result.done, result.blocks) = (vec![Done::Reply(Reply::NullArray)], true);
+                }
+                Some(evaluated) => has_changed |= self.add(member, evaluated, &mut result),
+                // This run counts for nothing. The later items may miss more.
+                None if self.data.has_misses() => result.done.push(Done::Block(None)),
+                None => return Ok(Err(Obstacle::Leaves)),
+            }
+            self.wake()?;
+            while self.serve_blocked_member()? {
+                self.wake()?;
+            }
+            if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
+                return Ok(Err(Obstacle::Leaves));
+            }
+        }
+        if has_changed {
+            self.add_guest(member, &result.done);
+        }
+        Ok(Ok(result))
+    }
+
+    /// Evaluates an item over the changes so far. None if it cannot run in a batch.
+    fn evaluate(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
+        let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.basis().stamp));
+        if sources.settings.has_no_room(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
+            return Ok(None);
+        }
+        let meter = loop_meter(sources.limits(), &item.work);
+        let mut evaluator = Evaluator::new(stamp.ms(), &sources.settings, self.cursors, &meter);
+        evaluator.finds_misses = true;
+        let mode = Mode::Write { stamp, ordinal: self.versions };
+        let divided = planted!(sources, DivideCondition).then(|| by_pairs(&item.work));
+        let outcome = evaluator.unchecked(divided.as_ref().unwrap_or(&item.work), &self.filled.over(&self.block), mode);
+        self.spent += meter.spent();
+        let is_lacking = self.data.take_lacking();
+        let mut outcome = match outcome {
+            Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => return Ok(None),
+            outcome => outcome?,
+        };
+        // EVAL stores a script that is new.
+        let is_plain = |change: &Change| match change {
+            Change::Key { key, .. } | Change::Sub { key, .. } => {
+                key::is_users(key) || (is_of_script(key) && !needs_library_version(change))
+            }
+            Change::Emptied { .. } => false,
+        };
+        if is_lacking
+            || meter.has_question()
+            || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
+            || !outcome.changes.iter().all(is_plain)
+            || !staged::are_few(&outcome.changes, stamp, sources.limits())
+        {
+            return Ok(None);
+        }
+        let mut done = done_of(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
+        let script_calls = meter.take_script_calls().map(|calls| conclude_calls(calls, &mut done));
+        Ok(Some(Evaluated { done, outcome, script_calls }))
+    }
+
+    /// Makes the next item of a member part of the batch. True if it changes something, or sends a message.
+    fn add(&mut self, member: &Member, evaluated: Evaluated, result: &mut MemberResult) -> bool {
+        let (Evaluated { done, mut outcome, script_calls }, at) = (evaluated, result.done.len());
+        let (request, first_message) = (&member.request, self.messages.len());
+        let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
+        if !outcome.messages.is_empty() {
+            self.reply_bytes += outcome.messages.iter().map(|it| it.channel.len() + it.payload.len()).sum::<usize>();
+            self.messages.extend(outcome.messages.drain(..).map(Outgoing::from));
+            request.sign(at, &mut self.messages[first_message..]);
+            if planted!(self.sources, ReverseMessages) {
+                self.messages.rotate_left(first_message);
+            }
+        }
+        for change in &outcome.changes {
+            let Change::Key { key, record, .. } = change else { continue };
+            self.filled.note(key, record.as_deref());
+            self.deleted.extend(record.is_none().then(|| key.clone()));
+            if let Some(writers) = &mut self.writers {
+                let writer = Some(request.origin).filter(|_| request.batch.items[at].tracks == Tracks::WritesOfOthers);
+                let known = writers.entry(key.clone()).or_insert(writer);
+                *known = known.filter(|_| *known == writer || planted!(self.sources, SilenceAllWriters));
+            }
+        }
+        (self.versions, self.reply_bytes) = (self.versions + outcome.versions_used, self.reply_bytes + done.bytes());
+        self.block.take(outcome);
+        if let Some(calls) = script_calls {
+            result.script_calls.get_or_insert_default().add(*calls);
+        }
+        result.done.push(done);
+        has_changed
+    }
+
+    fn add_guest(&mut self, member: &Member, done: &[Done]) {
+        if let Some(guest) = guest_of(member, done) {
+            self.reply_bytes += guest.record.as_ref().map_or(0, Bytes::len);
+            self.guests.push(guest);
+        }
+    }
+
+    /// Serves the clients of the home that wait for the keys which the last item has filled, as their leader would.
+    fn wake(&mut self) -> Result<(), ViewError> {
+        let mut ready = VecDeque::from(self.filled.take_ready());
+        while let Some(key) = ready.pop_front() {
+            if !self.serve(&key)? {
+                self.filled.set_due(key);
+            }
+            ready.extend(self.filled.take_ready());
+        }
+        Ok(())
+    }
+
+    /// Serves the first member that has found nothing and finds something now. False if there is none.
+    fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
+        for at in 0..self.blocked.len() {
+            let batch = self.blocked[at].1.request.batch.clone();
+            if batch.taker().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
+                && let Some(evaluated) = self.evaluate_blocked(&batch.items[0])?
+                && !has_nothing(&batch.items[0], &evaluated.done)
+            {
+                let (place, member) = self.blocked.remove(at);
+                self.results[place] = self.add_served(&member, evaluated);
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Evaluates a blocked command again. None if this batch cannot serve it.
+    fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
+        let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
+        let evaluated = if has_room { self.evaluate(item)? } else { None };
+        let has_passed = self.filled.take_passed();
+        Ok(evaluated.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))))
+    }
+
+    fn add_served(&mut self, member: &Member, evaluated: Evaluated) -> MemberResult {
+        let mut result = MemberResult::default();
+        self.add(member, evaluated, &mut result);
+        self.add_guest(member, &result.done);
+        result
+    }
+
+    /// Serves the clients that wait for a key. False if one may be left that should get something.
+    fn serve(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
+        let waiters = &self.sources.waiters[data_key];
+        for waiter in &waiters.first {
+            if !self.filled.has(data_key) {
+                return Ok(true);
+            } else if self.woken.iter().any(|(woken, _)| woken.member.ticket == waiter.member.ticket) {
+                continue;
+            }
+            let item = &waiter.member.request.batch.items[0];
+            match self.evaluate_blocked(item)? {
+                None => return Ok(false),
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) && shares(&item.work) => {}
+                Some(Evaluated { done, .. }) if has_nothing(item, &done) => return Ok(true),
+                Some(evaluated) => {
+                    let result = self.add_served(&waiter.member, evaluated);
+                    self.woken.push((waiter.clone(), result));
+                }
+            }
+        }
+        Ok(!waiters.has_more || !self.filled.has(data_key))
+    }
+}
+
+/// For a planted bug: one command for each key and its value.
+fn by_pairs(work: &Work) -> Work {
+    let whole = &work.commands()[0];
+    let pairs =
+        whole.args[1..].chunks(2).map(|pair| Command { args: [&whole.args[..1], pair].concat(), ..whole.clone() });
+    Work::Block { watched: Vec::new(), commands: pairs.collect() }
+}
+
+/// Adds a change for each key that one item has created and a later one has deleted. WATCH, feeds and caches must notice that.
+fn add_passing_keys(changes: &mut Changes, deleted: Vec<Bytes>) {
+    for key in deleted {
+        let place = changes.binary_search_by(|change| match change {
+            Change::Key { key: other, .. } | Change::Sub { key: other, .. } => other.cmp(&key),
+            Change::Emptied { .. } => unreachable!("a member that empties a database leaves"),
+        });
+        if let Err(at) = place {
+            changes.insert(at, Change::Key { key, record: None, was: None });
+        }
+    }
+}

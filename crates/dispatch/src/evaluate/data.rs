@@ -1,0 +1,282 @@
+//! [`AllData`]: the records of all sources as one view. It notes what it lacks of remote ranges.
+//!
+//! A missing record is guessed to be absent, so that one evaluation finds many misses. A scan of user keys fails with
+//! [`ViewError::NotHere`] instead. After the first miss, nothing that the evaluation returns counts, not even an error.
+//!
+//! A command that [needs](Need) no values asks for [`Stub`]s. For any other command, a record of which only the stub is here is missing.
+
+use std::cell::{Cell, RefCell};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{Direction, Need, View, ViewError, Visitor};
+use dstore_range::eval::overflow::WorkMemory;
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Generation, key};
+use dstore_transaction::messages::fetch::{Scan, Stub};
+
+use super::job::Evaluated;
+use super::remote::excerpt::{Excerpt, Gap};
+use super::source::{Location, Source};
+use super::sources::Sources;
+use crate::draft::Drafted;
+use crate::evaluate::misses::Misses;
+
+/// See the [module](self).
+pub(super) struct AllData<'a> {
+    /// The node's engine at the moment of the sources.
+    local: &'a dyn View,
+    sources: &'a Sources,
+    misses: RefCell<Misses>,
+    /// The source of the first miss, if it cannot be fetched. Later misses may come from wrong guesses.
+    lacking: Cell<Option<&'a Source>>,
+    /// The bytes of the misses when [`AllData::is_worth_more`] last looked.
+    seen: Cell<u64>,
+    /// What the current command needs.
+    need: Cell<Need>,
+    /// Set for a long draft.
+    memory: Option<&'a WorkMemory>,
+}
+
+/// The records of one source, with the range-local ones.
+pub(super) struct SourceData<'b, 'a> {
+    all: &'b AllData<'a>,
+    source: &'a Source,
+}
+
+impl<'a> AllData<'a> {
+    pub(super) fn new(local: &'a dyn View, sources: &'a Sources) -> AllData<'a> {
+        AllData {
+            local,
+            sources,
+            misses: RefCell::default(),
+            lacking: Cell::new(None),
+            seen: Cell::new(0),
+            need: Cell::default(),
+            memory: None,
+        }
+    }
+
+    pub(super) fn with_memory(self, memory: Option<&'a WorkMemory>) -> AllData<'a> {
+        AllData { memory, ..self }
+    }
+
+    pub(super) fn memory(&self) -> Option<&'a WorkMemory> {
+        self.memory
+    }
+
+    fn takes_stubs(&self) -> bool {
+        self.need.get() != Need::Values
+    }
+
+    /// A record that is as good for the current command as the one of this stub; none if the command needs the value.
+    fn in_place_of(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
+        let mut record = head.to_vec();
+        match self.need.get() {
+            Need::Heads => {}
+            Need::Lengths => record.resize(head.len() + value_bytes, 0),
+            Need::Values => return None,
+        }
+        mark!(StubRead);
+        Some(record.into())
+    }
+
+    pub(super) fn of(&self, source: &'a Source) -> SourceData<'_, 'a> {
+        SourceData { all: self, source }
+    }
+
+    /// The draft needs the applied state of a source. Returns its range; if that is unknown, the evaluation fails.
+    pub(super) fn need_state(&self, source: &'a Source) -> Option<RangeId> {
+        if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
+            _ = self.miss(source, |_, _| ());
+        }
+        source.range()
+    }
+
+    /// Whether the evaluation has missed records that can be fetched.
+    pub(super) fn has_misses(&self) -> bool {
+        !self.misses.borrow().is_empty()
+    }
+
+    /// Whether it has needed a source that cannot be fetched, since the last call. The caller drops what it has done since.
+    pub(super) fn take_lacking(&self) -> bool {
+        self.lacking.take().is_some()
+    }
+
+    /// False once a long evaluation has had misses, but no new one since the last call. A wrong guess may make a script loop.
+    pub(super) fn is_worth_more(&self) -> bool {
+        let bytes = self.misses.borrow().bytes();
+        self.seen.replace(bytes) < bytes || bytes == 0
+    }
+
+    /// What became of the evaluation over this view, which has cost `spent`.
+    pub(super) fn judge(&self, drafted: Result<Drafted, ViewError>, spent: u64) -> Result<Evaluated, ViewError> {
+        let misses = self.misses.take();
+        let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
+        Ok(match (drafted, self.lacking.get()) {
+            (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
+            (_, Some(source)) => {
+                mark!(FetchFailed);
+                Evaluated::Drafted(source.range().map_or(Drafted::Unavailable, Drafted::Unreachable))
+            }
+            _ if !misses.is_empty() => Evaluated::Missed(misses, spent),
+            (Err(ViewError::TooMuch), _) => Evaluated::TooMuch,
+            // The damage of a peer must not stop this node.
+            (Err(error @ ViewError::Corrupt { .. }), _) if has_fetched() => {
+                tracing::warn!("a transaction over records of other nodes has failed: {error}");
+                Evaluated::Drafted(Drafted::Unavailable)
+            }
+            (drafted, _) => Evaluated::Drafted(drafted?),
+        })
+    }
+
+    /// Notes a miss. Fails if the evaluation should not go on.
+    fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
+        let mut misses = self.misses.borrow_mut();
+        match source.range().filter(|_| !matches!(source.location(), Location::Unreachable)) {
+            None => self.lacking.update(|first| first.or(misses.is_empty().then_some(source))),
+            Some(_) if misses.is_full() => {}
+            Some(range) => {
+                misses.add_range(range, source.span());
+                note(&mut misses, range);
+                return Ok(());
+            }
+        }
+        Err(ViewError::NotHere)
+    }
+
+    /// Whether a record is of a generation that this draft begins. No range has it, and the next round would name another.
+    fn is_new(&self, data_key: &[u8]) -> bool {
+        let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
+        generation.is_some_and(|(generation, _)| generation.number >= self.sources.basis().stamp)
+    }
+
+    /// The sources that have keys in a span which is not empty.
+    fn within(&self, span: &Range<&[u8]>) -> &'a [Source] {
+        let all = &self.sources.all[self.sources.all.partition_point(|source| source.span().end <= span.start)..];
+        &all[..all.partition_point(|source| source.span().start < span.end)]
+    }
+}
+
+impl View for AllData<'_> {
+    fn announce(&self, need: Need) {
+        self.need.set(need);
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        match (!self.sources.are_plain).then(|| self.sources.owner(key)).flatten() {
+            Some(at) => self.of(&self.sources.all[at]).get(key),
+            None => self.local.get(key),
+        }
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        if self.sources.are_plain || span.is_empty() || !key::is_users(span.start) {
+            return self.local.scan(span, direction, visit);
+        }
+        let mut sources = self.within(&span).iter();
+        let next = || if direction == Direction::Forward { sources.next() } else { sources.next_back() };
+        let mut parts = std::iter::from_fn(next)
+            .map(|source| (self.of(source), span.start.max(&source.span().start)..span.end.min(&source.span().end)));
+        let mut flow = ControlFlow::Continue(());
+        while flow.is_continue()
+            && let Some((data, part)) = parts.next()
+        {
+            let is_known = data.scan_known(part, direction, &mut |key, value| {
+                flow = visit(key, value);
+                flow
+            })?;
+            if !is_known {
+                for (data, part) in parts.filter(|(data, _)| !data.source.is_local()).take(self.sources.ranges_ahead) {
+                    data.scan_known(part, direction, &mut |_, _| ControlFlow::Break(()))?;
+                }
+                return Err(ViewError::NotHere);
+            }
+        }
+        Ok(())
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        let span = key::db_span(db);
+        let mut sources = self.within(&(&span.start[..]..&span.end[..])).iter();
+        sources.try_fold(0, |sum, source| Ok(self.of(source).key_count(db)?.saturating_add(sum)))
+    }
+}
+
+impl SourceData<'_, '_> {
+    /// The source's range. Fails the evaluation if that is unknown.
+    pub(super) fn range(&self) -> Result<RangeId, ViewError> {
+        self.source.range().or_else(|| self.all.need_state(self.source)).ok_or(ViewError::NotHere)
+    }
+
+    /// See [`Excerpt::scan`]. The visitor gets no stubs.
+    fn scan_fetched(
+        &self,
+        excerpt: &Excerpt,
+        span: Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<Option<Gap>, ViewError> {
+        let mut result = Ok(());
+        let gap = excerpt.scan(span, direction, &mut |key, record| {
+            let Some(stub) = Stub::decode(key, record) else { return visit(key, record) };
+            match self.all.in_place_of(stub).map_or_else(|| self.get(key), |record| Ok(Some(record))) {
+                Ok(Some(record)) => visit(key, &record),
+                // The value is noted as a miss. The head stands in, so that a scan with a limit asks for no more than it needs.
+                Ok(None) => visit(key, stub.head),
+                Err(error) => {
+                    result = Err(error);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        result.map(|()| gap)
+    }
+
+    /// Scans as far as the records are known. False if the visitor wants more.
+    fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
+        let is_backward = direction == Direction::Backward;
+        let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));
+        let gap = match self.source.location() {
+            Location::Local(..) => {
+                return self.source.decided().over(self.all.local).scan(span, direction, visit).map(|()| true);
+            }
+            _ if span.is_empty() || (is_of_one_key() && self.all.is_new(span.start)) => return Ok(true),
+            Location::Fetched(excerpt) => self.scan_fetched(excerpt, span.clone(), direction, visit)?,
+            Location::Unfetched | Location::Unreachable => Some(Gap::new(span.clone(), false)),
+        };
+        let Some(Gap { span: Range { start, end }, continues }) = gap else { return Ok(true) };
+        let scan =
+            Scan { start, end, is_backward, leaps: !is_of_one_key(), bytes: 0, takes_stubs: self.all.takes_stubs() };
+        self.all.miss(self.source, |misses, range| misses.add_scan(range, scan, continues)).map(|()| false)
+    }
+}
+
+impl View for SourceData<'_, '_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let known = match self.source.location() {
+            Location::Local(..) => return self.source.decided().over(self.all.local).get(key),
+            Location::Fetched(excerpt) => {
+                let known = excerpt.get(key)?;
+                match known.as_ref().and_then(|record| Stub::decode(key, record.as_ref()?)) {
+                    Some(stub) => self.all.in_place_of(stub).map(Some),
+                    None => known,
+                }
+            }
+            Location::Unfetched | Location::Unreachable => None,
+        };
+        if known.is_none() && !self.all.is_new(key) {
+            self.all.miss(self.source, |misses, range| misses.add_key(range, key, self.all.takes_stubs()))?;
+        }
+        Ok(known.flatten())
+    }
+
+    /// Guesses that a feed has no further records, so that all ranges are asked in one round.
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.scan_known(span, direction, visit).map(drop)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        dstore_kv::key_count(self, self.range()?, db)
+    }
+}

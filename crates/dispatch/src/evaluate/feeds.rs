@@ -1,0 +1,222 @@
+//! [`MergedFeeds`]: shows a draft the feeds of all ranges as if one range had them.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{Change, Direction, Need, View, ViewError, Visitor};
+use dstore_range::{LocalFeeds, covers, span_of};
+use dstore_resp::CommandId;
+use dstore_storage::RangeId;
+use dstore_storage::layout::feed::{self, Feed};
+use dstore_storage::layout::tag;
+use dstore_wire::Work;
+
+use super::data::{AllData, SourceData};
+use super::source::{Location, Source};
+use super::sources::Sources;
+use crate::draft::FeedRead;
+
+/// The merge reads so many changes of a range at a time, or fewer with so many bytes.
+const AHEAD_MAX: usize = 64;
+const AHEAD_BYTES_MAX: usize = 16 << 10;
+
+/// See the [module](self).
+pub(super) struct MergedFeeds<'b, 'a> {
+    data: &'b AllData<'a>,
+    sources: &'a [Source],
+    /// The cursor, if the work only follows a feed. It is not validated, so it sees changes only as far as they are complete.
+    cursor: Option<u64>,
+    /// The data prefixes that were looked up. The position of one is the id of its merged feed.
+    prefixes: RefCell<Vec<Bytes>>,
+    #[cfg(feature = "planted")]
+    planted: Option<dstore_wire::Planted>,
+}
+
+/// The changes of one range during a merge.
+struct Input<'b, 'a> {
+    data: SourceData<'b, 'a>,
+    range: RangeId,
+    id: u64,
+    ahead: VecDeque<(u64, Bytes)>,
+    unread: Range<u64>,
+}
+
+impl Input<'_, '_> {
+    /// The version of the next change.
+    fn peek(&mut self) -> Result<Option<u64>, ViewError> {
+        if self.ahead.is_empty() {
+            let (versions, mut bytes) = (std::mem::take(&mut self.unread), 0);
+            LocalFeeds { view: &self.data, range: self.range }.changes(
+                self.id,
+                versions.clone(),
+                &mut |key, record| {
+                    let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
+                    let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
+                    // After a merge, one range has changes with equal versions.
+                    if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
+                        self.unread = version..versions.end;
+                        return ControlFlow::Break(());
+                    }
+                    self.ahead.push_back((version, Bytes::copy_from_slice(record)));
+                    bytes += record.len();
+                    ControlFlow::Continue(())
+                },
+            )?;
+        }
+        Ok(self.ahead.front().map(|(version, _)| *version))
+    }
+}
+
+impl<'b, 'a> MergedFeeds<'b, 'a> {
+    pub(super) fn new(data: &'b AllData<'a>, sources: &'a Sources, work: &Work) -> Self {
+        let cursor = match work {
+            Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
+            Work::One(_) | Work::Block { .. } | Work::Watch { .. } => None,
+        };
+        MergedFeeds {
+            data,
+            sources: &sources.all,
+            cursor,
+            prefixes: RefCell::default(),
+            #[cfg(feature = "planted")]
+            planted: sources.planted,
+        }
+    }
+
+    /// What the work has read, if it only follows a feed.
+    pub(super) fn followed(&self) -> Option<FeedRead> {
+        let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
+        let ranges = self
+            .covered(&prefix)
+            .filter_map(|source| Some((source.range()?, source.state_for(Some(&prefix)))))
+            .collect();
+        Some(FeedRead { complete_to: self.complete_to(&prefix), prefix, cursor, ranges })
+    }
+
+    /// The data keys of all prefixes that were looked up. They count as read.
+    pub(super) fn spans(&self) -> Vec<Range<Bytes>> {
+        self.prefixes.borrow().iter().map(span_of).collect()
+    }
+
+    fn covered(&self, prefix: &Bytes) -> impl Iterator<Item = &'a Source> {
+        self.sources.iter().filter(|source| covers(prefix, source.span()))
+    }
+
+    /// No change up to this version is missing in the sources, or can still appear.
+    fn complete_to(&self, prefix: &Bytes) -> u64 {
+        let each = self.covered(prefix).map(|source| source.state_for(Some(prefix)).complete_to);
+        if dstore_wire::planted!(self, CursorPassesSlowRange) { each.max() } else { each.min() }.unwrap_or(0)
+    }
+
+    /// The feed of a prefix in each of its ranges; none if one of them lacks it.
+    fn shares(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
+        // All are looked up, so that one round fetches them.
+        let share = |source: &'a Source| {
+            Ok(self.feed(source, self.data.of(source).range()?, prefix)?.map(|feed| (source, feed)))
+        };
+        Ok(self.covered(prefix).map(share).collect::<Result<Vec<_>, ViewError>>()?.into_iter().collect())
+    }
+
+    /// The feed that a source stores under the id of a range.
+    fn feed(&self, source: &'a Source, range: RangeId, prefix: &[u8]) -> Result<Option<Feed>, ViewError> {
+        LocalFeeds { view: &self.data.of(source), range }.feed(prefix)
+    }
+
+    fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let mut all = BTreeMap::new();
+        // They only count for limits, which is no reason to need all ranges.
+        for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
+            let feeds = LocalFeeds { view: &self.data.of(source), range: self.data.of(source).range()? };
+            feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {
+                all.insert(key.to_vec(), record.to_vec());
+                ControlFlow::Continue(())
+            })?;
+        }
+        _ = all.iter().try_for_each(|(key, record)| visit(key, record));
+        Ok(())
+    }
+
+    fn scan_changes(&self, id: u64, first: u64, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        // A feed that this work has created has no changes yet.
+        let Some(prefix) = self.prefixes.borrow().get(id as usize).cloned() else { return Ok(()) };
+        let end = if self.cursor.is_some() { self.complete_to(&prefix) + 1 } else { u64::MAX };
+        let input = |source, range, Feed { id, .. }| Input {
+            data: self.data.of(source),
+            range,
+            id,
+            ahead: VecDeque::new(),
+            unread: first..end,
+        };
+        let mut inputs = Vec::new();
+        for (source, feed) in self.shares(&prefix)?.into_iter().flatten() {
+            inputs.push(input(source, self.data.of(source).range()?, feed));
+        }
+        for source in self.covered(&prefix) {
+            if let Some(range) = source.state().inherited.map(RangeId) {
+                inputs.extend(self.feed(source, range, &prefix)?.map(|feed| input(source, range, feed)));
+            }
+        }
+        loop {
+            let mut version = u64::MAX;
+            for input in &mut inputs {
+                version = version.min(input.peek()?.unwrap_or(u64::MAX));
+            }
+            let mut equal = Vec::new();
+            for input in &mut inputs {
+                equal.extend(std::iter::from_fn(|| input.ahead.pop_front_if(|(at, _)| *at == version)));
+            }
+            // Every range has the same record of a flush, and a parent keeps the changes that its child has copied.
+            equal.sort_unstable();
+            equal.dedup();
+            let mut numbered = equal.iter().zip((0..equal.len() as u32).rev());
+            let flow = numbered.try_for_each(|((_, record), more)| visit(&feed::merged_key(id, version, more), record));
+            if equal.is_empty() || flow.is_break() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+impl View for MergedFeeds<'_, '_> {
+    fn announce(&self, need: Need) {
+        self.data.announce(need);
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if key.first() != Some(&tag::FEED) {
+            return self.data.get(key);
+        }
+        let (prefix, mut prefixes) = (Bytes::copy_from_slice(feed::prefix_of(key)), self.prefixes.borrow_mut());
+        let (shares, all) = (self.shares(&prefix)?, Feed { id: prefixes.len() as u64, from: 0, asked_ms: u64::MAX });
+        prefixes.push(prefix);
+        let join = |all: Feed, (_, one): (_, Feed)| Feed {
+            from: all.from.max(one.from),
+            asked_ms: all.asked_ms.min(one.asked_ms),
+            ..all
+        };
+        Ok(shares.map(|shares| shares.into_iter().fold(all, join).encode()))
+    }
+
+    /// KV.WATCH scans forward: all feeds, or the changes of one from some version on.
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        if span.start.first() != Some(&tag::FEED) {
+            return self.data.scan(span, direction, visit);
+        }
+        match feed::id_of(span.start).zip(feed::version_of(span.start)) {
+            Some((id, first)) => self.scan_changes(id, first, visit),
+            None => self.scan_feeds(span, visit),
+        }
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.data.key_count(db)
+    }
+}
+
+/// The data prefix whose feed a change begins or prolongs.
+pub(super) fn kept_by(change: &Change) -> Option<Bytes> {
+    let Change::Sub { key, .. } = change else { return None };
+    (key.first() == Some(&tag::FEED)).then(|| key.slice_ref(feed::prefix_of(key)))
+}

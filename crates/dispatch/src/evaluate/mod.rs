@@ -1,0 +1,439 @@
+//! [`Drafts`]: evaluates the work of this node's transactions over all ranges, on the loop or on another thread.
+//!
+//! ```text
+//!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
+//!       └──────── too much ───────> long: another thread, a few at a time <──┘
+//! ```
+//!
+//! An evaluation that lacks records of [remote] ranges is repeated when they are fetched.
+
+mod batch;
+mod data;
+mod feeds;
+mod filled;
+pub(crate) mod job;
+mod misses;
+mod point;
+mod remote;
+mod source;
+mod sources;
+mod staging;
+mod waiters;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use dstore_kv::{Cursors, Meter, ViewError};
+use dstore_raft::{NodeId, Time};
+use dstore_range::eval::overflow::WorkMemory;
+use dstore_range::eval::refusals::FETCHES_TOO_MUCH;
+use dstore_range::eval::view::{IoMode, OverlayView};
+use dstore_range::{
+    EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, SCRIPT_BYTES_MAX, STAMP_MAX, loop_meter, may_grow, preload_for,
+    work_max,
+};
+use dstore_storage::{Caching, Engine, Reader};
+use dstore_transaction::messages::fetch::Page;
+use dstore_transaction::messages::{Id, TransactionName};
+use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
+
+use self::data::AllData;
+use self::job::{Evaluated, JobDone, JobResult, job};
+pub(crate) use self::remote::fetches::DraftOutput;
+use self::remote::fetches::{Fetches, RoundEnd};
+pub(crate) use self::remote::pages::{Pages, Served};
+use self::sources::Sources;
+use crate::cache::RangeCache;
+use crate::commit::Coordinator;
+use crate::draft::{Draft, DraftRequest, Drafted, Regroup};
+
+/// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
+const LONG_MAX: usize = 3;
+
+/// The node's engine at one moment.
+type FrozenEngine = Arc<dyn Reader + Send + Sync>;
+
+/// A request, through all its evaluations.
+struct Task {
+    request: DraftRequest,
+    /// Each evaluation gets a twin, and so draws the same random numbers.
+    cursors: Option<Box<Cursors>>,
+    long: Option<Box<Long>>,
+    has_begun: bool,
+}
+
+/// What a long draft has besides.
+struct Long {
+    /// The memory for its reply, changes and messages.
+    claim: Claim,
+    /// All its evaluations see the same local data.
+    frozen: Option<(Sources, FrozenEngine)>,
+    _slot: Arc<()>,
+}
+
+/// How far the loop has taken an evaluation.
+enum Begun {
+    Ended(Evaluated),
+    /// It is for another thread. A long draft has a new moment when its data was frozen just now.
+    Elsewhere {
+        sources: Box<Sources>,
+        data: FrozenEngine,
+        is_new_moment: bool,
+    },
+}
+
+/// Evaluates the work of this node's transactions.
+pub(crate) struct Drafts {
+    pool: NodePool,
+    cursors: Cursors,
+    /// They wait for the budget of a turn.
+    new: VecDeque<Task>,
+    /// They wait until eviction has caught up with the writes.
+    throttled: VecDeque<DraftRequest>,
+    /// They wait for a thread, or for memory.
+    long: VecDeque<(DraftRequest, Claim)>,
+    /// They wait for pages.
+    fetching: BTreeMap<TransactionName, Task>,
+    fetches: Fetches,
+    /// They are on other threads. A thread stops when its `Arc` is dropped.
+    jobs: BTreeMap<u64, (Task, Arc<()>)>,
+    /// Each long draft has a clone, and so has each whose portions are being staged.
+    slots: Arc<()>,
+    last_token: u64,
+    /// The stamps of drafts are above this one.
+    passed: u64,
+}
+
+impl Task {
+    fn new(request: DraftRequest) -> Task {
+        Task { request, cursors: None, long: None, has_begun: false }
+    }
+
+    /// The cursors for an evaluation that may not count.
+    fn cursors(&mut self, all: &mut Cursors) -> Cursors {
+        let named =
+            Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
+        self.cursors.get_or_insert_with(|| all.branch(&named).into()).twin(&named)
+    }
+}
+
+impl Drafts {
+    /// Creates the one for a start of a node. The seed must differ at every start.
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Drafts {
+        let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
+        let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
+        let cursors = Cursors::new(seed);
+        Drafts { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
+    }
+
+    /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
+    pub(crate) fn pass_stamp(&mut self, stamp: u64) {
+        if stamp < STAMP_MAX {
+            self.passed = self.passed.max(stamp);
+        }
+    }
+
+    /// Queues a request.
+    pub(crate) fn push(&mut self, request: DraftRequest) {
+        // A draft with a date has holds, which others wait for.
+        let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
+        if waits {
+            self.throttled.push_back(request);
+        } else if request.is_long {
+            self.long.push_back((request, self.pool.replies.claim()));
+        } else {
+            self.new.push_back(Task::new(request));
+        }
+    }
+
+    /// Drops the request of a transaction. Its thread stops.
+    pub(crate) fn cancel(&mut self, name: TransactionName) {
+        self.new.retain(|task| task.request.name != name);
+        self.throttled.retain(|request| request.name != name);
+        self.long.retain(|(request, _)| request.name != name);
+        self.jobs.retain(|_, (task, _)| task.request.name != name);
+        self.fetching.remove(&name);
+        self.fetches.end(name);
+    }
+
+    /// The batches of the long drafts that have begun.
+    pub(crate) fn long_work(&self) -> impl Iterator<Item = &Batch> {
+        let begun = self.jobs.values().map(|(task, _)| task).chain(self.fetching.values()).chain(&self.new);
+        begun.filter(|task| task.long.is_some()).map(|task| &*task.request.batch)
+    }
+
+    /// Takes a node's answer to a fetch.
+    pub(crate) fn handle_page(&mut self, from: NodeId, page: &Page) {
+        self.fetches.handle_page(from, page);
+    }
+
+    /// Whether no request waits for the loop.
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.new.is_empty() && self.long.is_empty() && self.throttled.is_empty() && self.fetches.is_idle()
+    }
+
+    /// The next output to carry out.
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<DraftOutput> {
+        self.fetches.poll_output()
+    }
+
+    /// Time until [`Drafts::poll`] may have work.
+    #[inline]
+    pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
+        match (self.new.is_empty(), self.long.is_empty() && self.throttled.is_empty()) {
+            (false, _) => Duration::ZERO,
+            (true, false) => CLAIM_INTERVAL.min(self.fetches.poll_timeout(now)),
+            (true, true) => self.fetches.poll_timeout(now),
+        }
+    }
+
+    /// Works on the requests until one has news, and returns that with its transaction. `spawn` takes the jobs for other threads.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub(crate) fn poll<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        ranges: impl Iterator<Item = &'a Range<E>> + Clone,
+        cache: &RangeCache,
+        coordinator: &Coordinator,
+        mut spawn: impl FnMut(Job<JobDone>),
+    ) -> Result<Option<(TransactionName, Drafted)>, NodeError> {
+        while let Some(request) = self.throttled.pop_front_if(|request| {
+            !is_throttled(request, &self.pool) || now.mono.since(request.batch.items[0].arrived) >= EVICTION_WAIT_MAX
+        }) {
+            self.new.push_back(Task::new(request));
+        }
+        self.fetches.maybe_tick(now.mono, cache);
+        loop {
+            let (task, evaluated) = if let Some((name, round)) = self.fetches.poll_round() {
+                let task = self.fetching.remove(&name).expect("its round ends with it");
+                match round {
+                    RoundEnd::Done => {
+                        self.new.push_back(task);
+                        continue;
+                    }
+                    RoundEnd::TooMuch if task.long.is_none() => (task, Evaluated::TooMuch),
+                    RoundEnd::TooMuch => (task, Evaluated::Drafted(sources::refusal(FETCHES_TOO_MUCH))),
+                }
+            } else if let Some(mut task) = self.next() {
+                match self.evaluate(now, &mut task, ranges.clone(), cache, coordinator)? {
+                    Begun::Ended(evaluated) => (task, evaluated),
+                    Begun::Elsewhere { sources, data, is_new_moment } => {
+                        let news = (task.request.name, Drafted::Frozen(sources.basis().clone()));
+                        spawn(self.job(task, *sources, data));
+                        if is_new_moment {
+                            return Ok(Some(news));
+                        }
+                        continue;
+                    }
+                }
+            } else {
+                return Ok(None);
+            };
+            if let news @ Some(_) = self.conclude(task, evaluated, cache) {
+                return Ok(news);
+            }
+        }
+    }
+
+    /// The next task that may be evaluated.
+    #[inline]
+    fn next(&mut self) -> Option<Task> {
+        if let task @ Some(_) = self.new.pop_front_if(|_| !self.pool.turn.is_spent()) {
+            return task;
+        } else if self.long.is_empty() || Arc::strong_count(&self.slots) > LONG_MAX {
+            return None;
+        }
+        let at = self.long.iter().position(|(_, claim)| claim.try_grant())?;
+        let (request, claim) = self.long.remove(at)?;
+        Some(Task { long: Some(Long { claim, frozen: None, _slot: self.slots.clone() }.into()), ..Task::new(request) })
+    }
+
+    /// Evaluates a task on the loop, or freezes its data for another thread.
+    fn evaluate<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        task: &mut Task,
+        ranges: impl Iterator<Item = &'a Range<E>>,
+        cache: &RangeCache,
+        coordinator: &Coordinator,
+    ) -> Result<Begun, NodeError> {
+        if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
+            let sources = sources.with_fetched(&task.request, &self.fetches);
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
+        }
+        let Some((bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
+            return Ok(Begun::Ended(Evaluated::Drafted(Drafted::Unavailable)));
+        };
+        #[cfg(feature = "planted")]
+        self.fetches.planted.clone_from(&bare.planted);
+        if let Some(long) = &mut task.long {
+            // Its holds may end as soon as it is frozen, so their ranges are pinned first.
+            let sources = bare.clone().with_fetched(&task.request, &self.fetches);
+            let unasked = sources.unasked(&task.request);
+            if !unasked.is_empty() {
+                return Ok(Begun::Ended(Evaluated::Missed(unasked, 0)));
+            }
+            let data = long.frozen.insert((bare, freeze(engine, &task.request.batch))).1.clone();
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: true });
+        }
+        let sources = bare.with_fetched(&task.request, &self.fetches);
+        if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
+            let misses = if sources.are_local { Default::default() } else { sources.named_misses(&task.request) };
+            if !misses.is_empty() {
+                return Ok(Begun::Ended(Evaluated::Missed(misses, 0)));
+            }
+            preload_for(engine, task.request.batches().flat_map(Batch::commands));
+        }
+        let mut twin = (!sources.are_local).then(|| task.cursors(&mut self.cursors));
+        let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
+        let meter = loop_meter(sources.limits(), &batch.items[0].work);
+        let local = OverlayView::of_node(engine, IoMode::NonBlocking);
+        let evaluated = sources.evaluate(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
+        self.pool.turn.spend(meter.spent());
+        if let Err(ViewError::NotInMemory) = evaluated {
+            return Ok(Begun::Elsewhere { sources: sources.into(), data: freeze(engine, batch), is_new_moment: false });
+        } else if let (Ok(Evaluated::Drafted(_)), Some(twin)) = (&evaluated, twin) {
+            self.cursors.join(twin);
+        }
+        Ok(Begun::Ended(evaluated?))
+    }
+
+    /// Goes on after an evaluation. Returns the result, if there is one.
+    fn conclude(
+        &mut self,
+        mut task: Task,
+        evaluated: Evaluated,
+        cache: &RangeCache,
+    ) -> Option<(TransactionName, Drafted)> {
+        let drafted = match evaluated {
+            Evaluated::Drafted(drafted) => Some(drafted),
+            Evaluated::TooMuch => {
+                // These are pinned before the local data is frozen, so that no later split or move fails the draft.
+                for range in self.fetches.ranges(task.request.name) {
+                    task.request.at_least.entry(range).or_default();
+                }
+                None
+            }
+            Evaluated::Missed(misses, spent) => {
+                task.long.iter().for_each(|long| long.claim.clear());
+                self.fetches.begin_round((&task.request, task.long.is_some()), (misses, spent), cache);
+                self.fetching.insert(task.request.name, task);
+                return None;
+            }
+        };
+        self.fetches.end(task.request.name);
+        self.admit(task.request, task.long.map(|long| long.claim), drafted)
+    }
+
+    /// Returns a result if there is one, and memory for it. Otherwise the request is long.
+    fn admit(
+        &mut self,
+        request: DraftRequest,
+        claim: Option<Claim>,
+        drafted: Option<Drafted>,
+    ) -> Option<(TransactionName, Drafted)> {
+        let fits = |drafted: &Drafted| {
+            claim.is_some() || (!has_portions(drafted) && self.pool.replies.admits(|| bytes_of(drafted)))
+        };
+        match drafted.filter(fits) {
+            Some(Drafted::Done(mut draft)) => {
+                draft.staged.iter_mut().for_each(|staged| staged.slot = self.slots.clone());
+                let bytes = draft_bytes(&draft);
+                draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
+                Some((request.name, Drafted::Done(draft)))
+            }
+            None if request.members.is_none() => {
+                self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
+                None
+            }
+            drafted => Some((request.name, drafted.unwrap_or(Drafted::Regroup(Regroup::TooMany)))),
+        }
+    }
+
+    /// An evaluation on another thread has ended. Returns its result, unless it must run again or was cancelled.
+    pub(crate) fn handle_evaluated(
+        &mut self,
+        token: u64,
+        (evaluated, cursors): (Evaluated, Cursors),
+        cache: &RangeCache,
+    ) -> Option<(TransactionName, Drafted)> {
+        let (task, _) = self.jobs.remove(&token)?;
+        if matches!(evaluated, Evaluated::Drafted(_)) {
+            self.cursors.join(cursors);
+        }
+        self.conclude(task, evaluated, cache)
+    }
+
+    /// The job has ended that spills the records which were fetched under this id.
+    pub(crate) fn handle_spilled(&mut self, id: Id) {
+        self.fetches.handle_spilled(id);
+    }
+
+    /// Evaluates a task on another thread.
+    fn job(&mut self, mut task: Task, sources: Sources, local: FrozenEngine) -> Job<JobDone> {
+        mark!(DraftElsewhere);
+        let (batch, running) = (task.request.batch.clone(), Arc::new(()));
+        let (wanted, claim) = (Arc::downgrade(&running), task.long.as_ref().map(|long| long.claim.clone()));
+        let mut cursors = task.cursors(&mut self.cursors);
+        let pool = self.pool.clone();
+        self.last_token += 1;
+        let token = self.last_token;
+        self.jobs.insert(token, (task, running));
+        job(move || {
+            let (work, local) = (&batch.items[0].work, OverlayView::of_node(&*local, IoMode::Blocking));
+            let memory = claim.clone().map(|claim| WorkMemory::new(claim, pool, sources.limits()));
+            let data = AllData::new(&local, &sources).with_memory(memory.as_ref());
+            let most = match work.writes() {
+                true => work_max(work),
+                false if work.runs_script() => SCRIPT_BYTES_MAX,
+                false => u64::MAX,
+            };
+            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most && data.is_worth_more();
+            let may_hold = |bytes| claim.as_ref().is_none_or(|claim| claim.hold(bytes));
+            let meter = match &memory {
+                Some(memory) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(memory),
+                None => loop_meter(sources.limits(), work),
+            };
+            let is_last_try = || claim.as_ref().is_some_and(|claim| !claim.waits());
+            let evaluated = match sources.evaluate(&batch, &data, &mut cursors, &meter, &is_last_try)? {
+                Evaluated::Drafted(drafted) if !may_hold(bytes_of(&drafted)) => Evaluated::TooMuch,
+                evaluated => evaluated,
+            };
+            Ok(JobResult::Evaluated { token, result: Box::new((evaluated, cursors)), is_long: claim.is_some() })
+        })
+    }
+}
+
+/// Whether eviction lags behind the writes to a database that this work may grow.
+fn is_throttled(request: &DraftRequest, pool: &NodePool) -> bool {
+    request.batches().any(|batch| may_grow(batch, pool.size.outrun()))
+}
+
+fn freeze(engine: &impl Engine, batch: &Batch) -> FrozenEngine {
+    let walks = batch.items[0].work.commands().iter().any(|command| command.spec.walks());
+    engine.freeze(if walks { Caching::Pass } else { Caching::Keep }).into()
+}
+
+fn has_portions(drafted: &Drafted) -> bool {
+    matches!(drafted, Drafted::Done(draft) if draft.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
+}
+
+fn bytes_of(drafted: &Drafted) -> usize {
+    if let Drafted::Done(draft) = drafted { draft_bytes(draft) } else { 0 }
+}
+
+/// The memory of its replies, changes and messages.
+fn draft_bytes(draft: &Draft) -> usize {
+    let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
+    let done = draft.done.iter().chain(draft.results.iter().flat_map(|result| &result.done));
+    // Publishing copies a payload.
+    let messages =
+        draft.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
+    done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()
+}

@@ -1,0 +1,169 @@
+//! [`Fetcher`]: fills the [`Excerpt`] of one range for one draft, with one fetch in flight.
+//!
+//! An excerpt never mixes states. Without a pin, each fetch asks for everything again, and its page replaces the excerpt. With one, pages add up.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_raft::NodeId;
+use dstore_range::STAMP_MAX;
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Scan, State};
+use dstore_wire::planted;
+
+use super::excerpt::Excerpt;
+use crate::evaluate::misses::{Wanted, record_bytes};
+use crate::evaluate::source::Location;
+
+/// So many fetches go without a pin, which makes the leader copy its write buffer.
+const UNPINNED_MAX: u64 = 6;
+
+/// A leader that is silent for more ticks is given up.
+pub(super) const SILENT_TICKS_MAX: u32 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Idle,
+    Due,
+    Sent { silent_ticks: u32 },
+    Failed,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Fetcher {
+    node: NodeId,
+    /// The current fetch, without keys and scans.
+    fetch: Fetch,
+    /// Each with whether a stub is enough.
+    keys: Vec<(Bytes, bool)>,
+    scans: Vec<Scan>,
+    phase: Phase,
+    excerpt: Option<Arc<Excerpt>>,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
+}
+
+impl Fetcher {
+    pub(super) fn new(leader: Option<NodeId>, fetch: Fetch) -> Fetcher {
+        Fetcher {
+            node: leader.unwrap_or_default(),
+            fetch: Fetch { pins: fetch.pins && leader.is_some(), ..fetch },
+            keys: Vec::new(),
+            scans: Vec::new(),
+            phase: if leader.is_some() { Phase::Idle } else { Phase::Failed },
+            excerpt: None,
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
+    }
+
+    pub(super) fn node(&self) -> NodeId {
+        self.node
+    }
+
+    pub(super) fn is_busy(&self) -> bool {
+        matches!(self.phase, Phase::Due | Phase::Sent { .. })
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.excerpt.as_ref().map_or(0, |excerpt| excerpt.bytes())
+    }
+
+    pub(super) fn excerpt_mut(&mut self) -> Option<&mut Excerpt> {
+        self.excerpt.as_mut().map(Arc::make_mut)
+    }
+
+    /// What it has for a draft that assumes this span.
+    pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
+        let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
+        self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
+    }
+
+    pub(super) fn want(&mut self, wanted: Wanted) {
+        if self.phase == Phase::Failed {
+            return;
+        }
+        if planted!(self, MixFetchedStates) {
+            (self.keys, self.scans) = Default::default();
+        } else if !self.fetch.pins {
+            (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_MAX);
+        }
+        self.keys.extend(wanted.keys);
+        self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
+        self.phase = Phase::Due;
+    }
+
+    /// The next fetch, if one is due.
+    pub(super) fn poll(&mut self, page_bytes: u64) -> Option<Fetch> {
+        (self.phase == Phase::Due).then(|| {
+            self.fetch.number += 1;
+            self.phase = Phase::Sent { silent_ticks: 0 };
+            self.message(page_bytes)
+        })
+    }
+
+    /// Asks for no more than a page can answer.
+    fn message(&self, page_bytes: u64) -> Fetch {
+        let mut used = 0;
+        let mut fits = |bytes: u64| {
+            used += bytes;
+            used - bytes < page_bytes
+        };
+        let (keys, takes_stubs) =
+            self.keys.iter().take_while(|(key, _)| fits(record_bytes(key, &[]))).cloned().collect();
+        let scans = self.scans.iter().take_while(|scan| fits(record_bytes(&scan.start, &scan.end))).cloned().collect();
+        Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
+    }
+
+    /// False if the page is not the awaited one.
+    pub(super) fn handle_page(&mut self, from: NodeId, page: &Page) -> bool {
+        let is_awaited = (from, page.subject, page.number) == (self.node, self.fetch.subject, self.fetch.number)
+            && matches!(self.phase, Phase::Sent { .. });
+        if is_awaited {
+            self.phase = if page.is_pending { Phase::Sent { silent_ticks: 0 } } else { self.take(page) };
+        }
+        is_awaited
+    }
+
+    fn take(&mut self, page: &Page) -> Phase {
+        let (keys, scans) = (page.values.len(), page.scans as usize);
+        let is_sound =
+            |state: &State| (self.fetch.at_least..=state.stamp).contains(&state.complete_to) && state.stamp < STAMP_MAX;
+        let Some(state) = page.state.filter(is_sound) else {
+            return Phase::Failed;
+        };
+        // A leader that has lost the pin has made a new one.
+        let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.state() != state);
+        if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
+            return Phase::Failed;
+        }
+        let is_complete = (keys, scans) == (self.keys.len(), self.scans.len()) && page.rest.is_none();
+        if is_complete || self.fetch.pins {
+            Arc::make_mut(self.excerpt.get_or_insert_default()).add(state, &self.keys, page);
+        }
+        if self.fetch.pins {
+            self.keys.drain(..keys);
+            self.scans.splice(..scans, page.rest.clone());
+        }
+        self.fetch.pins |= !is_complete;
+        if is_complete { Phase::Idle } else { Phase::Due }
+    }
+
+    /// Counts an interval. Returns the fetch to repeat.
+    pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
+        let Phase::Sent { silent_ticks } = self.phase else { return None };
+        // A pin outlasts the term.
+        if silent_ticks >= SILENT_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
+            self.phase = Phase::Failed;
+            return None;
+        }
+        self.phase = Phase::Sent { silent_ticks: silent_ticks + 1 };
+        (silent_ticks > 0).then(|| self.message(page_bytes))
+    }
+
+    /// The message that renews or releases its pin, if it has one.
+    pub(super) fn pin(&self, is_needed: bool) -> Option<Pin> {
+        self.fetch.pins.then_some(Pin { subject: self.fetch.subject, is_needed })
+    }
+}

@@ -1,0 +1,332 @@
+//! [`Fetches`]: the rounds of fetches of this node's drafts, and the limits of their memory.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::{NodeId, Time};
+use dstore_range::{Job, Scratch};
+use dstore_resp::CommandId;
+use dstore_storage::RangeId;
+use dstore_storage::layout::key;
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose};
+use dstore_transaction::messages::{Id, Subject, TransactionName};
+use dstore_wire::{Batch, Charge, Command, Item, NodeLimits, ReplyBudget, Work};
+
+use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
+use super::page_bytes;
+use super::spill::{Spill, SpilledLayer};
+use crate::cache::RangeCache;
+use crate::draft::DraftRequest;
+use crate::evaluate::job::{JobDone, JobResult, job};
+use crate::evaluate::misses::Misses;
+use crate::evaluate::source::Source;
+
+/// A draft with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
+const SHORT_ROUNDS_MAX: u32 = 24;
+
+/// So is one whose pages have cost more than so many full ones.
+const SHORT_PAGES_MAX: u64 = 4;
+
+/// After so many rounds, a draft fetches the neighbours of its last miss.
+const NARROW_ROUNDS_MAX: u32 = 5;
+
+/// Scans that continue may read so far ahead, or as far as all rounds before.
+const FAR_BYTES: u64 = 256 << 20;
+
+/// Other scans read ahead eagerly until the draft has fetched so much, or has filled its memory. Later, much of that would come twice.
+const EAGER_BYTES_MIN: u64 = 8 << 20;
+
+/// What a job has spilled of each range. It is empty until the job has succeeded.
+type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
+
+/// An action for the node.
+#[derive(Debug)]
+pub(crate) enum DraftOutput {
+    /// Pass this to a node, which may be this one. It may be lost.
+    Fetch(NodeId, Fetch),
+    /// The same.
+    Pin(NodeId, Pin),
+    /// Run this job on another thread.
+    Job(Job<JobDone>),
+}
+
+/// How a round has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RoundEnd {
+    /// Each range has answered, or is given up.
+    Done,
+    /// A short draft exceeds its limit, or a long one has no room on the disk.
+    TooMuch,
+}
+
+/// The fetches of one draft.
+#[derive(Debug, Default)]
+struct Fetching {
+    id: Id,
+    is_long: bool,
+    ranges: BTreeMap<RangeId, Fetcher>,
+    rounds: u32,
+    is_waiting: bool,
+    cost: u64,
+    /// The excerpts in memory and the index of the spilled ones count as replies.
+    charge: Option<Charge>,
+    /// The excerpts of a long draft go to the disk when they exceed its memory.
+    spill: Option<Spill>,
+    spilled_bytes: u64,
+    index_bytes: usize,
+    /// While a job writes them, no fetch is sent and the round does not end.
+    spilling: Option<SpillResult>,
+}
+
+impl Fetching {
+    fn bytes(&self) -> u64 {
+        self.ranges.values().map(Fetcher::bytes).sum()
+    }
+
+    /// The job that moves the records in memory to the disk.
+    fn begin_spill(&mut self, scratch: Arc<dyn Scratch>) -> Job<JobDone> {
+        mark!(DraftSpills);
+        self.spilled_bytes += self.bytes();
+        let filled = self.ranges.iter_mut().filter(|(_, fetcher)| fetcher.bytes() > 0);
+        let layers =
+            Vec::from_iter(filled.filter_map(|(range, fetcher)| Some((*range, fetcher.excerpt_mut()?.take_latest()))));
+        let id = self.id;
+        let (spill, result) =
+            (self.spill.get_or_insert_default().clone(), self.spilling.insert(Arc::default()).clone());
+        job(move || {
+            let written =
+                layers.into_iter().map(|(range, layer)| Ok((range, Arc::new(spill.write(layer, &*scratch)?))));
+            match written.collect::<std::io::Result<_>>() {
+                Ok(layers) => _ = result.set(layers),
+                Err(error) => tracing::warn!("a transaction cannot keep what it has read from other nodes: {error}"),
+            }
+            Ok(JobResult::Spilled(id))
+        })
+    }
+}
+
+/// See the [module](self).
+pub(crate) struct Fetches {
+    all: BTreeMap<TransactionName, Fetching>,
+    scratch: Arc<dyn Scratch>,
+    last_id: Id,
+    ticks_at: Time,
+    limits: NodeLimits,
+    replies: ReplyBudget,
+    outputs: VecDeque<DraftOutput>,
+    ended: VecDeque<(TransactionName, RoundEnd)>,
+    #[cfg(feature = "planted")]
+    pub(crate) planted: Option<dstore_wire::Planted>,
+}
+
+impl Fetches {
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, replies: ReplyBudget, scratch: Arc<dyn Scratch>) -> Fetches {
+        Fetches {
+            all: BTreeMap::new(),
+            scratch,
+            last_id,
+            ticks_at: Time::default(),
+            limits: limits.clone(),
+            replies,
+            outputs: VecDeque::new(),
+            ended: VecDeque::new(),
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
+    }
+
+    /// The memory for the records of a long draft.
+    fn bytes_max(&self) -> u64 {
+        self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
+    }
+
+    /// Gives the sources of a draft what it has fetched. Returns how many further ranges a scan should ask when it misses.
+    pub(crate) fn fill(&self, request: &DraftRequest, sources: &mut [Source]) -> usize {
+        let fetching = self.all.get(&request.name);
+        for source in sources {
+            if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.unfetched()?)) {
+                source.set_location(fetcher.location(source.span()));
+            }
+        }
+        if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
+    }
+
+    /// Begins a round, after an evaluation that has cost `spent`.
+    pub(crate) fn begin_round(
+        &mut self,
+        (request, is_long): (&DraftRequest, bool),
+        (misses, spent): (Misses, u64),
+        cache: &RangeCache,
+    ) {
+        mark!(DraftFetches);
+        let (name, eager) = (request.name, self.bytes_max().max(EAGER_BYTES_MIN));
+        let fetching = self.all.entry(name).or_insert_with(|| {
+            self.last_id.number += 1;
+            Fetching { id: self.last_id, is_long, ..Fetching::default() }
+        });
+        (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
+        // Each round fetches a share of what its evaluation has cost. So the excerpts grow geometrically, and their limit bounds the work.
+        let bytes = fetching.bytes() + fetching.spilled_bytes;
+        let far = spent.min(bytes.max(FAR_BYTES));
+        let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
+        let (near, far) = if is_keys(&request.batch) { (u64::MAX, u64::MAX) } else { (near, far) };
+        let widens = fetching.rounds > NARROW_ROUNDS_MAX;
+        for (range, wanted) in misses.read_ahead(near, far, widens) {
+            let fetcher = fetching.ranges.entry(range).or_insert_with(|| {
+                let fetch = Fetch {
+                    subject: Subject { range, id: fetching.id, name },
+                    start: wanted.span.start.clone(),
+                    end: wanted.span.end.clone(),
+                    at_least: request.at_least.get(&range).copied().unwrap_or(0),
+                    pins: is_long,
+                    purpose: purpose_of(&request.batch),
+                    is_for_batch: request.members.is_some(),
+                    is_for_script: request.batches().flat_map(|batch| &batch.items).any(|item| item.work.runs_script()),
+                    ..Fetch::default()
+                };
+                Fetcher::new(cache.leader(range), fetch)
+            });
+            #[cfg(feature = "planted")]
+            fetcher.planted.clone_from(&self.planted);
+            fetcher.want(wanted);
+        }
+        self.advance(name);
+    }
+
+    pub(crate) fn handle_page(&mut self, from: NodeId, page: &Page) {
+        let Subject { range, name, .. } = page.subject;
+        if let Some(fetching) = self.all.get_mut(&name)
+            && fetching.ranges.get_mut(&range).is_some_and(|fetcher| fetcher.handle_page(from, page))
+        {
+            fetching.cost += u64::from(page.cost);
+            self.advance(name);
+        }
+    }
+
+    /// The job has ended that spills for the draft with this id.
+    pub(crate) fn handle_spilled(&mut self, id: Id) {
+        let Some((&name, fetching)) = self.all.iter_mut().find(|(_, it)| it.id == id) else { return };
+        let result = fetching.spilling.take().unwrap_or_default();
+        let Some(layers) = result.get() else {
+            fetching.is_waiting = false;
+            return self.ended.push_back((name, RoundEnd::TooMuch));
+        };
+        for (range, layer) in layers {
+            fetching.index_bytes += layer.index_bytes();
+            if let Some(excerpt) = fetching.ranges.get_mut(range).and_then(Fetcher::excerpt_mut) {
+                excerpt.add_spilled(layer.clone());
+            }
+        }
+        self.advance(name);
+    }
+
+    /// Sends the fetches that are due, or ends the round.
+    fn advance(&mut self, name: TransactionName) {
+        let (bytes_max, page_bytes) = (self.bytes_max(), page_bytes(&self.limits));
+        let Some(fetching) = self.all.get_mut(&name).filter(|it| it.is_waiting && it.spilling.is_none()) else {
+            return;
+        };
+        let bytes = fetching.bytes();
+        let is_short = fetching.rounds <= SHORT_ROUNDS_MAX
+            && fetching.cost <= SHORT_PAGES_MAX * page_bytes
+            && self.replies.admits(|| bytes as usize);
+        let memory_bytes = bytes as usize + fetching.index_bytes;
+        fetching.charge = (!self.replies.is_small(memory_bytes)).then(|| self.replies.charge(memory_bytes));
+        let fits = fetching.is_long || is_short;
+        if fetching.is_long && bytes > bytes_max {
+            self.outputs.push_back(DraftOutput::Job(fetching.begin_spill(self.scratch.clone())));
+        } else if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
+            fetching.is_waiting = false;
+            self.ended.push_back((name, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
+        } else {
+            for fetcher in fetching.ranges.values_mut() {
+                self.outputs.extend(fetcher.poll(page_bytes).map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
+            }
+        }
+    }
+
+    /// The ranges that a draft has asked.
+    pub(crate) fn ranges(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
+        self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
+    }
+
+    /// Drops the excerpts of a draft, and releases its pins.
+    pub(crate) fn end(&mut self, name: TransactionName) {
+        let Some(fetching) = self.all.remove(&name) else { return };
+        self.ended.retain(|(ended, _)| *ended != name);
+        for fetcher in fetching.ranges.values() {
+            self.outputs.extend(fetcher.pin(false).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+        }
+        // Freeing millions of records, or a file, would stall the loop.
+        if fetching.spill.is_some() || fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
+            self.outputs.push_back(DraftOutput::Job(job(move || {
+                drop(fetching);
+                Ok(JobResult::Freed)
+            })));
+        }
+    }
+
+    /// Repeats fetches and renews pins, if that is due.
+    #[inline]
+    pub(crate) fn maybe_tick(&mut self, now: Time, cache: &RangeCache) {
+        if self.all.is_empty() || now < self.ticks_at {
+            return;
+        }
+        self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
+        for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
+            let again = fetcher.tick(cache.leader(*range), page_bytes(&self.limits));
+            self.outputs.extend(again.map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
+            self.outputs.extend(fetcher.pin(true).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+        }
+        Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance(name));
+    }
+
+    #[inline]
+    pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
+        match (self.outputs.is_empty() && self.ended.is_empty(), self.all.is_empty()) {
+            (false, _) => Duration::ZERO,
+            (true, false) => self.ticks_at.since(now),
+            (true, true) => Duration::MAX,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn poll_output(&mut self) -> Option<DraftOutput> {
+        self.outputs.pop_front()
+    }
+
+    #[inline]
+    pub(crate) fn is_idle(&self) -> bool {
+        self.all.is_empty() && self.outputs.is_empty()
+    }
+
+    /// The next transaction whose round has ended.
+    #[inline]
+    pub(crate) fn poll_round(&mut self) -> Option<(TransactionName, RoundEnd)> {
+        self.ended.pop_front()
+    }
+}
+
+fn only_command(batch: &Batch) -> Option<&Command> {
+    if let [Item { work: Work::One(command), .. }] = &batch.items[..] { Some(command) } else { None }
+}
+
+/// KEYS reads its span to the end.
+fn is_keys(batch: &Batch) -> bool {
+    only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
+}
+
+fn purpose_of(batch: &Batch) -> Option<Purpose> {
+    let command = only_command(batch)?;
+    match command.spec.id {
+        CommandId::Keys => command.args.get(1).cloned().map(Purpose::Names),
+        CommandId::Scan | CommandId::RandomKey => Some(Purpose::Names(Bytes::from_static(b"*"))),
+        CommandId::KvBackup => Some(Purpose::Point(())),
+        CommandId::KvWatch if dstore_kv::feed_cursor(&command.args).is_some() => {
+            Some(Purpose::Feed(key::encode_prefix(command.db, &command.args[1]).into()))
+        }
+        _ => None,
+    }
+}

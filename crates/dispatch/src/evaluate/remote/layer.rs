@@ -1,0 +1,163 @@
+//! [`Layer`]: fetched records in memory, and the spans in which none is missing.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_kv::{Direction, Visitor};
+use dstore_transaction::messages::fetch::Stub;
+use prost::Message as _;
+
+use crate::evaluate::misses::record_bytes;
+
+/// See the [module](self).
+#[derive(Clone, Debug, Default)]
+pub(super) struct Layer {
+    /// None for a record that is known to be absent.
+    records: BTreeMap<Bytes, Option<Bytes>>,
+    /// Start and end of the spans whose records are all known. No two touch.
+    known: BTreeMap<Bytes, Bytes>,
+    bytes: u64,
+}
+
+/// A layer in a scratch file.
+#[derive(prost::Message)]
+struct StoredLayer {
+    #[prost(message, repeated, tag = "1")]
+    records: Vec<StoredRecord>,
+    /// Start and end of each span.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    bounds: Vec<Bytes>,
+}
+
+#[derive(prost::Message)]
+struct StoredRecord {
+    #[prost(bytes = "bytes", tag = "1")]
+    key: Bytes,
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    value: Option<Bytes>,
+}
+
+pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
+    record.is_some_and(|record| Stub::decode(key, record).is_some())
+}
+
+impl Layer {
+    /// An upper bound for its memory.
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.records.keys()
+    }
+
+    /// From the start of its first span to the end of its last.
+    pub(super) fn hull(&self) -> Option<Range<&Bytes>> {
+        Some(self.known.first_key_value()?.0..self.known.last_key_value()?.1)
+    }
+
+    pub(super) fn insert(&mut self, key: &Bytes, value: Option<&Bytes>) {
+        self.bytes += record_bytes(key, value.map_or(&[], |value| value));
+        if !is_stub(key, value) || !self.records.contains_key(key) {
+            self.records.insert(key.clone(), value.cloned());
+        }
+    }
+
+    pub(super) fn add_span(&mut self, mut start: Bytes, mut end: Bytes) {
+        self.bytes += record_bytes(&start, &end);
+        while let Some((from, to)) = self.span_from(&end).filter(|(_, to)| **to >= start) {
+            let from = from.clone();
+            end = end.max(to.clone());
+            self.known.remove(&from);
+            start = start.min(from);
+        }
+        self.known.insert(start, end);
+    }
+
+    /// The last known span that starts at this key or before it.
+    fn span_from(&self, key: &[u8]) -> Option<(&Bytes, &Bytes)> {
+        self.known.range::<[u8], _>((Unbounded, Included(key))).next_back()
+    }
+
+    /// The known span that has this key or ends at it.
+    pub(super) fn span_at(&self, key: &[u8]) -> Option<Range<&[u8]>> {
+        self.span_from(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
+    }
+
+    /// None if it is not known whether there is such a record.
+    pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.records.get(key).cloned().or_else(|| self.span_at(key).filter(|span| key < span.end).map(|_| None))
+    }
+
+    /// Scans as far as the records are known. Unless the visitor breaks, returns the rest of the span, which may be empty.
+    pub(super) fn scan<'a>(
+        &'a self,
+        Range { start, end }: Range<&'a [u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> ControlFlow<(), Range<&'a [u8]>> {
+        let within = |start: &[u8], end: &[u8]| self.records.range::<[u8], _>((Included(start), Excluded(end)));
+        let visit = |(key, value): (&Bytes, &Option<Bytes>)| value.iter().try_for_each(|value| visit(key, value));
+        if direction == Direction::Forward {
+            let edge = self.span_at(start).map_or(start, |known| known.end.min(end));
+            within(start, edge).try_for_each(visit).map_continue(|()| edge..end)
+        } else {
+            let edge = self.span_at(end).map_or(end, |known| known.start.max(start));
+            within(edge, end).rev().try_for_each(visit).map_continue(|()| start..edge)
+        }
+    }
+
+    /// Cuts it into layers of about so many bytes, the last first. Each comes with the key at which it begins.
+    pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, Layer)> {
+        let mut sizes = Vec::from_iter(self.sizes());
+        sizes.sort_by_key(|(key, _)| *key);
+        let (mut starts, mut used) = (Vec::<Bytes>::new(), block_bytes);
+        let mut last: &[u8] = &[];
+        for (key, bytes) in sizes {
+            if used >= block_bytes && (starts.is_empty() || key != last) {
+                // The index keeps no more of a key than tells it from the one before: a member's key may have megabytes.
+                let common = key.iter().zip(last).take_while(|(one, other)| one == other).count();
+                starts.push(Bytes::copy_from_slice(&key[..key.len().min(common + 1)]));
+                used = 0;
+            }
+            used += bytes;
+            last = &key[..];
+        }
+        starts.into_iter().rev().map(move |start| (start.clone(), self.split_off(start)))
+    }
+
+    /// Takes all that it knows from this key on.
+    fn split_off(&mut self, start: Bytes) -> Layer {
+        let (records, mut known) = (self.records.split_off(&start), self.known.split_off(&start));
+        if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {
+            known.insert(start.clone(), std::mem::replace(end, start));
+        }
+        Layer::of(records, known)
+    }
+
+    fn of(records: BTreeMap<Bytes, Option<Bytes>>, known: BTreeMap<Bytes, Bytes>) -> Layer {
+        let layer = Layer { records, known, bytes: 0 };
+        let bytes = layer.sizes().map(|(_, bytes)| bytes).sum();
+        Layer { bytes, ..layer }
+    }
+
+    /// The memory of each record and span, with its first key.
+    fn sizes(&self) -> impl Iterator<Item = (&Bytes, u64)> {
+        let records =
+            self.records.iter().map(|(key, value)| (key, record_bytes(key, value.as_deref().unwrap_or_default())));
+        records.chain(self.known.iter().map(|(start, end)| (start, record_bytes(start, end))))
+    }
+
+    pub(super) fn encode(self) -> Vec<u8> {
+        let records = self.records.into_iter().map(|(key, value)| StoredRecord { key, value }).collect();
+        StoredLayer { records, bounds: self.known.into_iter().flat_map(<[Bytes; 2]>::from).collect() }.encode_to_vec()
+    }
+
+    pub(super) fn decode(stored: Bytes) -> Option<Layer> {
+        let StoredLayer { records, bounds } = StoredLayer::decode(stored).ok()?;
+        let known = bounds.as_chunks::<2>().0.iter().cloned().map(<(Bytes, Bytes)>::from).collect();
+        Some(Layer::of(records.into_iter().map(|record| (record.key, record.value)).collect(), known))
+    }
+}

@@ -1,0 +1,152 @@
+//! Reads the records of one [`Page`] from a view, on any thread.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_kv::{Direction, View, ViewError};
+use dstore_resp::glob_matches;
+use dstore_storage::layout::{Head, Kind, key};
+use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Stub, Value};
+
+use crate::evaluate::misses::record_bytes;
+use dstore_range::eval::ownership::Barrier;
+
+/// A value up to this size is sent although a stub would do. It costs about as much as its key.
+const TINY_VALUE_BYTES_MAX: usize = 32;
+
+/// The same for a string that a script may read next, which would cost a round trip.
+const SCRIPT_STRING_BYTES_MAX: usize = 256;
+
+/// Answers a fetch until the page has cost `cost_max`.
+pub(super) fn read(
+    fetch: &Fetch,
+    view: &dyn View,
+    (state, locked): (State, &impl Barrier),
+    cost_max: u64,
+) -> Result<Page, ViewError> {
+    let page = Page { subject: fetch.subject, number: fetch.number, state: Some(state), ..Page::default() };
+    let pattern = if let Some(Purpose::Names(pattern)) = &fetch.purpose { Some(&pattern[..]) } else { None };
+    let mut reader = PageReader { page, pattern, cost: 0, cost_max };
+    let (mut keys, mut scans) = (fetch.keys.iter(), fetch.scans.iter());
+    while reader.has_room() {
+        if let Some(key) = keys.next() {
+            let mut record = view.get(key)?;
+            if fetch.takes_stubs.get(reader.page.values.len()) == Some(&true) {
+                record = record.map(|record| reader.stub_of(key, &record, fetch.is_for_script).unwrap_or(record));
+            }
+            reader.cost += record_bytes(key, record.as_deref().unwrap_or_default());
+            reader.page.values.push(Value { record, is_locked: locked.has(key) });
+        } else if let Some(scan) = scans.next() {
+            reader.scan(scan.clone(), view)?;
+        } else {
+            break;
+        }
+    }
+    Ok(Page { cost: reader.cost.try_into().unwrap_or(u32::MAX), ..reader.page })
+}
+
+struct PageReader<'a> {
+    page: Page,
+    /// See [`Purpose::Names`].
+    pattern: Option<&'a [u8]>,
+    cost: u64,
+    cost_max: u64,
+}
+
+impl PageReader<'_> {
+    fn has_room(&self) -> bool {
+        self.cost < self.cost_max
+    }
+
+    fn scan(&mut self, mut rest: Scan, view: &dyn View) -> Result<(), ViewError> {
+        let is_left = |rest: &Scan| rest.start < rest.end && rest.bytes > 0;
+        while is_left(&rest) && self.has_room() {
+            self.scan_to_leap(&mut rest, view)?;
+        }
+        self.page.scans += 1;
+        self.page.rest = Some(rest).filter(is_left);
+        Ok(())
+    }
+
+    /// Reads adjacent records, and takes them and the sub-records that it leaps over from the scan.
+    fn scan_to_leap(&mut self, rest: &mut Scan, view: &dyn View) -> Result<(), ViewError> {
+        let Scan { start, end, is_backward, leaps, .. } = rest.clone();
+        let direction = if is_backward { Direction::Backward } else { Direction::Forward };
+        let mut edge = if is_backward { start.clone() } else { end.clone() };
+        let mut landing = None;
+        view.scan(&start..&end, direction, &mut |key, value| {
+            rest.bytes = rest.bytes.saturating_sub(self.take(key, value, rest.takes_stubs));
+            landing = leaps.then(|| leap(key, value, direction)).flatten();
+            if landing.is_none() && rest.bytes > 0 && self.has_room() {
+                return ControlFlow::Continue(());
+            }
+            edge = if is_backward { Bytes::copy_from_slice(key) } else { after(key) };
+            ControlFlow::Break(())
+        })?;
+        self.cost += record_bytes(&start, &end);
+        let next = landing.unwrap_or_else(|| edge.clone());
+        // For a list of names, sub-records do not exist.
+        let edge = if self.pattern.is_some() { next.clone() } else { edge };
+        match &mut self.page.bounds[..] {
+            [.., last] if !is_backward && *last == start => *last = edge,
+            _ => self.page.bounds.extend(if is_backward { [edge, end] } else { [start, edge] }),
+        }
+        if is_backward {
+            rest.end = next
+        } else {
+            rest.start = next
+        }
+        Ok(())
+    }
+
+    /// The stub of a head record, if that saves enough.
+    fn stub_of(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
+        let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
+        let (head, value) = record.split_at(decoded.encoded_len());
+        let is_long = match is_for_script {
+            true => decoded.kind == Kind::String && value.len() > SCRIPT_STRING_BYTES_MAX,
+            false => value.len() > TINY_VALUE_BYTES_MAX,
+        };
+        (is_long && value.len() <= Stub::VALUE_BYTES_MAX).then(|| {
+            self.cost += value.len() as u64 / 8;
+            Stub { head, value_bytes: value.len() }.encode()
+        })
+    }
+
+    /// Adds a record, as far as the draft needs it. Returns the bytes added.
+    fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
+        if let Some(pattern) = self.pattern
+            && let Ok(name) = key::decode(key)
+        {
+            self.cost += ((pattern.len() * name.key.len() + value.len()) / 8) as u64;
+            if !name.sub.is_empty() || (pattern != b"*" && !glob_matches(pattern, &name.key)) {
+                self.cost += record_bytes(&[], &[]);
+                return 0;
+            }
+            value = Head::decode(value).map_or(value, |head| &value[..head.encoded_len()]);
+        }
+        let stub = takes_stub.then(|| self.stub_of(key, value, false)).flatten();
+        let value = stub.as_deref().unwrap_or(value);
+        self.page.records.extend([key, value].map(Bytes::copy_from_slice));
+        self.cost += record_bytes(key, value);
+        record_bytes(key, value)
+    }
+}
+
+/// The first possible key behind this one.
+fn after(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+/// Where a walk over keys goes on behind this record, unless at the next one.
+fn leap(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
+    let head = key::head(key).ok()?;
+    let is_sub = head.len() < key.len();
+    match direction {
+        Direction::Backward => is_sub.then(|| after(head)),
+        Direction::Forward if is_sub || Head::decode(value).ok()?.generation.is_some() => {
+            key::prefix_successor(head).map(Bytes::from)
+        }
+        Direction::Forward => None,
+    }
+}

@@ -1,0 +1,275 @@
+//! [`Pages`]: answers the fetches of drafts for the ranges that this node leads.
+//!
+//! The loop answers from memory. Other threads read the disk, and pinned states.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use dstore_kv::{View, ViewError};
+use dstore_raft::Time;
+use dstore_range::eval::decided::Decided;
+use dstore_range::eval::ownership::Ownership;
+use dstore_range::eval::view::{IoMode, OverlayView};
+use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
+use dstore_storage::{Caching, Engine, RangeId, Reader};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, Scan, State};
+use dstore_transaction::messages::{Id, Subject};
+use dstore_wire::{NodeLimits, Now, planted};
+
+use super::{page_bytes, page_reader};
+use crate::evaluate::job::{JobDone, JobResult, job};
+use crate::evaluate::source::state_of;
+
+/// Fetches that are not answered yet, and pins. Further ones are refused.
+const FETCHES_MAX: usize = 16_384;
+
+/// Fetches on other threads at a time.
+const JOBS_MAX: usize = 8;
+
+/// With so many frozen views, no pin gets another. Each may keep a copy of the write buffer.
+const VIEWS_MAX: usize = 32;
+
+/// A pin ends after so many election timeouts without renewal.
+const PIN_TIMEOUTS: u32 = 3;
+
+/// An action for the node.
+#[derive(Debug)]
+pub(crate) enum Served {
+    /// Send this to the node of its subject.
+    Page(Page),
+    /// The same for the point of a backup. The range is as the page says until the node goes on.
+    Point(Page),
+    /// Run this job on another thread.
+    Job(Job<JobDone>),
+}
+
+/// The node's engine at one moment.
+struct PinnedView {
+    data: Box<dyn Reader + Send + Sync>,
+    /// The applied index of each range that it led.
+    applied: BTreeMap<RangeId, u64>,
+    _counted: Arc<()>,
+}
+
+/// One range in it.
+#[derive(Clone)]
+struct Pinned {
+    frozen: Arc<PinnedView>,
+    ownership: Arc<Ownership>,
+    state: State,
+    /// Empty if it is kept for later fetches.
+    decided: Decided,
+}
+
+/// What a fetch waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Awaits {
+    Turn,
+    Entries,
+    Thread,
+}
+
+/// Answers the fetches of drafts for the ranges that this node leads.
+pub(crate) struct Pages {
+    pool: NodePool,
+    limits: NodeLimits,
+    /// Each with the time of its arrival.
+    queue: VecDeque<(Fetch, Time)>,
+    /// So many of them are still to be tried in this turn.
+    due: usize,
+    /// Those in the queue and on other threads, by draft, range and number.
+    open: BTreeMap<((Id, RangeId), u64), Awaits>,
+    jobs: usize,
+    /// Each with the time of its last use.
+    pins: BTreeMap<(Id, RangeId), (Pinned, Time)>,
+    expires_at: Time,
+    latest: Weak<PinnedView>,
+    views: Arc<()>,
+}
+
+impl Pages {
+    /// Creates the one of a node.
+    pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> Pages {
+        let (queue, open, pins, expires_at, latest, views) = Default::default();
+        Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, pins, expires_at, latest, views }
+    }
+
+    /// Queues a fetch, unless it has an answer at once.
+    pub(crate) fn handle_fetch(&mut self, now: Time, fetch: Fetch) -> Option<Page> {
+        self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
+        let name = (name_of(fetch.subject), fetch.number);
+        match self.open.get(&name) {
+            // The range may lack a quorum, so this is no sign of progress.
+            Some(Awaits::Entries) => None,
+            Some(Awaits::Turn | Awaits::Thread) => Some(Page { is_pending: true, ..refusal(&fetch) }),
+            None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal(&fetch)),
+            None => {
+                self.open.insert(name, Awaits::Turn);
+                self.queue.push_back((fetch, now));
+                None
+            }
+        }
+    }
+
+    /// Renews or releases a pin.
+    pub(crate) fn handle_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
+        if is_needed {
+            self.pins.entry(name_of(subject)).and_modify(|(_, used_at)| *used_at = now);
+        } else {
+            self.pins.remove(&name_of(subject));
+        }
+    }
+
+    /// A job has read this page.
+    pub(crate) fn handle_read(&mut self, page: &Page) {
+        self.jobs -= 1;
+        self.open.remove(&(name_of(page.subject), page.number));
+    }
+
+    /// The ranges have ended their turn: [`Pages::poll`] tries each fetch once.
+    #[inline]
+    pub(crate) fn wake(&mut self, now: Time) {
+        self.due = self.queue.len();
+        if !self.pins.is_empty() && now >= self.expires_at {
+            self.expires_at = now + self.limits.election_timeout;
+            self.pins.retain(|_, (_, used_at)| now.since(*used_at) < self.limits.election_timeout * PIN_TIMEOUTS);
+        }
+    }
+
+    /// Time until [`Pages::poll`] has work.
+    #[inline]
+    pub(crate) fn poll_timeout(&self) -> Duration {
+        if self.due > 0 { Duration::ZERO } else { Duration::MAX }
+    }
+
+    /// Works on the fetches until there is an action.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    #[inline]
+    pub(crate) fn poll<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        ranges: impl Iterator<Item = &'a Range<E>> + Clone,
+    ) -> Result<Option<Served>, NodeError> {
+        while self.due > 0
+            && !self.pool.turn.is_spent()
+            && let Some((fetch, arrived)) = self.queue.pop_front()
+        {
+            self.due -= 1;
+            let name = (name_of(fetch.subject), fetch.number);
+            let is_cold = self.open.remove(&name) == Some(Awaits::Thread);
+            let led = ranges.clone().filter(|range| range.leads() && !range.is_being_replaced());
+            match self.serve(now, &fetch, is_cold, led)? {
+                Ok(served) => return Ok(Some(served)),
+                Err(Awaits::Entries) if now.mono.since(arrived) > self.limits.election_timeout => {
+                    return Ok(Some(Served::Page(refusal(&fetch))));
+                }
+                Err(awaits) => {
+                    self.open.insert(name, awaits);
+                    self.queue.push_back((fetch, arrived));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn serve<'a, E: Engine + 'a>(
+        &mut self,
+        now: Now,
+        fetch: &Fetch,
+        is_cold: bool,
+        led: impl Iterator<Item = &'a Range<E>> + Clone,
+    ) -> Result<Result<Served, Awaits>, NodeError> {
+        let (range, refused) = (fetch.subject.range, || Ok(Ok(Served::Page(refusal(fetch)))));
+        if (is_cold || fetch.pins) && self.jobs >= JOBS_MAX {
+            return Ok(Err(Awaits::Thread));
+        } else if let Some((pinned, _)) = self.pins.get(&name_of(fetch.subject)).filter(|_| fetch.pins).cloned() {
+            return if self.allows(fetch, &pinned.ownership) { Ok(Ok(self.job(fetch, pinned))) } else { refused() };
+        }
+        let Some(asked) = led.clone().find(|led| led.id() == range) else { return refused() };
+        let is_allowed =
+            |view: &AppliedView<'_, E>| self.allows(fetch, view.ownership) || planted!(view, FetchPastSpan);
+        let Some(AppliedView { ownership, applied, engine, .. }) = asked.applied_view(now).filter(is_allowed) else {
+            return refused();
+        };
+        let feed = if let Some(Purpose::Feed(prefix)) = &fetch.purpose { Some(prefix) } else { None };
+        let state = state_of(ownership, applied, feed);
+        if state.complete_to < fetch.at_least {
+            mark!(FetchWaits);
+            return Ok(Err(Awaits::Entries));
+        }
+        let decided = if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { Decided::default() };
+        if !fetch.pins {
+            let view = OverlayView::of_node(engine, IoMode::NonBlocking);
+            match read_page(fetch, &view, (state, ownership, &decided), page_bytes(&self.limits)) {
+                Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(Awaits::Thread)),
+                Err(ViewError::NotInMemory) => {}
+                page => {
+                    let (page, is_point) = (page?, fetch.purpose == Some(Purpose::Point(())));
+                    self.pool.turn.spend(page.cost.into());
+                    return Ok(Ok(if is_point { Served::Point(page) } else { Served::Page(page) }));
+                }
+            }
+        }
+        let frozen = match self.latest.upgrade().filter(|frozen| frozen.applied.get(&range) == Some(&state.index)) {
+            Some(frozen) => frozen,
+            // Waiting could be a deadlock: the draft may have pins on other nodes.
+            None if fetch.pins && Arc::strong_count(&self.views) > VIEWS_MAX => return refused(),
+            None => {
+                let walks = fetch.scans.iter().any(|scan| scan.leaps);
+                let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
+                let applied = led.map(|range| (range.id(), range.applied().position.index.0)).collect();
+                Arc::new(PinnedView { data, applied, _counted: self.views.clone() })
+            }
+        };
+        self.latest = Arc::downgrade(&frozen);
+        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided };
+        if fetch.pins {
+            mark!(StatePinned);
+            self.pins.insert(name_of(fetch.subject), (pinned.clone(), now.mono));
+        }
+        Ok(Ok(self.job(fetch, pinned)))
+    }
+
+    /// Whether the range has the span that a fetch assumes, and all that it asks for.
+    fn allows(&self, fetch: &Fetch, ownership: &Ownership) -> bool {
+        let spans = spans_of(fetch.subject.range, Some(ownership.shape()));
+        let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);
+        let pattern_bytes = if let Some(Purpose::Names(pattern)) = &fetch.purpose { pattern.len() } else { 0 };
+        (&ownership.span().start, &ownership.span().end) == (&fetch.start, &fetch.end)
+            && fetch.keys.iter().all(|key| spans.contain(key))
+            && fetch.scans.iter().all(is_own)
+            && pattern_bytes <= self.limits.commands.pattern_bytes_max
+    }
+
+    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided }: Pinned) -> Served {
+        let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
+        self.jobs += 1;
+        self.open.insert((name_of(fetch.subject), fetch.number), Awaits::Thread);
+        Served::Job(job(move || {
+            let view = OverlayView::of_node(&*frozen.data, IoMode::Blocking);
+            Ok(JobResult::Page(read_page(&fetch, &view, (state, &ownership, &decided), cost_max)?.into()))
+        }))
+    }
+}
+
+fn read_page(
+    fetch: &Fetch,
+    view: &dyn View,
+    (state, ownership, decided): (State, &Ownership, &Decided),
+    cost_max: u64,
+) -> Result<Page, ViewError> {
+    let page = page_reader::read(fetch, &decided.over(view), (state, &decided.undecided(ownership)), cost_max)?;
+    Ok(Page { after: decided.committed(), ..page })
+}
+
+fn name_of(subject: Subject) -> (Id, RangeId) {
+    (subject.id, subject.range)
+}
+
+fn refusal(fetch: &Fetch) -> Page {
+    Page { subject: fetch.subject, number: fetch.number, ..Page::default() }
+}

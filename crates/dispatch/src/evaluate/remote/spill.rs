@@ -1,0 +1,160 @@
+//! [`Spill`]: the scratch file of a long draft, for the fetched records that exceed its memory.
+//!
+//! A [`Layer`] is written in blocks, each a layer for adjacent keys. Memory keeps an index: a few percent of their size.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{fmt, io};
+
+use bytes::Bytes;
+use crc32c::crc32c;
+use dstore_kv::{Direction, ViewError};
+
+use super::layer::Layer;
+use dstore_range::{Scratch, ScratchFile};
+
+/// Each read of a record decodes a block of about this size.
+const BLOCK_BYTES: u64 = 8 << 10;
+
+/// The cache of decoded blocks is emptied at this size.
+const CACHE_BYTES_MAX: u64 = 4 << 20;
+
+/// More than any write or script may read.
+const FILE_BYTES_MAX: u64 = 16 << 30;
+
+/// Enough for some 40 million small records, which is more than they may read too.
+const INDEX_BYTES_MAX: usize = 128 << 20;
+
+/// See the [module](self). Clones share the file.
+#[derive(Clone, Default)]
+pub(super) struct Spill(Arc<Mutex<SpillFile>>);
+
+#[derive(Default)]
+struct SpillFile {
+    /// None until the first write.
+    file: Option<Box<dyn ScratchFile>>,
+    bytes: u64,
+    index_bytes: usize,
+    /// By offset.
+    cache: BTreeMap<u64, Arc<Layer>>,
+    cache_bytes: u64,
+}
+
+/// A layer in the file.
+#[derive(Debug)]
+pub(super) struct SpilledLayer {
+    spill: Spill,
+    /// See [`Layer::hull`].
+    hull: Range<Vec<u8>>,
+    /// Ascending.
+    blocks: Vec<BlockHandle>,
+    /// The memory of `blocks`.
+    index_bytes: usize,
+}
+
+#[derive(Debug)]
+struct BlockHandle {
+    start: Bytes,
+    offset: u64,
+    bytes: usize,
+    checksum: u32,
+    has_spans: bool,
+    /// One for each key. Layers of single records overlap, and most lack a given key.
+    fingerprints: Box<[u16]>,
+}
+
+impl Spill {
+    pub(super) fn write(&self, layer: Layer, scratch: &dyn Scratch) -> io::Result<SpilledLayer> {
+        let spill = &mut *self.lock();
+        let file = match &mut spill.file {
+            Some(file) => file,
+            none => none.insert(scratch.create()?),
+        };
+        let hull = layer.hull().map(|hull| hull.start.to_vec()..hull.end.to_vec()).unwrap_or_default();
+        let (mut blocks, index_bytes_before) = (Vec::new(), spill.index_bytes);
+        for (start, block) in layer.into_blocks(BLOCK_BYTES) {
+            let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
+            let (has_spans, stored, offset) = (block.hull().is_some(), block.encode(), spill.bytes);
+            spill.bytes += stored.len() as u64;
+            spill.index_bytes += size_of::<BlockHandle>() + start.len() + size_of_val(&*fingerprints);
+            if spill.bytes > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
+                return Err(io::ErrorKind::FileTooLarge.into());
+            }
+            file.append(&stored)?;
+            blocks.push(BlockHandle {
+                start,
+                offset,
+                bytes: stored.len(),
+                checksum: crc32c(&stored),
+                has_spans,
+                fingerprints,
+            });
+        }
+        blocks.reverse();
+        blocks.shrink_to_fit();
+        Ok(SpilledLayer { spill: self.clone(), hull, blocks, index_bytes: spill.index_bytes - index_bytes_before })
+    }
+
+    fn read(&self, block: &BlockHandle) -> Result<Arc<Layer>, ViewError> {
+        let spill = &mut *self.lock();
+        if let Some(layer) = spill.cache.get(&block.offset) {
+            return Ok(layer.clone());
+        } else if spill.cache_bytes >= CACHE_BYTES_MAX {
+            (spill.cache, spill.cache_bytes) = Default::default();
+        }
+        let (file, mut stored) = (spill.file.as_ref().expect("the block was written"), vec![0; block.bytes]);
+        file.read(block.offset, &mut stored).map_err(|error| ViewError::Unreadable(error.into()))?;
+        let layer = Some(Bytes::from(stored)).filter(|stored| crc32c(stored) == block.checksum).and_then(Layer::decode);
+        let layer = layer.ok_or_else(|| ViewError::Unreadable("a scratch file is damaged".into()))?;
+        spill.cache_bytes += layer.bytes();
+        Ok(spill.cache.entry(block.offset).or_insert(Arc::new(layer)).clone())
+    }
+
+    /// One job at a time uses the file, so this never waits.
+    fn lock(&self) -> MutexGuard<'_, SpillFile> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Spill {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Spill").finish_non_exhaustive()
+    }
+}
+
+impl SpilledLayer {
+    pub(super) fn index_bytes(&self) -> usize {
+        self.index_bytes
+    }
+
+    /// See [`Layer::get`].
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
+        match self.block_at(key, Direction::Forward) {
+            Some(block) if self.may_span(block, key) || block.fingerprints.contains(&fingerprint(key)) => {
+                Ok(self.spill.read(block)?.get(key))
+            }
+            _ => Ok(None),
+        }
+    }
+
+    /// The block in which a scan goes on from this key, if that may know more.
+    pub(super) fn block_to_scan(&self, key: &[u8], direction: Direction) -> Result<Option<Arc<Layer>>, ViewError> {
+        let block = self.block_at(key, direction).filter(|block| self.may_span(block, key));
+        block.map(|block| self.spill.read(block)).transpose()
+    }
+
+    fn block_at(&self, key: &[u8], direction: Direction) -> Option<&BlockHandle> {
+        let is_before =
+            |block: &BlockHandle| block.start < key || (block.start == key && direction == Direction::Forward);
+        self.blocks[..self.blocks.partition_point(is_before)].last()
+    }
+
+    fn may_span(&self, block: &BlockHandle, key: &[u8]) -> bool {
+        block.has_spans && (&self.hull.start[..]..=&self.hull.end[..]).contains(&key)
+    }
+}
+
+fn fingerprint(key: &[u8]) -> u16 {
+    crc32c(key) as u16
+}

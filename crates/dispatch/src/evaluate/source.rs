@@ -1,0 +1,167 @@
+//! [`Source`]: where a draft finds the keys of one span.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_range::eval::decided::Decided;
+use dstore_range::eval::ownership::{Barrier, Ownership};
+use dstore_range::{Applied, span_of};
+use dstore_storage::RangeId;
+use dstore_storage::layout::tag;
+use dstore_transaction::KeySet;
+use dstore_transaction::messages::Id;
+use dstore_transaction::messages::fetch::State;
+
+use super::remote::excerpt::Excerpt;
+
+/// See the [module](self).
+#[derive(Clone, Debug)]
+pub(crate) struct Source {
+    /// None if this node does not know the owner of the span at the moment.
+    range: Option<RangeId>,
+    /// Empty for a local replica, whose ownership has it.
+    span: Range<Bytes>,
+    location: Location,
+    /// For a batch and a local replica: the prepared parts that it need not wait for.
+    decided: Decided,
+}
+
+/// Where the records are.
+#[derive(Clone, Debug)]
+pub(crate) enum Location {
+    Local(Arc<Ownership>, Applied),
+    /// On other nodes.
+    Unfetched,
+    /// On other nodes, and some are here.
+    Fetched(Arc<Excerpt>),
+    /// On other nodes, but a fetch has failed or the range is unknown.
+    Unreachable,
+}
+
+impl Source {
+    pub(super) fn local(range: RangeId, ownership: Arc<Ownership>, applied: Applied, decided: Decided) -> Source {
+        Source { range: Some(range), span: Range::default(), location: Location::Local(ownership, applied), decided }
+    }
+
+    pub(super) fn remote(range: RangeId, span: Range<Bytes>) -> Source {
+        Source { range: Some(range), span, location: Location::Unfetched, decided: Decided::default() }
+    }
+
+    fn unknown(span: Range<Bytes>) -> Source {
+        Source { range: None, span, location: Location::Unreachable, decided: Decided::default() }
+    }
+
+    /// Makes it count as a range that does not answer.
+    pub(super) fn set_unreachable(&mut self) {
+        *self = Source { range: self.range, ..Source::unknown(self.span().clone()) };
+    }
+
+    pub(super) fn decided(&self) -> &Decided {
+        &self.decided
+    }
+
+    /// The committed parts whose changes it shows on top of its state.
+    pub(super) fn after(&self) -> Vec<Id> {
+        if let Location::Fetched(excerpt) = &self.location {
+            excerpt.after().to_vec()
+        } else {
+            self.decided.committed()
+        }
+    }
+
+    pub(super) fn range(&self) -> Option<RangeId> {
+        self.range
+    }
+
+    pub(super) fn span(&self) -> &Range<Bytes> {
+        if let Location::Local(ownership, _) = &self.location { ownership.span() } else { &self.span }
+    }
+
+    pub(super) fn location(&self) -> &Location {
+        &self.location
+    }
+
+    /// Takes the result of the fetches so far.
+    pub(super) fn set_location(&mut self, location: Location) {
+        self.location = location;
+    }
+
+    pub(super) fn is_local(&self) -> bool {
+        matches!(self.location, Location::Local(..))
+    }
+
+    /// The range, if it is remote and was not asked yet.
+    pub(super) fn unfetched(&self) -> Option<RangeId> {
+        self.range.filter(|_| matches!(self.location, Location::Unfetched))
+    }
+
+    /// Its applied state; zeros while that is not known.
+    #[inline]
+    pub(super) fn state(&self) -> State {
+        self.state_for(None)
+    }
+
+    /// The same for a draft that follows the feed of a data prefix.
+    #[inline]
+    pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
+        match &self.location {
+            Location::Local(ownership, applied) => state_of(ownership, *applied, feed),
+            Location::Fetched(excerpt) => excerpt.state(),
+            Location::Unfetched | Location::Unreachable => State::default(),
+        }
+    }
+
+    /// Whether a prepared part is known to write one of these keys. Adds those that are single keys to `found`.
+    pub(super) fn find_locked(&self, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
+        match &self.location {
+            Location::Local(ownership, _) => find_locked(&self.decided.undecided(ownership), reads, found),
+            Location::Fetched(excerpt) => find_locked(excerpt.locked(), reads, found),
+            Location::Unfetched | Location::Unreachable => false,
+        }
+    }
+}
+
+fn find_locked(locked: &impl Barrier, reads: &KeySet, found: &mut Vec<Bytes>) -> bool {
+    let before = found.len();
+    found.extend(reads.keys().filter(|key| locked.has(key)).cloned());
+    found.len() > before || reads.spans().iter().any(|span| locked.meets_span(&span.start, &span.end))
+}
+
+/// The state of a replica on this node.
+#[inline]
+pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&Bytes>) -> State {
+    let (stamp, shape) = (applied.stamp.as_u64(), ownership.shape());
+    let prepared = feed.and_then(|prefix| ownership.first_prepared_change(span_of(prefix)));
+    State {
+        index: applied.position.index.0,
+        stamp,
+        complete_to: prepared.map_or(stamp, |version| stamp.min(version - 1)),
+        generation: shape.generation,
+        inherited: shape.inherited().map(|range| range.0),
+        has_locks: !ownership.locked().is_empty(),
+    }
+}
+
+/// Sorts sources, and gives each user key exactly one. The news of splits and merges comes range by range, so their spans may overlap or
+/// leave gaps. The library must be among them.
+pub(super) fn tile(all: &mut Vec<Source>) {
+    // Of two ranges with one start, the earlier one was merged away.
+    all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
+    all.dedup_by(|a, b| a.span().start == b.span().start);
+    let (first, last) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
+    for at in (0..all.len()).rev() {
+        let start = (&all[at].span().start).min(&last);
+        let end = at.checked_sub(1).map_or(&first, |before| &all[before].span().end);
+        if end < start {
+            all.insert(at, Source::unknown(end.clone()..start.clone()));
+        } else if end > start {
+            // After a split its leader has this span. After a merge it refuses the fetch.
+            let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
+            all[at - 1] = match before.range {
+                Some(range) if !before.is_local() => Source::remote(range, span),
+                _ => Source::unknown(span),
+            };
+        }
+    }
+}

@@ -1,0 +1,470 @@
+//! [`Sources`]: one applied state of each range. A batch is evaluated over them, and cut into a part for each range.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_cache::Cached;
+use dstore_kv::{Change, Cursors, Meter, Mode, Need, Outcome, View, ViewError, Visitor};
+use dstore_range::eval::overflow::WorkMemory;
+use dstore_range::eval::ownership::{is_of_code, is_of_script};
+use dstore_range::eval::read_set::{Granularity, Recorder};
+use dstore_range::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
+use dstore_range::eval::staged::NewRecords;
+use dstore_range::eval::{Evaluator, Settings, conclude_calls, done_of};
+use dstore_range::{AppliedView, LIBRARY_RANGE, encode_request_record, encoded_for, library_span, why_too_long};
+use dstore_resp::Group;
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::{Stamp, key, tag};
+use dstore_storage::{Direction, Engine, RangeId};
+use dstore_transaction::messages::batch::Guest;
+use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
+use dstore_transaction::{KeySet, Locks, Member, Waiters};
+use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
+use prost::Message as _;
+
+use super::data::AllData;
+use super::feeds::{self, MergedFeeds};
+use super::job::Evaluated;
+use super::point;
+use super::remote::fetches::Fetches;
+use super::source::{Source, tile};
+use crate::cache::RangeCache;
+use crate::commit::Coordinator;
+use crate::draft::{Draft, DraftRequest, Drafted, Members, Regroup, asks_for_point};
+use crate::evaluate::misses::Misses;
+
+pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
+
+/// See the [module](self).
+#[derive(Clone)]
+pub(super) struct Sources {
+    /// In the order of their keys, without a gap. The library is the last.
+    pub(super) all: Vec<Source>,
+    /// Whether all are replicas on this node.
+    pub(super) are_local: bool,
+    /// Whether they are, and none shows more than the node's engine.
+    pub(super) are_plain: bool,
+    /// Set for a batch.
+    pub(super) members: Option<Arc<Members>>,
+    /// Set for a guest that runs alone: its home, and itself.
+    guest: Option<(RangeId, Member)>,
+    /// The clients that are blocked at its home, by data key.
+    pub(super) waiters: BTreeMap<Bytes, Waiters>,
+    /// A scan that misses also asks so many further ranges.
+    pub(super) ranges_ahead: usize,
+    pub(super) settings: Arc<Settings>,
+    basis: Basis,
+    pub(super) has_holds: bool,
+    /// The ranges that a change of the library may leave out.
+    skipped: Vec<RangeId>,
+    #[cfg(feature = "planted")]
+    pub(super) planted: Option<dstore_wire::Planted>,
+}
+
+impl Sources {
+    /// The sources as they are now, and their engine. None while the node lacks the library.
+    pub(super) fn of<'a, E: Engine + 'a>(
+        now: Now,
+        ranges: impl Iterator<Item = &'a dstore_range::Range<E>>,
+        cache: &RangeCache,
+        coordinator: &Coordinator,
+        request: &DraftRequest,
+        passed: u64,
+    ) -> Option<(Sources, &'a Cached<E>)> {
+        let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
+        let remote = cache
+            .states()
+            .filter(|(range, state)| state.applied.is_none() && *range != LIBRARY_RANGE && is_of_users(&state.span));
+        let mut all = Vec::from_iter(remote.map(|(range, state)| Source::remote(range, state.span.clone())));
+        let (remote_count, mut library, mut latest) = (all.len(), None, passed);
+        let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
+        for local in ranges {
+            let range = local.id();
+            if let Some(view @ AppliedView { ownership, applied, .. }) = local.applied_view(now)
+                && all[..remote_count].binary_search_by_key(&Some(range), Source::range).is_err()
+                && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
+            {
+                let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
+                all.push(Source::local(range, ownership.clone(), applied, decided.unwrap_or_default()));
+                if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
+                    waiters = super::waiters::of_batch(local, ownership.span(), &members.all, coordinator);
+                }
+                latest = latest.max(applied.stamp.as_u64());
+                library = library.or((range == LIBRARY_RANGE).then_some(view));
+            }
+        }
+        let library = library?;
+        tile(&mut all);
+        // A range without a leader would leave a whole batch in doubt. So the members that need it must leave.
+        let is_leaderless =
+            |it: &&mut Source| it.range().is_some_and(|range| range != LIBRARY_RANGE && cache.leader(range).is_none());
+        if members.is_some() && !planted!(library, BatchPastLeaderless) {
+            all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
+        }
+        all.iter_mut()
+            .filter(|it| !it.is_local() && it.range().is_some_and(|range| cache.route(range).is_down))
+            .for_each(Source::set_unreachable);
+
+        let date_ms = request.date_ms.unwrap_or(library.date_ms).min(Stamp::MS_MAX);
+        let stamp = Stamp::next(latest, date_ms).as_u64();
+        let mut settings = library.settings.clone();
+        let known = Room::of(&settings.state);
+        let room = known.join(&request.room);
+        if room != known {
+            room.apply_to(&mut Arc::make_mut(&mut settings).state);
+        }
+        let basis = Basis { stamp, date_ms, library_version: library.library_version, room, ..Basis::default() };
+        let sources = Sources {
+            are_local: all.iter().all(Source::is_local),
+            are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
+            members,
+            guest: request.guest.clone(),
+            waiters,
+            all,
+            ranges_ahead: 0,
+            settings,
+            basis,
+            has_holds: request.date_ms.is_some(),
+            skipped: cache.down().filter(|_| coordinator.may_skip_ranges()).collect(),
+            #[cfg(feature = "planted")]
+            planted: library.planted,
+        };
+        Some((sources, library.engine))
+    }
+
+    /// Adds what a draft has fetched. Its stamp is above those of the fetched states too.
+    pub(super) fn with_fetched(mut self, request: &DraftRequest, fetches: &Fetches) -> Sources {
+        if !self.are_local {
+            self.ranges_ahead = fetches.fill(request, &mut self.all);
+            let latest = self.all.iter().map(|source| source.state().stamp).max().unwrap_or(0);
+            self.basis.stamp = self.basis.stamp.max(Stamp::next(latest, self.basis.date_ms).as_u64());
+        }
+        self
+    }
+
+    /// The remote ranges of [`DraftRequest::at_least`] that were not asked yet.
+    pub(super) fn unasked(&self, request: &DraftRequest) -> Misses {
+        let mut misses = Misses::default();
+        for source in &self.all {
+            if let Some(range) = source.unfetched().filter(|range| request.at_least.contains_key(range)) {
+                misses.add_range(range, source.span());
+            }
+        }
+        misses
+    }
+
+    /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves an evaluation.
+    pub(super) fn named_misses(&self, request: &DraftRequest) -> Misses {
+        let mut misses = Misses::default();
+        for command in request.batches().flat_map(Batch::commands) {
+            // Only its evaluation shows what a script needs.
+            let takes_stub =
+                command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
+            for key in command.data_keys() {
+                if let Some(source) = self.owner(&key).map(|at| &self.all[at])
+                    && let Some(range) = source.unfetched()
+                {
+                    misses.add_range(range, source.span());
+                    misses.add_key(range, &key, takes_stub);
+                }
+            }
+        }
+        misses
+    }
+
+    pub(super) fn basis(&self) -> &Basis {
+        &self.basis
+    }
+
+    pub(super) fn limits(&self) -> &NodeLimits {
+        &self.settings.limits
+    }
+
+    /// Evaluates a batch over the data of these sources. If the meter runs out in its last try, the reply is an error.
+    pub(super) fn evaluate<'a>(
+        &'a self,
+        batch: &Batch,
+        data: &AllData<'a>,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+        is_last_try: &dyn Fn() -> bool,
+    ) -> Result<Evaluated, ViewError> {
+        let drafted = match &self.members {
+            Some(members) => self.draft_batch(members, data, cursors, meter),
+            None if asks_for_point(batch) => Ok(point::draft(self, data)),
+            None => self.draft(&batch.items[0], data, cursors, meter, is_last_try),
+        };
+        data.judge(drafted, meter.spent())
+    }
+
+    fn draft<'a>(
+        &'a self,
+        first: &Item,
+        all_data: &AllData<'a>,
+        cursors: &mut Cursors,
+        meter: &Meter<'_>,
+        is_last_try: &dyn Fn() -> bool,
+    ) -> Result<Drafted, ViewError> {
+        if let Some(refusal) = self.settings.has_no_room(&first.work) {
+            return Ok(Drafted::Refused(refusal));
+        }
+        let data = &MergedFeeds::new(all_data, self, &first.work);
+        let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.basis.stamp));
+        let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
+        let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
+        evaluator.finds_misses = true;
+        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = self.within_limits(
+            evaluator.unchecked(&first.work, &view, mode),
+            &first.work,
+            all_data.memory(),
+            is_last_try,
+        )?;
+        let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
+        let (ends, read, changes_library) = (view.ends(), view.finish(), changes.iter().any(needs_library_version));
+        let basis = Basis {
+            versions: versions_used,
+            expires_at_ms: read.first_deadline_ms(),
+            // No change may appear behind a version that KV.WATCH has returned.
+            needs_time: needs_time || !data.spans().is_empty(),
+            shows_versions: meter.shown_version() >= self.basis.stamp,
+            is_staged: !staged.is_empty(),
+            changes_library,
+            ..self.basis.clone()
+        };
+        let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
+        let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
+        let messages = messages.into_iter().map(Into::into).collect();
+        let mut draft =
+            Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ends, ..Draft::default() });
+        if draft.feed.is_some() {
+            return Ok(Drafted::Done(draft));
+        }
+        let mut reads = read.into_keys();
+        data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
+        let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
+        let skipped =
+            if self.skipped.is_empty() || removes_code(&changes, all_data)? { &[][..] } else { &self.skipped };
+        let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
+        for (source, (locks, _)) in self.all.iter().zip(&mut shares).filter(|_| changes_library) {
+            if source.range().is_none_or(|range| !skipped.contains(&range)) || *locks != Locks::default() {
+                locks.writes = KeySet::everything();
+            }
+        }
+        if let Some((home, member)) = guest {
+            let Some(home) = self.place_of(*home) else { return Ok(Drafted::Unavailable) };
+            shares[home].1.guests.extend(guest_of(member, &draft.done));
+        }
+        self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
+        draft.staged = basis.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
+        Ok(self.with_parts(draft, shares, &basis, all.is_needed(), all_data))
+    }
+
+    /// Adds a part for each share that is not empty.
+    pub(super) fn with_parts<'a>(
+        &'a self,
+        mut draft: Box<Draft>,
+        shares: Vec<(Locks, Part)>,
+        basis: &Basis,
+        needs_library: bool,
+        data: &AllData<'a>,
+    ) -> Drafted {
+        for (source, (mut locks, part)) in self.all.iter().zip(shares) {
+            if source.range() == Some(LIBRARY_RANGE) {
+                // It is locked as a whole. Mostly the other parts can confirm its version instead.
+                let whole = |is_needed: bool| if is_needed { library_span().into() } else { KeySet::default() };
+                let writes = !part.changes.is_empty();
+                locks =
+                    Locks { reads: whole(writes || needs_library || draft.parts.is_empty()), writes: whole(writes) };
+                if basis.changes_library {
+                    locks.writes = KeySet::everything();
+                }
+            }
+            if locks != Locks::default() || !part.guests.is_empty() {
+                let Some(range) = data.need_state(source) else { continue };
+                if source.find_locked(&locks.reads, &mut draft.locked_keys) {
+                    draft.locked_ranges.push(range);
+                }
+                let (since, after) = (source.state().stamp, source.after());
+                if !after.is_empty() {
+                    mark!(DraftAfterBatch);
+                }
+                let part = Part { basis: basis.clone(), since, after, locks: (&locks).into(), ..part };
+                if part.encoded_len() > self.limits().entry_bytes_max {
+                    return if basis.is_batch {
+                        Drafted::Regroup(Regroup::TooMany)
+                    } else {
+                        refusal(CHANGES_TOO_LARGE)
+                    };
+                }
+                draft.parts.insert(range, (locks, part));
+            }
+        }
+        Drafted::Done(draft)
+    }
+
+    /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
+    fn within_limits(
+        &self,
+        outcome: Result<Outcome, ViewError>,
+        work: &Work,
+        memory: Option<&WorkMemory>,
+        is_last_try: &dyn Fn() -> bool,
+    ) -> Result<(Outcome, NewRecords), ViewError> {
+        let outcome = outcome.and_then(|mut outcome| {
+            let staged = NewRecords::take_from(&mut outcome, Stamp::from_u64(self.basis.stamp), self.limits(), memory)?;
+            Ok((outcome, staged))
+        });
+        let why = match &outcome {
+            Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
+            Ok((outcome, _))
+                if outcome.changes.iter().map(Change::bytes_len).sum::<usize>() > self.limits().entry_bytes_max =>
+            {
+                CHANGES_TOO_LARGE
+            }
+            _ => return outcome,
+        };
+        Ok((Outcome::unchanged(nothing_done(why)), NewRecords::default()))
+    }
+
+    /// The place of the source that has a record.
+    pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
+        let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
+        (self.all.get(at)?.span().start <= data_key).then_some(at)
+    }
+
+    /// The place of a range's source.
+    pub(super) fn place_of(&self, range: RangeId) -> Option<usize> {
+        self.all.iter().position(|source| source.range() == Some(range))
+    }
+
+    /// The keys and changes of each source. None if no range owns a change.
+    pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
+        let spans = || self.all.iter().map(Source::span);
+        let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
+        for change in changes {
+            if let Some(prefix) = feeds::kept_by(&change) {
+                let covered = spans().zip(&mut shares).filter(|(span, _)| dstore_range::covers(&prefix, span));
+                covered.for_each(|(_, (_, part))| part.feeds.push(prefix.clone()));
+                continue;
+            }
+            if let Change::Key { key, .. } | Change::Sub { key, .. } = &change {
+                let (locks, part) = &mut shares[self.owner(key)?];
+                locks.writes.add(key);
+                part.changes.push(change.into());
+                continue;
+            }
+            let mut emptied = KeySet::default();
+            emptied.add_change(&change);
+            for (keys, (locks, part)) in
+                spans().map(|span| emptied.within(span)).zip(&mut shares).filter(|(keys, _)| !keys.is_empty())
+            {
+                locks.writes.join(&keys);
+                part.changes.push(change.clone().into());
+            }
+        }
+        Some(shares)
+    }
+
+    /// Adds the watched keys of each source. None if no range owns one.
+    fn share_watched(&self, work: &Work, shares: &mut [(Locks, Part)]) -> Option<()> {
+        let watched: Vec<_> = match work {
+            Work::One(_) => Vec::new(),
+            Work::Watch { db, keys } => keys.iter().map(|name| (*db, name, None)).collect(),
+            Work::Block { watched, .. } => watched.iter().map(|key| (key.db, &key.key, Some(key.version))).collect(),
+        };
+        for (db, name, version) in watched {
+            shares[self.owner(&key::encode_buf(db, name))?].1.watched.push(WatchedKey {
+                db: db.into(),
+                name: name.clone(),
+                version,
+            });
+        }
+        Some(())
+    }
+}
+
+/// What the part of a home says about a member with these results; none unless that is a guest.
+pub(super) fn guest_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<Guest> {
+    let (batch, ticket) = (&request.batch, (*ticket)?);
+    let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));
+    Some(Guest { origin: request.origin, ticket, end: batch.first + batch.items.len() as u64, record })
+}
+
+/// The result of work that exceeds a limit.
+pub(super) fn refusal(why: &str) -> Drafted {
+    Drafted::Refused(Done::Reply(nothing_done(why)))
+}
+
+/// Whether changes flush databases, and all of these are empty. Flushes come first among them.
+fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
+    let mut keys = None;
+    for change in changes {
+        let Change::Emptied { db } = change else { break };
+        for db in db.map_or(0..=DATABASES - 1, |db| db..=db) {
+            *keys.get_or_insert(0) |= view.key_count(db)?;
+        }
+    }
+    Ok(keys == Some(0))
+}
+
+/// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
+pub(super) fn needs_library_version(change: &Change) -> bool {
+    let Change::Sub { key, record } = change else { return false };
+    let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
+    key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
+}
+
+/// Whether changes flush the scripts, or remove or replace a function. A range that missed this would go on running the old code.
+fn removes_code(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
+    for change in changes.iter().filter(|change| needs_library_version(change)) {
+        if let Change::Sub { key, record } = change
+            && is_of_code(key)
+            && (record.is_none() || view.get(key)?.is_some())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// A view that watches the reads of the library.
+pub(super) struct LibraryUse<'a> {
+    data: &'a dyn View,
+    /// Whether something was read that the version of the library does not cover.
+    needs_library: Cell<bool>,
+}
+
+impl<'a> LibraryUse<'a> {
+    pub(super) fn new(data: &'a dyn View) -> LibraryUse<'a> {
+        LibraryUse { data, needs_library: Cell::new(false) }
+    }
+
+    /// Whether the draft needs a part in the library.
+    pub(super) fn is_needed(&self) -> bool {
+        self.needs_library.get()
+    }
+}
+
+impl View for LibraryUse<'_> {
+    fn announce(&self, need: Need) {
+        self.data.announce(need);
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.data.get(key)?;
+        self.needs_library.update(|needs| needs || (found.is_none() && is_of_code(key)));
+        Ok(found)
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.needs_library.update(|needs| needs || is_of_code(span.start));
+        self.data.scan(span, direction, visit)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.data.key_count(db)
+    }
+}

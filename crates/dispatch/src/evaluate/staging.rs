@@ -1,0 +1,41 @@
+//! Cuts a large collection or string that a draft creates into portions, which its range logs before the Prepare.
+
+use dstore_kv::{Change, ViewError};
+use dstore_range::eval::overflow::WorkMemory;
+use dstore_range::eval::staged::NewRecords;
+use dstore_transaction::Locks;
+use dstore_transaction::messages::Part;
+
+use super::sources::{HAVE_ALL_KEYS, Sources};
+use crate::draft::Staged;
+
+impl Sources {
+    /// Cuts new records into portions, and adds their keys and their number to the share of each source.
+    pub(super) fn stage(
+        &self,
+        records: NewRecords,
+        memory: Option<&WorkMemory>,
+        shares: &mut [(Locks, Part)],
+    ) -> Result<Staged, ViewError> {
+        let mut owned = vec![NewRecords::default(); shares.len()];
+        // The shares have the heads of these already.
+        for name in records.spilled {
+            owned[self.owner(&name).expect(HAVE_ALL_KEYS)].spilled.push(name);
+        }
+        for change in records.changes {
+            let Change::Sub { key, .. } = &change else { unreachable!("only sub-records have generations") };
+            let at = self.owner(key).expect(HAVE_ALL_KEYS);
+            shares[at].0.writes.add(key);
+            owned[at].changes.push(change);
+        }
+        let mut staged = Staged::default();
+        // A draft without holds only tells which it needs.
+        for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_holds) {
+            for portion in records.into_portions(self.limits(), memory)? {
+                staged.portions.extend(source.range().map(|range| (range, portion)));
+                part.portions += 1;
+            }
+        }
+        Ok(staged)
+    }
+}

@@ -1,0 +1,40 @@
+//! Finds the blocked clients that a batch may have to serve.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_range::{Range, destination};
+use dstore_storage::Engine;
+use dstore_transaction::messages::Subject;
+use dstore_transaction::{Member, Waiters};
+use dstore_wire::Command;
+
+use crate::commit::Coordinator;
+
+/// The clients that are blocked on the keys of a batch at its home, by data key. For a key outside the home's span, these are the home's guests.
+pub(super) fn of_batch(
+    home: &Range<impl Engine>,
+    span: &std::ops::Range<Bytes>,
+    members: &[Member],
+    coordinator: &Coordinator,
+) -> BTreeMap<Bytes, Waiters> {
+    let mut all = BTreeMap::new();
+    if !home.has_blocked_clients().is_some_and(|has_own| has_own || coordinator.has_blocked_guests(home.id())) {
+        return all;
+    }
+    let guest = |subject: Subject| {
+        coordinator.waiter(home.id(), subject.name).filter(|_| subject.id.node == coordinator.node())
+    };
+    let writing = members.iter().flat_map(|member| member.request.batch.commands()).filter(|it| it.spec.writes());
+    let mut keys = Vec::from_iter(writing.flat_map(Command::data_keys));
+    while let Some(key) = keys.pop() {
+        if all.contains_key(&key[..]) {
+            continue;
+        }
+        let is_own = span.start[..] <= key[..] && key[..] < span.end[..];
+        let waiters = if is_own { home.waiters(&key, guest) } else { coordinator.waiters(home.id(), &key) };
+        keys.extend(waiters.iter().flat_map(|it| &it.first).filter_map(|it| destination(&it.member.request.batch)));
+        all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
+    }
+    all
+}

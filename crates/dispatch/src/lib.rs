@@ -1,0 +1,43 @@
+//! Everything between a session and the ranges, sans-IO.
+//!
+//! ```text
+//!  a session's work ──> send ──> one range has all its keys ───────────────────────> that range's leader
+//!                        └─────> commit <──> evaluate ── Prepare, Validate, Read ──> the leaders of its ranges
+//! ```
+//!
+//! The gateway gives each session's work to the [`Dispatcher`], and gets its results in order. Read that first, then [`Sender`].
+//! `docs/internals/transactions.md` explains the protocol. Each module uses only those below it:
+//!
+//! | module | job |
+//! |---|---|
+//! | `dispatcher` | connects the others with the leaders of ranges, here and on other nodes |
+//! | `send` | cuts a session's work into sub-batches and sends each exactly once: retries, deadlines, large answers |
+//! | `evaluate` | evaluates work over this node's replicas and over records fetched from other nodes |
+//! | `commit` | the coordinator: batches, locks, Prepare, Finish and recovery |
+//! | `divide` | divides a read among ranges by the command table, and merges the replies |
+//! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
+
+/// Records that a marked place was reached. Expands to nothing without the feature `marks`.
+macro_rules! mark {
+    ($name:ident) => {
+        #[cfg(feature = "marks")]
+        crate::marks::Mark::$name.reach();
+    };
+}
+
+mod cache;
+mod commit;
+mod dispatcher;
+mod divide;
+mod draft;
+mod evaluate;
+#[cfg(feature = "marks")]
+pub mod marks;
+mod send;
+mod status;
+
+pub use cache::{RangeCache, Route};
+pub use dispatcher::{Dispatcher, Event, LocalRanges, Output};
+pub use evaluate::job::JobDone;
+pub use send::{Finished, LaneOutcome, Notice, Sender, Watches};
+pub use status::{OpenTransaction, TransactionCounts};

@@ -1,0 +1,84 @@
+//! [`Closed`]: the closed connections that leaders may still have request records or blocked commands of.
+
+use std::collections::BTreeMap;
+
+use dstore_storage::RangeId;
+use dstore_wire::LaneId;
+use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
+
+use super::{Notice, Sender, Target};
+
+/// So many are kept for ranges without a leader, in equal shares. The records of further ones stay until this node restarts.
+const MISSED_MAX: usize = 1 << 20;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct Closed {
+    pub(super) new: Vec<LaneId>,
+    /// Whether one of the new ones was blocked: leaders must learn quickly that it takes no more data.
+    pub(super) is_urgent: bool,
+    /// Those that each range has missed while it had no leader.
+    missed: BTreeMap<RangeId, Vec<LaneId>>,
+}
+
+impl Sender {
+    /// Tells the leaders which connections are closed. A range without a leader is told when it has one again.
+    pub fn send_forgets(&mut self) {
+        let Closed { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
+        let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids());
+        // Any range may have inherited the records of one that is gone.
+        new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
+        for &range in ranges {
+            let mut missed = missed.remove(&range).unwrap_or_default();
+            let Some((leader, term)) = self.router.ranges.route(range).leader else {
+                missed.extend(new.iter().take((MISSED_MAX / ranges.len()).saturating_sub(missed.len())));
+                self.closed.missed.insert(range, missed);
+                continue;
+            };
+            for closed in missed.chunks(FORGET_MAX).chain(new.chunks(FORGET_MAX)) {
+                let forget = Forget {
+                    range: range.0,
+                    term: term.0,
+                    epoch,
+                    incarnation,
+                    connections: closed.iter().map(|lane| lane.encode()).collect(),
+                };
+                if leader == self.node {
+                    self.out.notify(Target::Range(range), Notice::Forget(forget));
+                } else {
+                    self.out.send(leader, FORGET.number, &forget);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_raft::Time;
+    use dstore_storage::Term;
+
+    use super::*;
+    use crate::cache::Route;
+    use crate::send::Sent;
+
+    #[test]
+    fn a_range_without_a_leader_causes_no_repetition_and_a_bounded_backlog() {
+        let (mut sender, now) = (crate::send::tests::sender(), Time::default());
+        let led = Route { leader: Some((dstore_raft::NodeId(0), Term(1))), ..Route::default() };
+        sender.ranges_mut().learn(RangeId(3), (&"m".into(), &"".into()), 1);
+        sender.set_route(now, RangeId(1), led);
+        let close = |sender: &mut Sender, count: usize| {
+            let mut told = [0, 0];
+            sender.closed.new.extend((0..count as u64).map(LaneId::decode));
+            sender.send_forgets();
+            while let Some(Sent::Notice(Target::Range(range), Notice::Forget(forget))) = sender.poll_output() {
+                told[usize::from(range == RangeId(3))] += forget.connections.len();
+            }
+            told
+        };
+        assert_eq!([MISSED_MAX / 2, 7].map(|count| close(&mut sender, count)), [[MISSED_MAX / 2, 0], [7, 0]]);
+        sender.set_route(now, RangeId(3), led);
+        assert_eq!([1, 1].map(|count| close(&mut sender, count)), [[1, MISSED_MAX / 2 + 1], [1, 1]]);
+    }
+}

@@ -1,0 +1,129 @@
+//! When and how a part is given up.
+//!
+//! A part fails `request_timeout` after the last sign of progress, and at once if its range is down. The sender names its slow parts to their leader, which names those
+//! that it works on. Each side gives a part up when the other falls silent.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use dstore_raft::{NodeId, Time};
+use dstore_resp::Reply;
+use dstore_wire::messages::{AWAITED, Awaited};
+use dstore_wire::{Done, SessionLane, planted};
+
+use super::queue::Place;
+use super::{Finished, Sender, Target, parts, send_unblock};
+
+/// The leader is asked about a part after this long without a sign of progress, or after a quarter of a shorter timeout.
+const ASK_INTERVAL: Duration = Duration::from_millis(250);
+
+impl Sender {
+    /// Asks the leaders about slow parts. Returns the sessions whose part is past its deadline, for [`Sender::time_out`].
+    pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
+        let interval = ASK_INTERVAL.min(self.timeout / 4);
+        self.router.homes.expire(now);
+        let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
+        for (id, part) in parts(&mut self.queues) {
+            // It is lost at a leader that pauses or changes.
+            send_unblock((self.node, id), part, &self.router.ranges, &mut self.out);
+            let Target::Range(range) = part.target else {
+                // The coordinator has its own deadlines, and knows which range is silent.
+                if part.place == Place::Here {
+                    part.deadline = part.deadline.max(now + self.timeout);
+                }
+                continue;
+            };
+            let is_slow = part.deadline.since(now) + interval <= self.timeout;
+            let leader = match part.place {
+                Place::Here if is_slow => self.node,
+                Place::Sent { leader, .. } if is_slow => leader,
+                Place::Kept(answer) => NodeId(answer.node),
+                Place::Here | Place::Sent { .. } | Place::Held => continue,
+            };
+            if now.since(part.asked_at) >= interval {
+                part.asked_at = now;
+                slow.entry((leader, range)).or_default().push(id.id().encode());
+            }
+        }
+        for ((leader, range), mut connections) in slow {
+            connections.sort_unstable();
+            let awaited = Awaited { range: range.0, incarnation: self.incarnation.0, connections };
+            if leader == self.node {
+                self.prolong(now, &working_on(&awaited));
+            } else {
+                self.out.send(leader, AWAITED.number, &awaited);
+            }
+        }
+        parts(&mut self.queues).filter(|(_, part)| part.deadline <= now).map(|(id, _)| id).collect()
+    }
+
+    /// A leader works on the parts of these connections: their timeouts begin again.
+    pub fn prolong(&mut self, now: Time, working: &Awaited) {
+        for (id, part) in parts(&mut self.queues) {
+            if working.incarnation == self.incarnation.0 && working.connections.binary_search(&id.id().encode()).is_ok()
+            {
+                mark!(BatchProlonged);
+                part.deadline = part.deadline.max(now + self.timeout);
+            }
+        }
+    }
+
+    /// Ends a part that is past its deadline.
+    pub fn time_out(&mut self, now: Time, id: SessionLane) -> Option<Finished> {
+        // The requests behind it may be for a healthy range. They get a timeout of their own.
+        let (target, queue) = (self.part(id)?.target, self.queues.get_mut(id)?);
+        let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.router.target_of(&next.work) != target);
+        if is_for_other && self.router.ranges.leaders().any(|(other, _)| Target::Range(other) != target) {
+            queue.answered = now;
+        }
+        let (part, timeout_ms) = (self.part(id)?, self.timeout.as_millis());
+        let under_way = part.place != Place::Held && part.batch.writes();
+        if (under_way || part.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
+            mark!(BatchToldUncertain);
+            let text = format!(
+                "UNCERTAIN whether the command was executed is unknown: no answer within {timeout_ms} ms; the \
+                 connection closes"
+            );
+            self.give_up(id, &text, true)
+        } else {
+            mark!(BatchToldNotExecuted);
+            let nodes = match target {
+                Target::Range(range) if self.ranges().ids().len() > 1 => format!("range {range}"),
+                _ => "nodes".to_owned(),
+            };
+            let text = format!("NOQUORUM not executed: no quorum of {nodes} answered within {timeout_ms} ms");
+            self.give_up(id, &text, false)
+        }
+    }
+
+    /// Gives up the next part whose range is down, or whose outcome can never be known.
+    pub fn pop_failed(&mut self, now: Time) -> Option<Finished> {
+        while let Some(id) = self.retries.hopeless.pop_front() {
+            if self.part(id).is_some_and(|part| part.deadline == Time::default()) {
+                return self.time_out(now, id);
+            }
+        }
+        loop {
+            let id = self.retries.in_doubt.pop_front()?;
+            mark!(BatchInDoubtAtOnce);
+            let text = "UNCERTAIN whether the command was executed is unknown, or it was and its reply is lost; \
+                        the connection closes";
+            if let Some(finished) = self.give_up(id, text, true) {
+                return Some(finished);
+            }
+        }
+    }
+
+    pub(super) fn give_up_unreadable(&mut self, id: SessionLane, why: &str) -> Option<Finished> {
+        self.give_up(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
+    }
+
+    /// Ends a part with an error: for each item, or only for the first if the connection closes.
+    pub(super) fn give_up(&mut self, id: SessionLane, text: &str, is_uncertain: bool) -> Option<Finished> {
+        let uses_numbers = !planted!(self, ReuseNumbers);
+        let part = self.update(id, |queue| queue.abandon(uses_numbers))?;
+        self.leave(id, &part);
+        let outcomes = vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { part.batch.items.len() }];
+        Some(Finished { lane: id, batch: part.batch, outcomes, is_uncertain })
+    }
+}

@@ -1,0 +1,116 @@
+//! [`Fetches`]: the [large answers](dstore_wire::large_answer) that the sender fetches from leaders, chunk by chunk.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use dstore_raft::{NodeId, Time};
+use dstore_rpc::Status;
+use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
+use dstore_wire::{Claim, Executed, Refused, SessionLane, bytes_of, planted};
+use prost::Message as _;
+
+use super::queue::{Part, Place};
+use super::{Finished, Sender};
+
+/// Chunks on their way at a time. More would fill the connection to the leader, which then refuses answers.
+const RUNNING_MAX: usize = 4;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct Fetches {
+    /// Answers that wait for memory, or for their turn.
+    waiting: Vec<Fetching>,
+    /// By the token of the call for the next chunk.
+    running: BTreeMap<u64, Fetching>,
+}
+
+/// An answer, and the chunks of it that have arrived.
+pub(super) struct Fetching {
+    lane: SessionLane,
+    answer: KeptAnswer,
+    executed: Executed,
+    claim: Claim,
+    pieces: VecDeque<Bytes>,
+    fetched_bytes: usize,
+    total_bytes: usize,
+}
+
+impl Fetches {
+    /// A leader keeps the answer to a session's part.
+    pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
+        let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
+        self.waiting.push(Fetching { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
+    }
+
+    pub(super) fn is_any_waiting(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Removes the fetch that a call belongs to.
+    pub(super) fn take_running(&mut self, token: u64) -> Option<Fetching> {
+        self.running.remove(&token)
+    }
+}
+
+impl Sender {
+    /// Goes on with the fetches that wait. Returns the parts that this completes.
+    #[inline]
+    pub fn resume_fetches(&mut self, now: Time) -> Vec<Finished> {
+        let mut finished = Vec::new();
+        if self.fetches.is_any_waiting() {
+            for fetching in std::mem::take(&mut self.fetches.waiting) {
+                finished.extend(self.fetch(now, fetching));
+            }
+        }
+        finished
+    }
+
+    /// Asks for the next chunk if there is memory for the answer, or completes the part.
+    fn fetch(&mut self, now: Time, fetching: Fetching) -> Option<Finished> {
+        let (timeout, answer) = (self.timeout, fetching.answer);
+        let Some(part) = self.part_of(&fetching) else {
+            self.out.send(NodeId(answer.node), DISCARD.number, &answer);
+            return None;
+        };
+        // The call times out first, so that there is time left to send the part again.
+        part.deadline = now + 2 * timeout;
+        if self.fetches.running.len() >= RUNNING_MAX || !fetching.claim.hold(fetching.total_bytes) {
+            mark!(FetchWaitsForMemory);
+            self.fetches.waiting.push(fetching);
+        } else if fetching.fetched_bytes < fetching.total_bytes {
+            let fetch = Fetch { answer, offset: fetching.fetched_bytes as u64 };
+            self.fetches.running.insert(self.out.call(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
+        } else {
+            return self.take_answer(now, fetching.lane, fetching.executed.done_with(fetching.pieces));
+        }
+        None
+    }
+
+    /// The call for a chunk has ended. An empty chunk means that the leader no longer has the answer.
+    pub(super) fn handle_fetched(
+        &mut self,
+        now: Time,
+        mut fetching: Fetching,
+        result: Result<Bytes, Status>,
+    ) -> Option<Finished> {
+        let chunk = result.ok().and_then(|body| Fetched::decode(body).ok()).unwrap_or_default();
+        if let bytes @ 1.. = bytes_of(&chunk.pieces) {
+            fetching.fetched_bytes += bytes;
+            fetching.pieces.extend(chunk.pieces);
+            return self.fetch(now, fetching);
+        }
+        mark!(AnswerNotFetched);
+        self.out.send(NodeId(fetching.answer.node), DISCARD.number, &fetching.answer);
+        let first = self.part_of(&fetching)?.batch.first;
+        if planted!(self, CallUnfetchedNotExecuted) {
+            return self.give_up(fetching.lane, "NOQUORUM not executed", false);
+        }
+        self.take_back(now, fetching.lane, first, Refused::Lost);
+        None
+    }
+
+    /// The part that waits for an answer, unless it was given up.
+    fn part_of(&mut self, fetching: &Fetching) -> Option<&mut Part> {
+        self.queues.get_mut(fetching.lane)?.part_mut().filter(|part| part.place == Place::Kept(fetching.answer))
+    }
+}

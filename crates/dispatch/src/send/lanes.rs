@@ -1,0 +1,193 @@
+//! *Order by key* (KV.ORDER): a session's commands for different ranges travel at the same time, in *lanes*.
+//!
+//! ```text
+//!  Queue ── a wave ──> lane of range A ──> outcomes ──┐
+//!                 └──> lane of range B ──> outcomes ──┴──> in the order of the requests
+//! ```
+//!
+//! Each lane has a [`Queue`], and at the ranges its own numbers and
+//! request record. So a merge, which keeps one record for each lane, loses none that is needed.
+//!
+//! Invariants: a wave is dealt out by one range cache, so the commands for a key share a lane. Nothing else of the session is in flight during a wave.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use dstore_raft::Time;
+use dstore_wire::{Batch, Done, LaneId, PerSession, SessionId, SessionLane};
+
+use super::queue::{Queue, Watches};
+use super::{Finished, Sender};
+
+/// Further ranges share lanes. Each lane may keep the replies of one batch.
+const LANES_MAX: usize = 32;
+
+/// The queues of all sessions and of their lanes.
+#[derive(Debug, Default)]
+pub(super) struct Queues {
+    /// The queue of each session's first lane.
+    pub(super) own: PerSession<Queue>,
+    lanes: PerSession<Lanes>,
+    /// The setting `order-by-key`.
+    by_key_users: String,
+}
+
+/// The lanes of one session. They last as long as it does, since their numbers must not begin again.
+#[derive(Debug, Default)]
+struct Lanes {
+    all: BTreeMap<u8, Lane>,
+    /// The lane of each unanswered item of the wave, in the order of the requests.
+    wave: VecDeque<u8>,
+}
+
+#[derive(Debug, Default)]
+struct Lane {
+    queue: Queue,
+    /// Outcomes that wait for those of other lanes. The lane cuts no part meanwhile.
+    answered: VecDeque<LaneOutcome>,
+}
+
+/// The outcome of one item of a lane.
+#[derive(Debug)]
+pub struct LaneOutcome {
+    /// The batch of the item.
+    pub batch: Arc<Batch>,
+    /// The item's place in the batch.
+    pub at: usize,
+    /// The item's result.
+    pub outcome: Done,
+    /// See [`Finished::is_uncertain`].
+    pub is_uncertain: bool,
+}
+
+impl Queues {
+    #[inline]
+    pub(super) fn get(&self, id: SessionLane) -> Option<&Queue> {
+        match id.number() {
+            0 => self.own.get(id.session()),
+            number => Some(&self.lanes.get(id.session())?.all.get(&number)?.queue),
+        }
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, id: SessionLane) -> Option<&mut Queue> {
+        match id.number() {
+            0 => self.own.get_mut(id.session()),
+            _ => Some(&mut lane_mut(&mut self.lanes, id)?.queue),
+        }
+    }
+
+    #[inline]
+    pub(super) fn get_or_default(&mut self, id: SessionLane) -> &mut Queue {
+        match id.number() {
+            0 => self.own.get_or_default(id.session()),
+            _ => &mut lane_mut(&mut self.lanes, id).expect("only a wave makes lanes").queue,
+        }
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (SessionLane, &mut Queue)> {
+        let lanes = self.lanes.iter_mut().flat_map(|(id, lanes)| {
+            lanes.all.iter_mut().map(move |(number, lane)| (id.lane(*number), &mut lane.queue))
+        });
+        self.own.iter_mut().map(|(id, queue)| (id.first_lane(), queue)).chain(lanes)
+    }
+
+    /// Drops the outcomes of a session's wave. Returns its lanes, whose work must be dropped too.
+    pub(super) fn end_wave(&mut self, id: SessionId) -> Vec<SessionLane> {
+        let Some(lanes) = self.lanes.get_mut(id) else { return Vec::new() };
+        lanes.wave.clear();
+        lanes.all.values_mut().for_each(|lane| lane.answered.clear());
+        lanes.all.keys().map(|number| id.lane(*number)).collect()
+    }
+
+    /// Removes a session. Returns its lanes that other nodes may have records of.
+    pub(super) fn remove(&mut self, id: SessionId) -> impl Iterator<Item = LaneId> + use<> {
+        let lanes = self.lanes.remove(id).into_iter().flat_map(|lanes| lanes.all);
+        let all = self.own.remove(id).map(|queue| (0, queue)).into_iter().chain(lanes.map(|(n, lane)| (n, lane.queue)));
+        all.filter(|(_, queue)| queue.has_remote_state).map(move |(number, _)| id.lane(number).id())
+    }
+
+    /// Whether a session has items in its lanes.
+    pub(super) fn has_wave(&self, id: SessionId) -> bool {
+        self.lanes.get(id).is_some_and(|lanes| !lanes.wave.is_empty())
+    }
+}
+
+#[cold]
+fn lane_mut(lanes: &mut PerSession<Lanes>, id: SessionLane) -> Option<&mut Lane> {
+    lanes.get_mut(id.session())?.all.get_mut(&id.number())
+}
+
+impl Sender {
+    /// Sets whether a session's further commands keep their order only for each key; none to follow the default of its user.
+    pub fn order_by_key(&mut self, id: SessionId, is_on: Option<bool>) {
+        let queue = self.queues.own.get_or_default(id);
+        queue.has_own_order = is_on.is_some();
+        queue.order_by_key(is_on.unwrap_or(false));
+    }
+
+    /// Takes in the setting `order-by-key`, once a second.
+    pub fn set_default_order(&mut self, users: &str) {
+        if self.queues.by_key_users != users {
+            users.clone_into(&mut self.queues.by_key_users);
+            self.queues.own.iter_mut().filter(|(_, it)| !it.has_own_order).for_each(|(_, it)| it.order_by_key(false));
+        }
+    }
+
+    /// Gives a session the order of its user, unless it has chosen one.
+    #[inline]
+    pub fn follow_default_order(&mut self, id: SessionId, user: &[u8]) {
+        if !self.queues.by_key_users.is_empty() {
+            let is_on = self.queues.by_key_users.split(' ').any(|name| name == "*" || name.as_bytes() == user);
+            Some(self.queues.own.get_or_default(id))
+                .filter(|it| !it.has_own_order)
+                .into_iter()
+                .for_each(|it| it.order_by_key(is_on));
+        }
+    }
+
+    /// [`Sender::cut`] for a session that has asked for order by key. It returns one lane with a new part; the others are due as retries.
+    pub(super) fn cut_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+        let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
+        // The keyspace events of a connection stay in order, and each leader sends its own.
+        if lanes.wave.is_empty() && !self.fences.events.is_any() {
+            for at in queue.next_wave(&self.router) {
+                let number = (1 + at % LANES_MAX) as u8;
+                queue.deal(&mut lanes.all.entry(number).or_default().queue);
+                lanes.wave.push_back(number);
+            }
+        }
+        if lanes.wave.is_empty() {
+            return queue.cut(&self.router, self.timeout, watches).then_some(id.first_lane());
+        }
+        let mut cut = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
+            (answered.is_empty() && queue.cut(&self.router, self.timeout, watches)).then_some(id.lane(*number))
+        });
+        let first = cut.next();
+        self.retries.due.extend(cut);
+        first
+    }
+
+    /// Keeps the outcomes of a lane's part for [`Sender::pop_answered`].
+    pub fn keep_answered(&mut self, Finished { lane, batch, outcomes, is_uncertain }: Finished) {
+        let Some(lane) = lane_mut(&mut self.queues.lanes, lane) else { return };
+        let answered = |(at, outcome)| LaneOutcome { batch: batch.clone(), at, outcome, is_uncertain };
+        lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
+    }
+
+    /// The outcome of the first item of a session's wave, if it is there.
+    pub fn pop_answered(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
+        let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
+        let lane = lanes.all.get_mut(lanes.wave.front()?)?;
+        let answered = lane.answered.pop_front()?;
+        lanes.wave.pop_front();
+        (queue.answered, lane.queue.answered) = (now, now);
+        Some(answered)
+    }
+
+    /// Memory of the replies that wait in a session's lanes.
+    pub fn answered_bytes(&self, id: SessionId) -> usize {
+        let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
+        lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()
+    }
+}

@@ -1,0 +1,71 @@
+//! What leaves the sender for leaders.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_raft::NodeId;
+use dstore_wire::messages::Forget;
+use dstore_wire::{LaneId, Origin, ReplyBudget};
+
+use super::router::Target;
+
+/// What a node tells a leader about its clients.
+#[derive(Debug)]
+pub enum Notice {
+    /// No client waits any more for the work of this connection.
+    Leave(Origin),
+    /// End a client's wait early.
+    Unblock {
+        /// The lane of its blocking command.
+        lane: LaneId,
+        /// Whether the reply is an error.
+        with_error: bool,
+    },
+    /// Delete the request records of closed connections.
+    Forget(Forget),
+}
+
+#[derive(Debug)]
+pub(crate) enum Sent {
+    /// A one-way message to a peer.
+    Message { to: NodeId, method: u32, body: Bytes },
+    /// A call to a peer.
+    Call { to: NodeId, token: u64, method: u32, body: Bytes, timeout: Duration },
+    /// A notice to a receiver on this node.
+    Notice(Target, Notice),
+}
+
+/// The outputs that the dispatcher has not taken yet.
+pub(super) struct Outputs {
+    pub(super) queue: VecDeque<Sent>,
+    pub(super) budget: ReplyBudget,
+    last_token: u64,
+}
+
+impl Outputs {
+    pub(super) fn new(budget: ReplyBudget) -> Outputs {
+        Outputs { queue: VecDeque::new(), budget, last_token: 0 }
+    }
+
+    pub(super) fn notify(&mut self, target: Target, notice: Notice) {
+        self.queue.push_back(Sent::Notice(target, notice));
+    }
+
+    pub(super) fn send(&mut self, to: NodeId, method: u32, message: &impl prost::Message) {
+        self.queue.push_back(Sent::Message { to, method, body: message.encode_to_vec().into() });
+    }
+
+    /// Returns the token of the call.
+    pub(super) fn call(&mut self, to: NodeId, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
+        self.last_token += 1;
+        self.queue.push_back(Sent::Call {
+            to,
+            token: self.last_token,
+            method,
+            body: request.encode_to_vec().into(),
+            timeout,
+        });
+        self.last_token
+    }
+}

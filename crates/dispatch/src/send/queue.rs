@@ -1,0 +1,416 @@
+//! [`Queue`]: cuts a session's work into [`Part`]s, by the [`Router`].
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::Wait;
+use dstore_raft::{NodeId, Time};
+use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::{RangeId, Term};
+use dstore_wire::large_answer::KeptAnswer;
+use dstore_wire::{Batch, Command, Done, Hint, Item, Watched, Way, Work, array_of};
+
+use super::fences::LastSender;
+use super::router::{Router, Target};
+
+/// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+const BATCH_ITEMS_MAX: usize = 1024;
+
+/// The keys that a session watches, each with the number of the MULTI that checks it.
+pub type Watches = Vec<(u64, Watched)>;
+
+/// The items of a session that are in flight to one range.
+#[derive(Debug)]
+pub(super) struct Part {
+    /// It stays with this receiver until its outcome is known, even if the map changes.
+    pub(super) target: Target,
+    pub(super) way: Way,
+    pub(super) batch: Arc<Batch>,
+    pub(super) place: Place,
+    /// The client gets an error at this time if there is no outcome.
+    pub(super) deadline: Time,
+    /// When its leader was last asked about it.
+    pub(super) asked_at: Time,
+    /// Whether a leader that never answered may have executed it.
+    pub(super) maybe_executed: bool,
+    /// The range and the highest term to which it was sent. An earlier leader would not know that it has run.
+    pub(super) sent_to: Option<(RangeId, Term)>,
+    /// Whether it writes and was sent to another node, which may have a request record.
+    pub(super) is_recorded: bool,
+    /// Whether it needs the leader because a follower could not answer it.
+    pub(super) needs_leader: bool,
+    /// CLIENT UNBLOCK has ended its wait; with an error, if true.
+    pub(super) unblocked: Option<bool>,
+    /// The home that the hint with its last refusal has named.
+    contended: Option<RangeId>,
+    bytes: usize,
+    /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
+    xread: Option<Box<Item>>,
+}
+
+impl Part {
+    /// Takes in what comes with its refusal.
+    pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
+        if hint.has_waited && self.batch.waiting_command().is_some() {
+            let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
+            self.batch = Arc::new(Batch { first: self.batch.first, items });
+        }
+        let Some(data_key) = &hint.contended else { return };
+        self.contended = Some(hint.home.map_or_else(|| router.ranges.range_at(data_key), RangeId));
+        match hint.home {
+            Some(home) => router.homes.note_awaited(now, data_key, RangeId(home)),
+            None => {
+                let ranges = Vec::from_iter(self.batch.data_keys().map(|key| router.ranges.range_at(&key)));
+                router.homes.note_conflict(now, data_key, ranges, hint.is_crowded);
+            }
+        }
+    }
+}
+
+/// The location of a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    /// Held: no leader is known.
+    Held,
+    /// At a range on this node.
+    Here,
+    /// At the leader of a term on another node.
+    Sent { token: u64, leader: NodeId, term: Term },
+    /// Executed. Another node keeps the answer until it is fetched.
+    Kept(KeptAnswer),
+}
+
+/// The work of one session. One part is in flight at a time, so its commands take effect in order.
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    /// Items that are in no part yet. A block has the number of the transaction whose watched keys it checks.
+    unsent: VecDeque<(Item, Option<u64>)>,
+    part: Option<Part>,
+    /// Bytes of the arguments in both.
+    bytes: usize,
+    /// The number of the last item that was finished or given up.
+    last_number: u64,
+    /// The items up to this number go to their own ranges: one may have a record of them, or they have left a batch across ranges.
+    by_runs_until: u64,
+    /// When the last part finished: the timeout of the items behind it starts then.
+    pub(super) answered: Time,
+    /// The items behind this number keep their order only for each key. None if the session has never asked for that.
+    by_key_behind: Option<u64>,
+    /// Whether it has sent KV.ORDER.
+    pub(super) has_own_order: bool,
+    /// Whether a leader on another node may have a request record or a blocked command of this session.
+    pub(super) has_remote_state: bool,
+    pub(super) last_sender: LastSender,
+}
+
+impl Queue {
+    pub(super) fn push(&mut self, item: Item, transaction: Option<u64>, bytes: usize) {
+        self.bytes += bytes;
+        self.unsent.push_back((item, transaction));
+    }
+
+    pub(super) fn unsent(&self) -> &VecDeque<(Item, Option<u64>)> {
+        &self.unsent
+    }
+
+    pub(super) fn part(&self) -> Option<&Part> {
+        self.part.as_ref()
+    }
+
+    pub(super) fn part_mut(&mut self) -> Option<&mut Part> {
+        self.part.as_mut()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn can_cut(&self) -> bool {
+        self.part.is_none() && !self.unsent.is_empty()
+    }
+
+    /// Sets the order of the items that are pushed from now on.
+    pub(super) fn order_by_key(&mut self, is_on: bool) {
+        let waiting = self.unsent.len() + self.part.as_ref().map_or(0, |part| part.batch.items.len());
+        self.by_key_behind = match is_on {
+            true => Some(self.by_key_behind.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
+            false => self.by_key_behind.and(Some(u64::MAX)),
+        };
+    }
+
+    pub(super) fn may_have_lanes(&self) -> bool {
+        self.by_key_behind.is_some()
+    }
+
+    /// The next items that may go in parallel, each as the place of its range in the range cache. Empty unless they concern several ranges.
+    pub(super) fn next_wave(&self, router: &Router) -> Vec<usize> {
+        // A range may have a record of the items up to `by_runs_until`, which it would not find for a lane.
+        let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
+        if router.ranges.ids().len() == 1 || self.part.is_some() || self.last_number < behind {
+            return Vec::new();
+        }
+        let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
+        let places: Vec<usize> =
+            works.take_while(|work| names_all_keys(work)).map_while(|work| router.place_of(work)).collect();
+        if places.iter().all(|at| *at == places[0]) { Vec::new() } else { places }
+    }
+
+    /// Moves the next item to a lane.
+    pub(super) fn deal(&mut self, lane: &mut Queue) {
+        let (item, _) = self.unsent.pop_front().expect("it is in the wave");
+        let bytes = item.work.bytes();
+        (self.bytes, self.last_number, lane.answered) = (self.bytes - bytes, self.last_number + 1, self.answered);
+        lane.push(item, None, bytes);
+    }
+
+    /// Cuts the next part: the longest run of items for one range that may travel together. False if there is no work, or
+    /// a part in flight.
+    pub(super) fn cut(&mut self, router: &Router, timeout: Duration, watches: &mut Watches) -> bool {
+        let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
+        let (start, joined) = (first.arrived.max(self.answered), self.joined_items(router, watches));
+        let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
+        let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
+        let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
+        while let Some((Item { work, .. }, transaction)) = self.unsent.front() {
+            let more = work.bytes();
+            let wait = wait_of(work);
+            let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
+            // The versions for a transaction must be known before it is sent.
+            let needs_versions = has_watch && transaction.is_some();
+            let is_apart =
+                || if target == Target::Coordinator { items.len() >= joined } else { router.target_of(work) != target };
+            if !items.is_empty() && (is_full || needs_versions || wait.is_some() || is_apart()) {
+                break;
+            }
+            let Some((mut item, transaction)) = self.unsent.pop_front() else { break };
+            bytes += more;
+            has_watch |= matches!(item.work, Work::Watch { .. });
+            if let (Work::Block { watched, .. }, Some(number)) = (&mut item.work, transaction) {
+                *watched = watches.extract_if(.., |(of, _)| *of == number).map(|(_, key)| key).collect();
+                if items.is_empty() && matches!(target, Target::Range(own) if router.watches_elsewhere(&item.work, own))
+                {
+                    target = Target::Coordinator;
+                }
+            }
+            items.push(item);
+            if let Some(wait) = wait {
+                // A blocking command travels alone. Its own timeout starts when the requests before it are answered.
+                (items[0].arrived, deadline) = (start, deadline + wait);
+                xread = ask_last_ids(&mut items[0]);
+                break;
+            }
+        }
+        self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
+        let batch = Arc::new(Batch { first: self.last_number + 1, items });
+        let home = if target == Target::Coordinator { router.home_of_new(&batch) } else { None };
+        self.part = Some(Part {
+            target: home.map_or(target, Target::Range),
+            way: if home.is_some() { Way::ToHome } else { Way::Direct },
+            batch,
+            place: Place::Held,
+            deadline,
+            asked_at: Time::default(),
+            maybe_executed: false,
+            is_recorded: false,
+            needs_leader: false,
+            unblocked: None,
+            contended: None,
+            sent_to: None,
+            bytes,
+            xread,
+        });
+        true
+    }
+
+    /// How many of the next items join a batch across ranges, only to keep their order; 0 if they go run by run.
+    #[inline]
+    fn joined_items(&self, router: &Router, watches: &Watches) -> usize {
+        if router.ranges.ids().len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
+            return 0;
+        }
+        let unwatched = self
+            .unsent
+            .iter()
+            .take_while(|(_, of)| of.is_none_or(|number| watches.iter().all(|(of, _)| *of != number)));
+        router.joined(unwatched.map(|(item, _)| item))
+    }
+
+    /// The part in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
+        let Some(part) = self.part.take() else { return };
+        let (items, rest) = part.batch.items.split_at(1);
+        rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
+        // After a split, the map names another range.
+        let is_new =
+            |target: &Target| *target != Target::Coordinator && (*target != part.target || part.way == Way::ToHome);
+        let target = Some(router.target_of(&items[0].work)).filter(is_new);
+        // A blocking command whose keys were parted joins the others at their home.
+        let is_parted = part.way == Way::Direct
+            && part.batch.taker().is_some()
+            && router.target_of(&items[0].work) == Target::Coordinator;
+        let home =
+            is_parted.then(|| router.home_of_new(&part.batch)).flatten().map(|home| (Target::Range(home), Way::ToHome));
+        let (target, way) =
+            target.map(|target| (target, Way::Direct)).or(home).unwrap_or((Target::Coordinator, Way::Returned));
+        self.part = Some(Part {
+            target,
+            way,
+            batch: Arc::new(Batch { first: part.batch.first, items: items.to_vec() }),
+            place: Place::Held,
+            deadline: part.deadline.max(now + timeout),
+            maybe_executed: false,
+            is_recorded: false,
+            bytes: part.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
+            ..part
+        });
+    }
+
+    /// The part in flight has [met a conflict](dstore_wire::Refused::Contended), and goes to the home of that key.
+    pub(super) fn send_home(&mut self, router: &Router) {
+        let Some(part) = &mut self.part else { return };
+        let home = router.home_of(&part.batch, part.contended.take());
+        (part.target, part.way) =
+            home.map_or((Target::Coordinator, Way::Returned), |home| (Target::Range(home), Way::ToHome));
+        (part.place, part.maybe_executed, part.is_recorded) = (Place::Held, false, false);
+    }
+
+    /// The part that begins with number `first` has outcomes for its first items; the others are queued again. Returns
+    /// the items that the outcomes answer.
+    pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
+        let Part { mut batch, bytes, xread, .. } = self.part.take_if(|part| part.batch.first == first)?;
+        assert!((1..=batch.items.len()).contains(&outcomes.len()), "{} outcomes", outcomes.len());
+        self.last_number += outcomes.len() as u64;
+        self.bytes -= bytes;
+        batch.items[outcomes.len()..].iter().rev().for_each(|item| self.requeue(item.clone()));
+        if let Some(mut item) = xread {
+            if let (Some(ids), Work::One(command)) = (ids_of(&outcomes[0]), &mut item.work) {
+                command.args = dstore_kv::with_last_ids(command.spec, &command.args, ids);
+                self.requeue(*item);
+                outcomes.clear();
+                return Some(batch);
+            }
+            // The error of the lookup is the reply.
+            batch = Arc::new(Batch { first, items: vec![*item] });
+        }
+        self.answered = now;
+        Some(batch)
+    }
+
+    pub(super) fn requeue(&mut self, item: Item) {
+        self.bytes += item.work.bytes();
+        self.unsent.push_front((item, None));
+    }
+
+    /// Gives up the part in flight. Its numbers must be used up, so that a late outcome is not taken for the next part's.
+    pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<Part> {
+        let part = self.part.take()?;
+        self.bytes -= part.bytes;
+        self.last_number += if uses_numbers { part.batch.items.len() as u64 } else { 0 };
+        Some(part)
+    }
+
+    /// Drops all work. Returns the part that was in flight.
+    pub(super) fn clear(&mut self) -> Option<Part> {
+        self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
+        self.abandon(true)
+    }
+}
+
+/// How long a blocking command waits for data. An invalid one fails at once.
+fn wait_of(work: &Work) -> Option<Duration> {
+    let Work::One(command) = work else { return None };
+    command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
+}
+
+/// Whether it is a single command that does not block, and whose arguments show all its keys.
+fn names_all_keys(work: &Work) -> bool {
+    // Only the replicas of the key's range know the answer to these.
+    let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
+    matches!(work, Work::One(command) if !command.may_wait() && command.names_all_keys() && !asks_for_uses(command.spec.id))
+}
+
+/// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent
+/// to another leader, where `$` would mean a later entry.
+///
+/// ```text
+///  XREAD BLOCK 0 STREAMS key $ ── KV.LASTID key ──> 7-0 ──> XREAD BLOCK 0 STREAMS key 7-0 ──> waits
+/// ```
+fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
+    let Work::One(command) = &item.work else { return None };
+    let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
+    let question =
+        Command { spec: CommandSpec::of(CommandId::KvLastId), args, db: command.db, user: None, caller: None };
+    Some(Box::new(Item { work: std::mem::replace(&mut item.work, Work::One(question)), ..*item }))
+}
+
+/// The ids from the range; none if it returned an error.
+fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
+    let Done::Reply(reply) = outcome else { return None };
+    array_of(reply)?.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use dstore_storage::layout::key;
+
+    use super::*;
+
+    pub(crate) fn item(line: &'static str) -> Item {
+        let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
+        Item {
+            work: Work::One(command),
+            version: Default::default(),
+            no_touch: false,
+            tracks: Default::default(),
+            has_waited: false,
+            arrived: Time::default(),
+        }
+    }
+
+    /// Stands for the coordinator.
+    const ACROSS: u64 = 0;
+
+    /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.
+    fn parts(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
+        let mut router = Router { ranges: crate::cache::RangeCache::new(RangeId(1)), homes: Default::default() };
+        let (mut queue, mut parts) = (Queue::default(), Vec::new());
+        for (range, name) in [(2, b"h"), (3, b"p")] {
+            router.ranges.learn(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
+        }
+        lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
+        while queue.cut(&router, Duration::ZERO, &mut Watches::default()) {
+            assert!(!queue.can_cut(), "one part at a time");
+            let Part { target, batch, .. } = queue.part().unwrap();
+            let (first, len) = (batch.first, batch.items.len());
+            parts.push((if let Target::Range(range) = target { range.0 } else { ACROSS }, first, len));
+            queue.complete(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
+        }
+        assert_eq!(queue.bytes(), 0);
+        parts
+    }
+
+    #[test]
+    fn a_pipeline_is_cut_where_its_range_changes() {
+        let lines = ["SET a 1", "GET g", "GET h", "DBSIZE", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
+        let across = [4, 5, 6].map(|first| (ACROSS, first, 1));
+        assert_eq!(parts(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
+    }
+
+    #[test]
+    fn a_pipeline_of_many_runs_is_one_transaction_but_only_once() {
+        let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
+        assert_eq!(parts(&lines, 9), [(ACROSS, 1, 4)]);
+        assert_eq!(parts(&lines, 1), [(ACROSS, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
+        assert_eq!(parts(&["GET a", "MGET a z"], 9), [(ACROSS, 1, 2)]);
+    }
+
+    #[test]
+    fn unanswered_items_keep_their_numbers_and_a_blocking_command_travels_alone() {
+        let lines = ["GET a", "GET a", "GET a", "BLPOP a 0", "GET a"];
+        assert_eq!(parts(&lines, 2), [(1, 1, 3), (1, 3, 1), (1, 4, 1), (1, 5, 1)]);
+    }
+}

@@ -1,0 +1,128 @@
+//! [`Router`]: chooses the range, the home or the coordinator that gets a piece of work.
+
+use bytes::Bytes;
+use dstore_kv::Wait;
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+use dstore_storage::layout::key;
+use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
+
+use super::homes::Homes;
+use crate::cache::RangeCache;
+
+/// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
+const JOINING_RUNS_MIN: usize = 3;
+
+/// The receiver of a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    /// The leader of a range, on any node.
+    Range(RangeId),
+    /// This node's coordinator. It takes the work that no single range can do.
+    Coordinator,
+}
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct Router {
+    pub(super) ranges: RangeCache,
+    pub(super) homes: Homes,
+}
+
+impl Router {
+    /// The range that has all keys that a piece of work names; else the coordinator. A command without keys may concern any range.
+    #[inline]
+    pub(super) fn target_of(&self, work: &Work) -> Target {
+        if let [only] = self.ranges.ids()[..] {
+            Target::Range(only)
+        } else {
+            self.owner_of(work).map_or(Target::Coordinator, Target::Range)
+        }
+    }
+
+    /// How many of these items of a pipeline are better off in a batch across ranges than run by run; may be 0.
+    pub(super) fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
+        let (mut count, mut runs, mut last) = (0, 0, None);
+        for place in joining(items).map(|item| self.place_of(&item.work)) {
+            // An item that needs several ranges would be a transaction anyway.
+            runs += if place.is_none() { 2 } else { usize::from(place != last) };
+            (count, last) = (count + 1, place);
+        }
+        if runs >= JOINING_RUNS_MIN { count } else { 0 }
+    }
+
+    /// Whether it is a MULTI that watches a key outside of this range.
+    pub(super) fn watches_elsewhere(&self, work: &Work, range: RangeId) -> bool {
+        matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.range_at(&key::encode_buf(it.db, &it.key)) != range))
+    }
+
+    /// The home of new work across ranges, if it has one.
+    #[inline(never)]
+    pub(super) fn home_of_new(&self, batch: &Batch) -> Option<RangeId> {
+        if let Some(taker) = batch.taker() {
+            // All workers of the same queues wait in one place. Each push can then serve one without asking other nodes.
+            let names = Wait::of(taker.spec, &taker.args)?.keys;
+            let home = names.iter().map(|name| self.ranges.range_at(&key::encode_buf(taker.db, name))).min();
+            return home.filter(|home| !self.ranges.route(*home).is_down);
+        }
+
+        self.home_of(batch, None)
+    }
+
+    /// A batch is sent to a home. Remembers the keys that it writes or may wait for.
+    #[inline(never)]
+    pub(super) fn note_guest(&mut self, now: Time, batch: &Batch, home: RangeId) {
+        self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
+        if let Some(taker) = batch.taker()
+            && let Some(wait) = Wait::of(taker.spec, &taker.args)
+        {
+            wait.keys.iter().for_each(|name| self.homes.note_requested(now, &key::encode_buf(taker.db, name), home));
+        }
+    }
+
+    /// The home for work across ranges, if it has one with a leader. Of several, the lowest range wins.
+    pub(super) fn home_of(&self, batch: &Batch, contended: Option<RangeId>) -> Option<RangeId> {
+        let writes = batch.writes();
+        let home_for = |data_key: &[u8]| {
+            let of_writes = self.homes.of_requested(data_key).or_else(|| self.homes.of_awaited(data_key));
+            of_writes.filter(|_| writes).or_else(|| self.homes.is_hot(data_key).then(|| self.ranges.range_at(data_key)))
+        };
+        let keys = || (!self.homes.is_empty()).then(|| batch.data_keys()).into_iter().flatten();
+        // All nodes find the same home for a hot key, but only some may find the ranges crowded.
+        let crowded = || keys().filter(|_| writes).find_map(|key| self.homes.of_crowded(self.ranges.range_at(&key)));
+        let homes = keys().filter_map(|key| home_for(&key)).min().or_else(crowded).into_iter().chain(contended);
+        let may_join = || batch.may_join() || batch.taker().is_some();
+        homes
+            .min()
+            .filter(|home| self.ranges.ids().contains(home) && self.ranges.route(*home).leader.is_some() && may_join())
+    }
+
+    fn owner_of(&self, work: &Work) -> Option<RangeId> {
+        self.place_of(work).map(|at| self.ranges.ids()[at])
+    }
+
+    /// The owner's place among the ranges.
+    pub(super) fn place_of(&self, work: &Work) -> Option<usize> {
+        let mut owner = None;
+        let mut is_with_others = |db: u8, name: &Bytes| {
+            let at = self.ranges.place_at(&key::encode_buf(db, name));
+            *owner.get_or_insert(at) == at
+        };
+        let are_together = match work {
+            Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(*db, name)),
+            Work::One(_) | Work::Block { .. } => {
+                work.commands().iter().filter(|command| !publishes(command.spec)).all(|command| {
+                    let mut names = command.spec.keys(&command.args).peekable();
+                    names.peek().is_some() && names.all(|name| is_with_others(command.db, name))
+                })
+            }
+        };
+        owner.filter(|_| are_together && !(self.homes.has_awaited() && self.serves_other_home(work)))
+    }
+
+    /// Whether it may write a key that clients of another range's home wait for.
+    fn serves_other_home(&self, work: &Work) -> bool {
+        let mut keys = work.commands().iter().filter(|command| !command.may_wait()).flat_map(Command::data_keys);
+        work.writes() && keys.any(|key| self.homes.of_awaited(&key).is_some())
+    }
+}

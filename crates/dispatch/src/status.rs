@@ -1,0 +1,43 @@
+//! What operators see of the transactions that a node coordinates.
+
+use dstore_raft::Time;
+use dstore_storage::RangeId;
+
+/// Counters since the start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TransactionCounts {
+    /// Requests whose transaction has changed something.
+    pub commits: u64,
+    /// Requests whose transaction has only read.
+    pub reads: u64,
+    /// Attempts that met a conflict.
+    pub conflicts: u64,
+    /// Transactions that this node has taken over, as the leader of one of their parts.
+    pub recoveries: u64,
+    /// Requests that this node has taken as their home.
+    pub guests: u64,
+}
+
+/// A transaction whose client waits for this node's coordinator.
+#[derive(Clone, Copy, Debug)]
+pub struct OpenTransaction {
+    /// The id of its client.
+    pub client: u64,
+    /// When its request arrived.
+    pub arrived: Time,
+    /// The name of its phase.
+    pub phase: &'static str,
+    /// A range that it waits for.
+    pub range: Option<RangeId>,
+    /// Whether it waits for a leader to grant a hold.
+    pub awaits_hold: bool,
+    /// Its attempts that met a conflict.
+    pub conflicts: u32,
+}
+
+impl OpenTransaction {
+    /// That of a request which is in no transaction, without what is its own.
+    pub(crate) fn waiting(phase: &'static str, range: Option<RangeId>) -> OpenTransaction {
+        OpenTransaction { client: 0, arrived: Time::default(), phase, range, awaits_hold: false, conflicts: 0 }
+    }
+}
