@@ -230,3 +230,31 @@ fn a_range_that_is_given_up_at_its_first_entry_is_noticed_too() {
     cluster.recover();
     assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), DIVERGED));
 }
+
+#[test]
+fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
+    for has_complete_point in [false, true] {
+        let kept = Kept::new();
+        let (mut cluster, backup, mut logs) = Cluster::start(&kept);
+        cluster.write(3, 1);
+        if has_complete_point {
+            cluster.complete(&mut logs).unwrap();
+        }
+        cluster.write(3, 2);
+        let mut times = vec![cluster.partial(&mut logs)];
+        cluster.down = Some(3);
+        for number in [3, 4] {
+            cluster.write(1, number);
+            logs = Logs::resume(&kept.store, &backup, |_| {}).unwrap();
+            times.push(cluster.partial(&mut logs));
+            assert_eq!(kept.settlement(&backup, u64::MAX).unwrap().behind, [(3, times[0])].into());
+        }
+        cluster.down = None;
+        cluster.write(3, 5);
+        times.push(cluster.complete(&mut logs).unwrap());
+        for (last, ms) in (2..).zip(times) {
+            assert_eq!(kept.written(&backup, ms), Vec::from_iter(1..=last));
+        }
+        kept.store.verify_logs(&[backup]).unwrap();
+    }
+}
