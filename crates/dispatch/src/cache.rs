@@ -80,7 +80,9 @@ impl RangeCache {
 
     /// Takes in that a range had these keys in this generation. An empty end stands for all later keys.
     pub fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
-        if self.generation(range) >= generation {
+        // The descriptor of a range that was never split has a generation, but its replicas have none.
+        let is_unsplit = start.is_empty() && end.is_empty();
+        if is_unsplit || self.generation(range) >= generation {
             return;
         }
         let start = if start[..] == [tag::USER] { Bytes::new() } else { start.clone() };

@@ -10,7 +10,7 @@
 //! The leader also sends those of a MULTI that writes, since only it knows the order of the writes of all connections.
 //!
 //! With several ranges, each leader is a path of its own, and a transaction's messages leave from this node. The dispatcher holds
-//! a part at a fence of its own if it changes between those.
+//! a sub-batch at a fence of its own if it changes between those.
 
 use dstore_dispatch::Sender;
 use dstore_kv::Events;
@@ -73,7 +73,7 @@ struct ClosedFence {
     peer: Option<NodeId>,
     fence: Fence,
     /// What each node must acknowledge; unknown while earlier messages are not sent yet.
-    offsets: Option<Vec<(u64, u64)>>,
+    offsets: Option<Vec<(NodeId, u64)>>,
     /// It opens anyway at this time.
     until: Time,
 }
@@ -148,7 +148,7 @@ impl Fences {
             if closed.until > now && !closed.offsets.as_ref().is_some_and(|offsets| pubsub.has_delivered(offsets)) {
                 self.closed.push(closed);
             } else if let Some(peer) = closed.peer {
-                out.send(peer.0, FENCE_OPEN.number, &closed.fence);
+                out.send(peer, FENCE_OPEN.number, &closed.fence);
             } else {
                 fence_opened(now, &closed.fence, sender, sessions);
             }

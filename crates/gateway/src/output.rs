@@ -180,15 +180,15 @@ impl Outbox {
     }
 
     /// Sends a one-way message to a peer.
-    pub(crate) fn send(&mut self, to: u64, method: u32, message: &impl prost::Message) {
-        self.push(Output::Send { to: NodeId(to), method, body: message.encode_to_vec().into() });
+    pub(crate) fn send(&mut self, to: NodeId, method: u32, message: &impl prost::Message) {
+        self.push(Output::Send { to, method, body: message.encode_to_vec().into() });
     }
 
     /// Calls a peer. Returns the token of the call.
-    pub(crate) fn call(&mut self, to: u64, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
+    pub(crate) fn call(&mut self, to: NodeId, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
         self.last_token += 1;
         let (token, body) = (self.last_token, request.encode_to_vec().into());
-        self.push(Output::Call { to: NodeId(to), token, method, body, timeout });
+        self.push(Output::Call { to, token, method, body, timeout });
         token
     }
 

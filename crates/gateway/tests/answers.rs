@@ -206,7 +206,7 @@ fn a_leader_learns_that_a_client_is_gone_that_only_reads_and_was_blocked_there()
 #[test]
 fn an_answer_that_is_late_for_one_command_does_not_end_the_next() {
     let (mut gateway, mut env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.handle_link(NOW, 9, true);
+    gateway.handle_link(NOW, NodeId(9), true);
     let client = gateway.connect(NOW, ClientAddress::default());
     let mut calls = Vec::new();
     let mut replies = |gateway: &mut Gateway| {
@@ -255,7 +255,7 @@ fn a_killed_client_no_longer_waits_at_another_node() {
 /// The replies to requests that come while an earlier one still waits for another node.
 fn replies_behind(requests: &[&'static str], is_refused: bool) -> Vec<String> {
     let (mut gateway, mut env) = (gateway(), Env { now: NOW, node: &Alone });
-    gateway.handle_link(NOW, 9, true);
+    gateway.handle_link(NOW, NodeId(9), true);
     let client = gateway.connect(NOW, ClientAddress::default());
     gateway.handle_request(env, client, words("CLIENT LIST"));
     requests.iter().for_each(|request| gateway.handle_request(env, client, words(request)));

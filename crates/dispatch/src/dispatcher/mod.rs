@@ -63,7 +63,7 @@ impl Dispatcher {
         }
     }
 
-    /// Sends a lane's part to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
+    /// Sends a lane's sub-batch to its leader, or gives it to the coordinator. Returns it if a range on this node must execute it.
     #[inline]
     pub fn send(&mut self, now: Time, lane: SessionLane) -> Option<(RangeId, Request)> {
         match self.sender.route(now, lane)? {
@@ -108,7 +108,7 @@ impl Dispatcher {
         self.sender.ranges()
     }
 
-    /// Sets the route to a range, and resends the parts that went to an earlier leader. Returns the previous route.
+    /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
     pub fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         self.sender.set_route(now, range, route)
     }

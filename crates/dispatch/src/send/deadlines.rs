@@ -1,7 +1,7 @@
-//! When and how a part is given up.
+//! When and how a sub-batch is given up.
 //!
-//! A part fails `request_timeout` after the last sign of progress, and at once if its range is down. The sender names its slow parts to their leader, which names those
-//! that it works on. Each side gives a part up when the other falls silent.
+//! A sub-batch fails `request_timeout` after the last sign of progress, and at once if its range is down. The sender names its slow sub-batches to their leader, which names those
+//! that it works on. Each side gives a sub-batch up when the other falls silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,36 +12,36 @@ use dstore_wire::messages::{AWAITED, Awaited};
 use dstore_wire::{Done, SessionLane, planted};
 
 use super::queue::Place;
-use super::{Finished, Sender, Target, parts, send_unblock};
+use super::{Finished, Sender, Target, send_unblock, sub_batches};
 
-/// The leader is asked about a part after this long without a sign of progress, or after a quarter of a shorter timeout.
+/// The leader is asked about a sub-batch after this long without a sign of progress, or after a quarter of a shorter timeout.
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
-    /// Asks the leaders about slow parts. Returns the sessions whose part is past its deadline, for [`Sender::time_out`].
+    /// Asks the leaders about slow sub-batches. Returns the sessions whose sub-batch is past its deadline, for [`Sender::time_out`].
     pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
         let interval = ASK_INTERVAL.min(self.timeout / 4);
         self.router.homes.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-        for (id, part) in parts(&mut self.queues) {
+        for (id, sub_batch) in sub_batches(&mut self.queues) {
             // It is lost at a leader that pauses or changes.
-            send_unblock((self.node, id), part, &self.router.ranges, &mut self.out);
-            let Target::Range(range) = part.target else {
+            send_unblock((self.node, id), sub_batch, &self.router.ranges, &mut self.out);
+            let Target::Range(range) = sub_batch.target else {
                 // The coordinator has its own deadlines, and knows which range is silent.
-                if part.place == Place::Here {
-                    part.deadline = part.deadline.max(now + self.timeout);
+                if sub_batch.place == Place::Here {
+                    sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
                 }
                 continue;
             };
-            let is_slow = part.deadline.since(now) + interval <= self.timeout;
-            let leader = match part.place {
+            let is_slow = sub_batch.deadline.since(now) + interval <= self.timeout;
+            let leader = match sub_batch.place {
                 Place::Here if is_slow => self.node,
                 Place::Sent { leader, .. } if is_slow => leader,
                 Place::Kept(answer) => NodeId(answer.node),
                 Place::Here | Place::Sent { .. } | Place::Held => continue,
             };
-            if now.since(part.asked_at) >= interval {
-                part.asked_at = now;
+            if now.since(sub_batch.asked_at) >= interval {
+                sub_batch.asked_at = now;
                 slow.entry((leader, range)).or_default().push(id.id().encode());
             }
         }
@@ -54,31 +54,31 @@ impl Sender {
                 self.out.send(leader, AWAITED.number, &awaited);
             }
         }
-        parts(&mut self.queues).filter(|(_, part)| part.deadline <= now).map(|(id, _)| id).collect()
+        sub_batches(&mut self.queues).filter(|(_, sub_batch)| sub_batch.deadline <= now).map(|(id, _)| id).collect()
     }
 
-    /// A leader works on the parts of these connections: their timeouts begin again.
+    /// A leader works on the sub-batches of these connections: their timeouts begin again.
     pub fn prolong(&mut self, now: Time, working: &Awaited) {
-        for (id, part) in parts(&mut self.queues) {
+        for (id, sub_batch) in sub_batches(&mut self.queues) {
             if working.incarnation == self.incarnation.0 && working.connections.binary_search(&id.id().encode()).is_ok()
             {
                 mark!(BatchProlonged);
-                part.deadline = part.deadline.max(now + self.timeout);
+                sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
             }
         }
     }
 
-    /// Ends a part that is past its deadline.
+    /// Ends a sub-batch that is past its deadline.
     pub fn time_out(&mut self, now: Time, id: SessionLane) -> Option<Finished> {
         // The requests behind it may be for a healthy range. They get a timeout of their own.
-        let (target, queue) = (self.part(id)?.target, self.queues.get_mut(id)?);
+        let (target, queue) = (self.sub_batch(id)?.target, self.queues.get_mut(id)?);
         let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.router.target_of(&next.work) != target);
         if is_for_other && self.router.ranges.leaders().any(|(other, _)| Target::Range(other) != target) {
             queue.answered = now;
         }
-        let (part, timeout_ms) = (self.part(id)?, self.timeout.as_millis());
-        let under_way = part.place != Place::Held && part.batch.writes();
-        if (under_way || part.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
+        let (sub_batch, timeout_ms) = (self.sub_batch(id)?, self.timeout.as_millis());
+        let under_way = sub_batch.place != Place::Held && sub_batch.batch.writes();
+        if (under_way || sub_batch.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
             mark!(BatchToldUncertain);
             let text = format!(
                 "UNCERTAIN whether the command was executed is unknown: no answer within {timeout_ms} ms; the \
@@ -96,10 +96,10 @@ impl Sender {
         }
     }
 
-    /// Gives up the next part whose range is down, or whose outcome can never be known.
+    /// Gives up the next sub-batch whose range is down, or whose outcome can never be known.
     pub fn pop_failed(&mut self, now: Time) -> Option<Finished> {
         while let Some(id) = self.retries.hopeless.pop_front() {
-            if self.part(id).is_some_and(|part| part.deadline == Time::default()) {
+            if self.sub_batch(id).is_some_and(|sub_batch| sub_batch.deadline == Time::default()) {
                 return self.time_out(now, id);
             }
         }
@@ -118,12 +118,13 @@ impl Sender {
         self.give_up(id, &format!("UNCERTAIN the leader's answer cannot be read: {why}"), true)
     }
 
-    /// Ends a part with an error: for each item, or only for the first if the connection closes.
+    /// Ends a sub-batch with an error: for each item, or only for the first if the connection closes.
     pub(super) fn give_up(&mut self, id: SessionLane, text: &str, is_uncertain: bool) -> Option<Finished> {
         let uses_numbers = !planted!(self, ReuseNumbers);
-        let part = self.update(id, |queue| queue.abandon(uses_numbers))?;
-        self.leave(id, &part);
-        let outcomes = vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { part.batch.items.len() }];
-        Some(Finished { lane: id, batch: part.batch, outcomes, is_uncertain })
+        let sub_batch = self.update(id, |queue| queue.abandon(uses_numbers))?;
+        self.leave(id, &sub_batch);
+        let outcomes =
+            vec![Done::Reply(Reply::error(text)); if is_uncertain { 1 } else { sub_batch.batch.items.len() }];
+        Some(Finished { lane: id, batch: sub_batch.batch, outcomes, is_uncertain })
     }
 }

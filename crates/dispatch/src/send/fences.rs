@@ -1,6 +1,6 @@
-//! Keeps the messages of a session's parts in order, although each leader publishes its own.
+//! Keeps the messages of a session's sub-batches in order, although each leader publishes its own.
 //!
-//! A part that may publish waits at a *fence* if another node has executed the last such part: until that node's peers have acknowledged
+//! A sub-batch that may publish waits at a *fence* if another node has executed the last such sub-batch: until that node's peers have acknowledged
 //! its messages so far. The gateway of that node opens the fence.
 
 use std::collections::VecDeque;
@@ -12,22 +12,22 @@ use dstore_wire::channels::{ACK_TIMEOUT, FENCE, Fence};
 use dstore_wire::{SessionId, SessionLane, Work};
 
 use super::Sender;
-use super::queue::{Part, Place};
+use super::queue::{Place, SubBatch};
 use super::router::Target;
 
 /// Where the messages of a lane may still be under way.
 #[derive(Debug, Default)]
 pub(super) struct LastSender {
-    /// The node that has executed the lane's last part with messages.
+    /// The node that has executed the lane's last sub-batch with messages.
     node: Option<NodeId>,
-    /// The number of the fence that its current part waits at, and the time at which that goes on anyway.
+    /// The number of the fence that its current sub-batch waits at, and the time at which that goes on anyway.
     fence: Option<(u64, Time)>,
 }
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Fences {
-    /// Whether parts need fences in this turn.
+    /// Whether sub-batches need fences in this turn.
     pub(super) are_needed: bool,
     /// If so, the keyspace events that are on.
     pub(super) events: Events,
@@ -37,9 +37,9 @@ pub(super) struct Fences {
 }
 
 impl Fences {
-    fn may_publish(&self, part: &Part) -> bool {
+    fn may_publish(&self, sub_batch: &SubBatch) -> bool {
         let publishes = |work: &Work| work.writes() && (self.events.is_any() || work.has_own_messages());
-        self.events.has_misses() || part.batch.items.iter().any(|item| publishes(&item.work))
+        self.events.has_misses() || sub_batch.batch.items.iter().any(|item| publishes(&item.work))
     }
 }
 
@@ -52,10 +52,10 @@ impl Sender {
         self.fences.events = events.unwrap_or_default();
     }
 
-    /// A lane's part was executed.
+    /// A lane's sub-batch was executed.
     pub(super) fn note_sender(&mut self, id: SessionLane) {
-        let Some(part) = self.part(id).filter(|part| self.fences.may_publish(part)) else { return };
-        let node = match part.place {
+        let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
+        let node = match sub_batch.place {
             Place::Sent { leader, .. } => leader,
             Place::Kept(answer) => NodeId(answer.node),
             Place::Here | Place::Held => self.node,
@@ -63,7 +63,7 @@ impl Sender {
         self.queues.get_or_default(id).last_sender = LastSender { node: Some(node), fence: None };
     }
 
-    /// The node that may still have messages of a lane's parts. A node that leads nothing any more may be down, and is not waited for.
+    /// The node that may still have messages of a lane's sub-batches. A node that leads nothing any more may be down, and is not waited for.
     fn last_sender(&self, id: SessionLane) -> Option<NodeId> {
         self.queues
             .get(id)?
@@ -80,10 +80,11 @@ impl Sender {
         }
     }
 
-    /// Holds a lane's part if its messages could overtake earlier ones.
+    /// Holds a lane's sub-batch if its messages could overtake earlier ones.
     pub(super) fn holds_at_fence(&mut self, now: Time, id: SessionLane) -> bool {
-        let part = self.part(id).filter(|part| part.place == Place::Held && self.fences.may_publish(part));
-        let next = part.and_then(|part| match part.target {
+        let sub_batch =
+            self.sub_batch(id).filter(|sub_batch| sub_batch.place == Place::Held && self.fences.may_publish(sub_batch));
+        let next = sub_batch.and_then(|sub_batch| match sub_batch.target {
             Target::Range(range) => self.ranges().leader(range),
             Target::Coordinator => Some(self.node),
         });
@@ -99,9 +100,9 @@ impl Sender {
                 ACK_TIMEOUT
             }
         };
-        let part = self.queues.get_or_default(id).part_mut().expect("it is held");
-        part.deadline = part.deadline + delay;
-        self.retries.hold(id, part);
+        let sub_batch = self.queues.get_or_default(id).sub_batch_mut().expect("it is held");
+        sub_batch.deadline = sub_batch.deadline + delay;
+        self.retries.hold(id, sub_batch);
         true
     }
 
@@ -134,7 +135,7 @@ impl Sender {
         self.fences.local.pop_front()
     }
 
-    /// A node has opened a fence. If a part waits at it, that goes on.
+    /// A node has opened a fence. If a sub-batch waits at it, that goes on.
     pub fn fence_opened(&mut self, id: SessionLane, number: u64) {
         if let Some(queue) = self.queues.get_mut(id)
             && queue.last_sender.fence.is_some_and(|(own, _)| own == number)

@@ -43,7 +43,7 @@ struct Lanes {
 #[derive(Debug, Default)]
 struct Lane {
     queue: Queue,
-    /// Outcomes that wait for those of other lanes. The lane cuts no part meanwhile.
+    /// Outcomes that wait for those of other lanes. The lane forms no sub-batch meanwhile.
     answered: VecDeque<LaneOutcome>,
 }
 
@@ -146,8 +146,8 @@ impl Sender {
         }
     }
 
-    /// [`Sender::cut`] for a session that has asked for order by key. It returns one lane with a new part; the others are due as retries.
-    pub(super) fn cut_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    /// [`Sender::form`] for a session that has asked for order by key. It returns one lane with a new sub-batch; the others are due as retries.
+    pub(super) fn form_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
         // The keyspace events of a connection stay in order, and each leader sends its own.
         if lanes.wave.is_empty() && !self.fences.events.is_any() {
@@ -158,17 +158,17 @@ impl Sender {
             }
         }
         if lanes.wave.is_empty() {
-            return queue.cut(&self.router, self.timeout, watches).then_some(id.first_lane());
+            return queue.form(&self.router, self.timeout, watches).then_some(id.first_lane());
         }
-        let mut cut = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
-            (answered.is_empty() && queue.cut(&self.router, self.timeout, watches)).then_some(id.lane(*number))
+        let mut formed = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
+            (answered.is_empty() && queue.form(&self.router, self.timeout, watches)).then_some(id.lane(*number))
         });
-        let first = cut.next();
-        self.retries.due.extend(cut);
+        let first = formed.next();
+        self.retries.due.extend(formed);
         first
     }
 
-    /// Keeps the outcomes of a lane's part for [`Sender::pop_answered`].
+    /// Keeps the outcomes of a lane's sub-batch for [`Sender::pop_answered`].
     pub fn keep_answered(&mut self, Finished { lane, batch, outcomes, is_uncertain }: Finished) {
         let Some(lane) = lane_mut(&mut self.queues.lanes, lane) else { return };
         let answered = |(at, outcome)| LaneOutcome { batch: batch.clone(), at, outcome, is_uncertain };

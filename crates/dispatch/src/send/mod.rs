@@ -1,21 +1,21 @@
 //! [`Sender`]: sends the work of sessions to the leaders of its ranges, and resends it when leadership moves.
 //!
 //! ```text
-//!  submit ──> Queue ──cut──> Part ──route──> Here ── complete ──────────────────────> Finished
+//!  submit ──> Queue ─form──> SubBatch ─route──> Here ── complete ──────────────────────> Finished
 //!                              ^        ├──> Sent ── handle_reply ──> Kept ──fetch──> Finished
 //!                              └─retry──┴─── Held <── refused, lost, or a new leader
 //! ```
 //!
-//! A part that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
-//! waits for the log to decide. A part sent to another node does leave a record, so it can safely be resent with the same numbers to
+//! A sub-batch that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
+//! waits for the log to decide. A sub-batch sent to another node does leave a record, so it can safely be resent with the same numbers to
 //! any later leader, including this node.
 
 mod closed;
 mod deadlines;
 mod fences;
-mod fetches;
 mod homes;
 mod lanes;
+mod large_answers;
 mod output;
 mod queue;
 mod router;
@@ -39,35 +39,35 @@ use prost::Message as _;
 
 use self::closed::Closed;
 use self::fences::Fences;
-use self::fetches::Fetches;
 pub use self::lanes::LaneOutcome;
 use self::lanes::Queues;
+use self::large_answers::LargeAnswers;
 pub use self::output::Notice;
 use self::output::Outputs;
 pub(crate) use self::output::Sent;
 pub use self::queue::Watches;
-use self::queue::{Part, Place, Queue};
+use self::queue::{Place, Queue, SubBatch};
 use self::router::Router;
 pub(crate) use self::router::Target;
 use crate::cache::{RangeCache, Route};
 
-/// Delay before a part without a leader is retried, unless an event triggers it earlier.
+/// Delay before a sub-batch without a leader is retried, unless an event triggers it earlier.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
-/// The timeout of a call to a leader, after which the part is sent again. The part's own deadline may move.
+/// The timeout of a call to a leader, after which the sub-batch is sent again. The sub-batch's own deadline may move.
 const CALL_MAX: Duration = Duration::from_secs(3600);
-/// A part has ended: its session gets these outcomes.
+/// A sub-batch has ended: its session gets these outcomes.
 pub struct Finished {
-    /// The lane of the part.
+    /// The lane of the sub-batch.
     pub lane: SessionLane,
     /// Its work.
     pub batch: Arc<Batch>,
     /// For the first items of the batch.
     pub outcomes: Vec<Done>,
-    /// It is unknown whether the part was executed. The connection must close, so that nothing of it is ever retried.
+    /// It is unknown whether the sub-batch was executed. The connection must close, so that nothing of it is ever retried.
     pub is_uncertain: bool,
 }
 
-/// Sessions whose part has come back without an outcome.
+/// Sessions whose sub-batch has come back without an outcome.
 #[derive(Default)]
 struct Retries {
     /// No leader accepts it; it is due at `next_at`.
@@ -81,8 +81,8 @@ struct Retries {
 }
 
 impl Retries {
-    fn hold(&mut self, id: SessionLane, part: &mut Part) {
-        part.place = Place::Held;
+    fn hold(&mut self, id: SessionLane, sub_batch: &mut SubBatch) {
+        sub_batch.place = Place::Held;
         self.held.push(id);
     }
 }
@@ -101,10 +101,10 @@ pub struct Sender {
     queues: Queues,
     /// The sum of their bytes.
     waiting_bytes: usize,
-    /// The sessions of parts at other nodes, by the token of the call.
+    /// The sessions of sub-batches at other nodes, by the token of the call.
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
-    fetches: Fetches,
+    large_answers: LargeAnswers,
     fences: Fences,
     /// What the scripts in the last answer of another node have called.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
@@ -134,7 +134,7 @@ impl Sender {
             waiting_bytes: 0,
             calls: BTreeMap::new(),
             retries: Retries::default(),
-            fetches: Fetches::default(),
+            large_answers: LargeAnswers::default(),
             fences: Fences::default(),
             called: None,
             closed: Closed::default(),
@@ -165,26 +165,26 @@ impl Sender {
         self.out.queue.pop_front()
     }
 
-    /// Queues an item with so many bytes of arguments. True if the session has no part in flight.
+    /// Queues an item with so many bytes of arguments. True if the session has no sub-batch in flight.
     #[inline]
     pub fn submit(&mut self, id: SessionId, item: Item, transaction: Option<u64>, bytes: usize) -> bool {
         let queue = self.queues.own.get_or_default(id);
         queue.push(item, transaction, bytes);
         self.waiting_bytes += bytes;
-        queue.part().is_none()
+        queue.sub_batch().is_none()
     }
 
-    /// Cuts a session's next part, if there is one. Returns the session or its lane, which must be routed then.
+    /// Forms a session's next sub-batch, if there is one. Returns the session or its lane, which must be routed then.
     #[inline]
-    pub fn cut(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
+    pub fn form(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
         if queue.may_have_lanes() {
-            return self.cut_by_key(id, watches);
+            return self.form_by_key(id, watches);
         }
-        queue.cut(&self.router, self.timeout, watches).then_some(id.first_lane())
+        queue.form(&self.router, self.timeout, watches).then_some(id.first_lane())
     }
 
-    /// Sends a session's part to the leader, or holds it until there is one. Returns it if this node executes it.
+    /// Sends a session's sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
     #[inline]
     pub(crate) fn route(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
         if self.fences.are_needed && self.holds_at_fence(now, id) {
@@ -192,24 +192,27 @@ impl Sender {
         }
         let origin = self.origin(id);
         let queue = self.queues.get_mut(id)?;
-        let part = queue.part_mut().filter(|part| part.place == Place::Held)?;
-        let Target::Range(range) = part.target else { return Some(run_here(id, origin, part)) };
+        let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == Place::Held)?;
+        let Target::Range(range) = sub_batch.target else { return Some(run_here(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
-        if part.way == Way::ToHome {
-            self.router.note_guest(now, &part.batch, range);
+        if sub_batch.way == Way::ToHome {
+            self.router.note_guest(now, &sub_batch.batch, range);
         }
-        let may_follow =
-            self.follower_reads && !is_remote && !part.needs_leader && part.way != Way::ToHome && leader.is_some();
-        if is_served_here || (may_follow && part.batch.only_reads() && !part.batch.watches()) {
-            return Some(run_here(id, origin, part));
+        let may_follow = self.follower_reads
+            && !is_remote
+            && !sub_batch.needs_leader
+            && sub_batch.way != Way::ToHome
+            && leader.is_some();
+        if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
+            return Some(run_here(id, origin, sub_batch));
         }
-        // A part past its deadline is not sent: the next check answers it.
-        let is_earlier = |term| part.sent_to.is_some_and(|(to, last)| to == range && term < last);
+        // A sub-batch past its deadline is not sent: the next check answers it.
+        let is_earlier = |term| sub_batch.sent_to.is_some_and(|(to, last)| to == range && term < last);
         let leader = leader.filter(|(leader, term)| *leader != self.node && !is_earlier(*term));
-        let Some((leader, term)) = leader.filter(|_| part.deadline > now) else {
-            self.retries.hold(id, part);
-            if is_down && !part.maybe_executed && part.batch.waiting_command().is_none() {
-                part.deadline = Time::default();
+        let Some((leader, term)) = leader.filter(|_| sub_batch.deadline > now) else {
+            self.retries.hold(id, sub_batch);
+            if is_down && !sub_batch.maybe_executed && sub_batch.batch.waiting_command().is_none() {
+                sub_batch.deadline = Time::default();
                 self.retries.hopeless.push_back(id);
             }
             return None;
@@ -223,19 +226,19 @@ impl Sender {
             fetches: true,
             stamp: self.stamp,
             generation: self.router.ranges.generation(range),
-            is_for_home: part.way == Way::ToHome,
+            is_for_home: sub_batch.way == Way::ToHome,
             ..Execute::default()
         };
-        execute.set_batch(now, &part.batch);
+        execute.set_batch(now, &sub_batch.batch);
         let token = self.out.call(leader, EXECUTE.number, &execute, CALL_MAX);
         self.calls.insert(token, id);
-        (part.place, part.sent_to) = (Place::Sent { token, leader, term }, Some((range, term)));
-        part.is_recorded |= part.batch.writes();
-        queue.has_remote_state |= part.is_recorded || part.batch.waiting_command().is_some();
+        (sub_batch.place, sub_batch.sent_to) = (Place::Sent { token, leader, term }, Some((range, term)));
+        sub_batch.is_recorded |= sub_batch.batch.writes();
+        queue.has_remote_state |= sub_batch.is_recorded || sub_batch.batch.waiting_command().is_some();
         None
     }
 
-    /// A range has executed a session's part that begins with number `first`, or its first items.
+    /// A range has executed a session's sub-batch that begins with number `first`, or its first items.
     #[inline]
     pub fn complete(&mut self, now: Time, id: SessionLane, first: u64, mut outcomes: Vec<Done>) -> Option<Finished> {
         if self.fences.are_needed {
@@ -245,11 +248,11 @@ impl Sender {
         Some(Finished { lane: id, batch, outcomes, is_uncertain: false })
     }
 
-    /// A part was refused or its outcome is unknown: retries it if that is safe.
+    /// A sub-batch was refused or its outcome is unknown: retries it if that is safe.
     pub fn take_back(&mut self, now: Time, id: SessionLane, first: u64, why: Refused) {
-        let part = self.queues.get_mut(id).and_then(Queue::part_mut);
-        let Some(part) = part.filter(|part| part.batch.first == first) else { return };
-        part.needs_leader |= part.place == Place::Here;
+        let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
+        let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
+        sub_batch.needs_leader |= sub_batch.place == Place::Here;
         match why {
             Refused::Elsewhere => {
                 self.queues.get_or_default(id).redirect(now, &self.router, self.timeout);
@@ -259,40 +262,42 @@ impl Sender {
                 self.queues.get_or_default(id).send_home(&self.router);
                 return self.retries.due.push_back(id);
             }
-            Refused::Lost if part.is_recorded => part.maybe_executed |= part.batch.writes(),
+            Refused::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
             // Either it ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
-            Refused::Lost | Refused::Forgotten if part.batch.writes() => return self.retries.in_doubt.push_back(id),
+            Refused::Lost | Refused::Forgotten if sub_batch.batch.writes() => {
+                return self.retries.in_doubt.push_back(id);
+            }
             _ => {}
         }
-        self.retries.hold(id, part);
+        self.retries.hold(id, sub_batch);
     }
 
     /// A call to a leader has ended.
     pub fn handle_reply(&mut self, now: Time, token: u64, result: Result<Bytes, Status>) -> Option<Finished> {
-        if let Some(fetching) = self.fetches.take_running(token) {
+        if let Some(fetching) = self.large_answers.take_running(token) {
             return self.handle_fetched(now, fetching, result);
         }
         let mut result = result.map(Executed::decode);
         if let Ok(Ok(executed)) = &result {
             self.note_stamp(executed.stamp);
         }
-        let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.part_mut()?)));
+        let waiting = self.calls.remove(&token).and_then(|id| Some((id, self.queues.get_mut(id)?.sub_batch_mut()?)));
         let is_current = |place| matches!(place, Place::Sent { token: current, .. } if current == token);
-        let Some((id, part)) = waiting.filter(|(_, part)| is_current(part.place)) else {
-            // The client is gone, or the part was given up or sent elsewhere.
+        let Some((id, sub_batch)) = waiting.filter(|(_, sub_batch)| is_current(sub_batch.place)) else {
+            // The client is gone, or the sub-batch was given up or sent elsewhere.
             if let Ok(Ok(Executed { kept: Some(answer), .. })) = result {
                 self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             }
             return None;
         };
-        let first = part.batch.first;
+        let first = sub_batch.batch.first;
         if let Ok(Ok(executed)) = &mut result {
             self.called = executed.take_calls().map(|calls| (id, calls));
         }
         match result {
             Ok(Ok(executed @ Executed { kept: Some(answer), .. })) => {
-                part.place = Place::Kept(answer);
-                self.fetches.add(id, answer, executed, self.out.budget.claim_for_fetch());
+                sub_batch.place = Place::Kept(answer);
+                self.large_answers.add(id, answer, executed, self.out.budget.claim_for_fetch());
             }
             Ok(Ok(executed)) if executed.refused() == Refused::No => {
                 return self.take_answer(now, id, executed.done());
@@ -316,8 +321,8 @@ impl Sender {
                 return self.give_up(id, &text, false);
             }
             Err(status) => {
-                part.maybe_executed |= status.execution != Execution::NotExecuted && part.batch.writes();
-                self.retries.hold(id, part);
+                sub_batch.maybe_executed |= status.execution != Execution::NotExecuted && sub_batch.batch.writes();
+                self.retries.hold(id, sub_batch);
             }
         }
         None
@@ -329,49 +334,49 @@ impl Sender {
         self.called.take()
     }
 
-    /// Queues the last item of a finished part again, before all others.
+    /// Queues the last item of a finished sub-batch again, before all others.
     pub fn resubmit(&mut self, id: SessionId, item: Item) {
         self.waiting_bytes += item.work.bytes();
         self.queues.own.get_or_default(id).requeue(item);
     }
 
-    /// Completes a part with the outcomes from another node; `None` if they cannot be read.
+    /// Completes a sub-batch with the outcomes from another node; `None` if they cannot be read.
     fn take_answer(&mut self, now: Time, id: SessionLane, done: Option<Vec<Done>>) -> Option<Finished> {
-        let batch = &self.part(id)?.batch;
+        let batch = &self.sub_batch(id)?.batch;
         match done.filter(|done| (1..=batch.items.len()).contains(&done.len())) {
             Some(done) => self.complete(now, id, batch.first, done),
             None => self.give_up_unreadable(id, "it makes no sense"),
         }
     }
 
-    /// The ranges have changed. The parts of a range that is gone go to its heir, which has its request records.
+    /// The ranges have changed. The sub-batches of a range that is gone go to its heir, which has its request records.
     pub fn follow_ranges(&mut self, now: Time) {
         let heirs = self.router.ranges.take_heirs();
-        for (id, part) in parts(&mut self.queues) {
-            let Target::Range(range) = &mut part.target else { continue };
+        for (id, sub_batch) in sub_batches(&mut self.queues) {
+            let Target::Range(range) = &mut sub_batch.target else { continue };
             let Some(heir) = heirs.get(range) else { continue };
             *range = *heir;
-            if let Place::Sent { token, .. } = part.place {
+            if let Place::Sent { token, .. } = sub_batch.place {
                 mark!(BatchRerouted);
                 self.calls.remove(&token);
-                part.maybe_executed |= part.batch.writes();
-                self.retries.hold(id, part);
+                sub_batch.maybe_executed |= sub_batch.batch.writes();
+                self.retries.hold(id, sub_batch);
             }
         }
         self.retry_held(now);
     }
 
-    /// Sets the route to a range, and resends the parts that went to an earlier leader. Returns the previous route.
+    /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
     pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.router.ranges.set_route(range, route);
         if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
             self.calls.retain(|call, id| {
-                let Some(part) = self.queues.get_mut(*id).and_then(Queue::part_mut) else { return false };
-                let Place::Sent { token, term, .. } = part.place else { return false };
-                if token == *call && part.target == Target::Range(range) && term != current {
+                let Some(sub_batch) = self.queues.get_mut(*id).and_then(Queue::sub_batch_mut) else { return false };
+                let Place::Sent { token, term, .. } = sub_batch.place else { return false };
+                if token == *call && sub_batch.target == Target::Range(range) && term != current {
                     mark!(BatchRerouted);
-                    part.maybe_executed |= part.batch.writes();
-                    self.retries.hold(*id, part);
+                    sub_batch.maybe_executed |= sub_batch.batch.writes();
+                    self.retries.hold(*id, sub_batch);
                     return false;
                 }
                 token == *call
@@ -388,7 +393,7 @@ impl Sender {
         self.epoch += 1;
     }
 
-    /// Retries the held parts if it is time.
+    /// Retries the held sub-batches if it is time.
     #[inline]
     pub fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
@@ -400,7 +405,7 @@ impl Sender {
     #[inline]
     pub fn next_due(&self, now: Time) -> Time {
         let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
-        if self.fetches.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
+        if self.large_answers.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
     }
 
     fn retry_held(&mut self, now: Time) {
@@ -408,35 +413,35 @@ impl Sender {
         let mut held = std::mem::take(&mut self.retries.held);
         held.sort_unstable();
         held.dedup();
-        held.retain(|id| self.part(*id).is_some_and(|part| part.place == Place::Held));
+        held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == Place::Held));
         // Blocked clients get their places again in their order, and before others can write to their keys.
         held.sort_by_key(|id| {
-            self.part(*id)
-                .filter(|part| part.batch.waiting_command().is_some())
-                .map_or(Time::FAR_FUTURE, |part| part.batch.items[0].arrived)
+            self.sub_batch(*id)
+                .filter(|sub_batch| sub_batch.batch.waiting_command().is_some())
+                .map_or(Time::FAR_FUTURE, |sub_batch| sub_batch.batch.items[0].arrived)
         });
         self.retries.due.extend(held);
     }
 
-    /// The next session whose part must be routed again.
+    /// The next session whose sub-batch must be routed again.
     #[inline]
     pub fn pop_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()
     }
 
-    /// Tells a receiver on this node that a lane no longer waits for a part.
-    fn leave(&mut self, id: SessionLane, part: &Part) {
-        if part.place == Place::Here {
-            self.out.notify(part.target, Notice::Leave(self.origin(id)));
+    /// Tells a receiver on this node that a lane no longer waits for a sub-batch.
+    fn leave(&mut self, id: SessionLane, sub_batch: &SubBatch) {
+        if sub_batch.place == Place::Here {
+            self.out.notify(sub_batch.target, Notice::Leave(self.origin(id)));
         }
     }
 
-    /// Drops a session's work. Its parts in flight may still take effect.
+    /// Drops a session's work. Its sub-batches in flight may still take effect.
     pub fn cancel(&mut self, session: SessionId) {
         for id in self.queues.end_wave(session).into_iter().chain([session.first_lane()]) {
-            let Some(part) = self.update(id, Queue::clear) else { continue };
-            self.leave(id, &part);
-            if part.batch.waiting_command().is_some() {
+            let Some(sub_batch) = self.update(id, Queue::clear) else { continue };
+            self.leave(id, &sub_batch);
+            if sub_batch.batch.waiting_command().is_some() {
                 // Its wait at another node must end before it takes an element.
                 self.closed.is_urgent = true;
                 if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
@@ -462,10 +467,12 @@ impl Sender {
 
     /// Asks the leader to end a session's blocking command; the client is answered then. False if it has none.
     pub fn unblock(&mut self, id: SessionId, with_error: bool) -> bool {
-        let part = self.queues.own.get_mut(id).and_then(Queue::part_mut);
-        let Some(part) = part.filter(|part| part.batch.waiting_command().is_some()) else { return false };
-        part.unblocked = Some(with_error);
-        send_unblock((self.node, id.first_lane()), part, &self.router.ranges, &mut self.out);
+        let sub_batch = self.queues.own.get_mut(id).and_then(Queue::sub_batch_mut);
+        let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.waiting_command().is_some()) else {
+            return false;
+        };
+        sub_batch.unblocked = Some(with_error);
+        send_unblock((self.node, id.first_lane()), sub_batch, &self.router.ranges, &mut self.out);
         true
     }
 
@@ -478,14 +485,14 @@ impl Sender {
         result
     }
 
-    fn part(&self, id: SessionLane) -> Option<&Part> {
-        self.queues.get(id)?.part()
+    fn sub_batch(&self, id: SessionLane) -> Option<&SubBatch> {
+        self.queues.get(id)?.sub_batch()
     }
 
-    /// Takes in what comes with the refusal of a session's part.
+    /// Takes in what comes with the refusal of a session's sub-batch.
     pub fn note_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
-        if let Some(part) = self.queues.get_mut(id).and_then(Queue::part_mut) {
-            part.note_hint(now, hint, &mut self.router);
+        if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
+            sub_batch.note_hint(now, hint, &mut self.router);
         }
     }
 
@@ -504,19 +511,19 @@ impl Sender {
         Origin { node: self.node, incarnation: self.incarnation, lane: id.id() }
     }
 
-    /// Whether a session has work and no part in flight; or lanes, which may.
+    /// Whether a session has work and no sub-batch in flight; or lanes, which may.
     #[inline]
-    pub fn can_cut(&self, id: SessionId) -> bool {
+    pub fn can_form(&self, id: SessionId) -> bool {
         self.queues
             .own
             .get(id)
-            .is_some_and(|queue| queue.can_cut() || (queue.may_have_lanes() && self.queues.has_wave(id)))
+            .is_some_and(|queue| queue.can_form() || (queue.may_have_lanes() && self.queues.has_wave(id)))
     }
 
     /// The blocking command that a session has in flight.
     #[inline]
     pub fn blocking_command(&self, id: SessionId) -> Option<&Command> {
-        self.part(id.first_lane())?.batch.waiting_command()
+        self.sub_batch(id.first_lane())?.batch.waiting_command()
     }
 
     /// A session's only unsent work, if this node serves its range.
@@ -535,17 +542,17 @@ impl Sender {
         self.queues.own.get(id).is_some_and(|queue| queue.unsent().iter().any(|(_, of)| *of == Some(transaction)))
     }
 
-    /// The number of a session's items that are in no part yet.
+    /// The number of a session's items that are in no sub-batch yet.
     pub fn unsent_len(&self, id: SessionId) -> usize {
         self.queues.own.get(id).map_or(0, |queue| queue.unsent().len())
     }
 
-    /// Whether parts must be routed again.
+    /// Whether sub-batches must be routed again.
     pub fn has_retries(&self) -> bool {
         !self.retries.due.is_empty()
     }
 
-    /// The number of parts that wait for a leader.
+    /// The number of sub-batches that wait for a leader.
     pub fn held_len(&self) -> usize {
         self.retries.held.len()
     }
@@ -556,26 +563,26 @@ impl Sender {
     }
 }
 
-/// The request for a part that this node executes.
+/// The request for a sub-batch that this node executes.
 #[inline]
-fn run_here(id: SessionLane, origin: Origin, part: &mut Part) -> (Target, Request) {
-    part.place = Place::Here;
+fn run_here(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Target, Request) {
+    sub_batch.place = Place::Here;
     (
-        part.target,
+        sub_batch.target,
         Request {
             reply_to: ReplyTo::Session(id),
             origin,
-            is_remembered: part.is_recorded,
-            way: part.way,
-            batch: part.batch.clone(),
+            is_remembered: sub_batch.is_recorded,
+            way: sub_batch.way,
+            batch: sub_batch.batch.clone(),
         },
     )
 }
 
-/// Tells the receiver of a part if its wait is to end.
-fn send_unblock((node, id): (NodeId, SessionLane), part: &Part, ranges: &RangeCache, out: &mut Outputs) {
-    let Some(with_error) = part.unblocked else { return };
-    match part.target {
+/// Tells the receiver of a sub-batch if its wait is to end.
+fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges: &RangeCache, out: &mut Outputs) {
+    let Some(with_error) = sub_batch.unblocked else { return };
+    match sub_batch.target {
         Target::Range(range) if ranges.leader(range) != Some(node) => {
             let Some(leader) = ranges.leader(range) else { return };
             out.send(leader, UNBLOCK.number, &Unblock { range: range.0, connection: id.id().encode(), with_error });
@@ -584,9 +591,9 @@ fn send_unblock((node, id): (NodeId, SessionLane), part: &Part, ranges: &RangeCa
     }
 }
 
-/// All parts in flight.
-fn parts(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut Part)> {
-    queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.part_mut()?)))
+/// All sub-batches in flight.
+fn sub_batches(queues: &mut Queues) -> impl Iterator<Item = (SessionLane, &mut SubBatch)> {
+    queues.iter_mut().filter_map(|(id, queue)| Some((id, queue.sub_batch_mut()?)))
 }
 
 #[cfg(test)]
@@ -608,7 +615,7 @@ mod tests {
         sender.set_route(NOW, RangeId(1), Route { leader, ..Route::default() });
         sender.submit(session, item.clone(), None, item.work.bytes());
         let id = session.first_lane();
-        assert!(sender.cut(session, &mut Watches::new()) == Some(id) && sender.route(NOW, id).is_none());
+        assert!(sender.form(session, &mut Watches::new()) == Some(id) && sender.route(NOW, id).is_none());
         (sender, id)
     }
 

@@ -1,4 +1,4 @@
-//! [`Queue`]: cuts a session's work into [`Part`]s, by the [`Router`].
+//! [`Queue`]: divides a session's work into [`SubBatch`]s, by the [`Router`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ pub type Watches = Vec<(u64, Watched)>;
 
 /// The items of a session that are in flight to one range.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct SubBatch {
     /// It stays with this receiver until its outcome is known, even if the map changes.
     pub(super) target: Target,
     pub(super) way: Way,
@@ -47,11 +47,11 @@ pub(super) struct Part {
     /// The home that the hint with its last refusal has named.
     contended: Option<RangeId>,
     bytes: usize,
-    /// The client's request, if this part only looks up stream ids for it: see [`ask_last_ids`].
+    /// The client's request, if this sub-batch only looks up stream ids for it: see [`ask_last_ids`].
     xread: Option<Box<Item>>,
 }
 
-impl Part {
+impl SubBatch {
     /// Takes in what comes with its refusal.
     pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
@@ -70,7 +70,7 @@ impl Part {
     }
 }
 
-/// The location of a part.
+/// The location of a sub-batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
     /// Held: no leader is known.
@@ -83,19 +83,19 @@ pub(super) enum Place {
     Kept(KeptAnswer),
 }
 
-/// The work of one session. One part is in flight at a time, so its commands take effect in order.
+/// The work of one session. One sub-batch is in flight at a time, so its commands take effect in order.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Items that are in no part yet. A block has the number of the transaction whose watched keys it checks.
+    /// Items that are in no sub-batch yet. A block has the number of the transaction whose watched keys it checks.
     unsent: VecDeque<(Item, Option<u64>)>,
-    part: Option<Part>,
+    sub_batch: Option<SubBatch>,
     /// Bytes of the arguments in both.
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
     /// The items up to this number go to their own ranges: one may have a record of them, or they have left a batch across ranges.
     by_runs_until: u64,
-    /// When the last part finished: the timeout of the items behind it starts then.
+    /// When the last sub-batch finished: the timeout of the items behind it starts then.
     pub(super) answered: Time,
     /// The items behind this number keep their order only for each key. None if the session has never asked for that.
     by_key_behind: Option<u64>,
@@ -116,25 +116,25 @@ impl Queue {
         &self.unsent
     }
 
-    pub(super) fn part(&self) -> Option<&Part> {
-        self.part.as_ref()
+    pub(super) fn sub_batch(&self) -> Option<&SubBatch> {
+        self.sub_batch.as_ref()
     }
 
-    pub(super) fn part_mut(&mut self) -> Option<&mut Part> {
-        self.part.as_mut()
+    pub(super) fn sub_batch_mut(&mut self) -> Option<&mut SubBatch> {
+        self.sub_batch.as_mut()
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub(super) fn can_cut(&self) -> bool {
-        self.part.is_none() && !self.unsent.is_empty()
+    pub(super) fn can_form(&self) -> bool {
+        self.sub_batch.is_none() && !self.unsent.is_empty()
     }
 
     /// Sets the order of the items that are pushed from now on.
     pub(super) fn order_by_key(&mut self, is_on: bool) {
-        let waiting = self.unsent.len() + self.part.as_ref().map_or(0, |part| part.batch.items.len());
+        let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());
         self.by_key_behind = match is_on {
             true => Some(self.by_key_behind.unwrap_or(u64::MAX).min(self.last_number + waiting as u64)),
             false => self.by_key_behind.and(Some(u64::MAX)),
@@ -149,7 +149,7 @@ impl Queue {
     pub(super) fn next_wave(&self, router: &Router) -> Vec<usize> {
         // A range may have a record of the items up to `by_runs_until`, which it would not find for a lane.
         let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
-        if router.ranges.ids().len() == 1 || self.part.is_some() || self.last_number < behind {
+        if router.ranges.ids().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
         }
         let works = self.unsent.iter().take(BATCH_ITEMS_MAX).map(|(item, _)| &item.work);
@@ -166,10 +166,10 @@ impl Queue {
         lane.push(item, None, bytes);
     }
 
-    /// Cuts the next part: the longest run of items for one range that may travel together. False if there is no work, or
-    /// a part in flight.
-    pub(super) fn cut(&mut self, router: &Router, timeout: Duration, watches: &mut Watches) -> bool {
-        let (None, Some((first, _))) = (&self.part, self.unsent.front()) else { return false };
+    /// Forms the next sub-batch: the longest run of items for one range that may travel together. False if there is no work, or
+    /// a sub-batch in flight.
+    pub(super) fn form(&mut self, router: &Router, timeout: Duration, watches: &mut Watches) -> bool {
+        let (None, Some((first, _))) = (&self.sub_batch, self.unsent.front()) else { return false };
         let (start, joined) = (first.arrived.max(self.answered), self.joined_items(router, watches));
         let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
@@ -206,7 +206,7 @@ impl Queue {
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
         let batch = Arc::new(Batch { first: self.last_number + 1, items });
         let home = if target == Target::Coordinator { router.home_of_new(&batch) } else { None };
-        self.part = Some(Part {
+        self.sub_batch = Some(SubBatch {
             target: home.map_or(target, Target::Range),
             way: if home.is_some() { Way::ToHome } else { Way::Direct },
             batch,
@@ -238,49 +238,53 @@ impl Queue {
         router.joined(unwatched.map(|(item, _)| item))
     }
 
-    /// The part in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    /// The sub-batch in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
     pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
-        let Some(part) = self.part.take() else { return };
-        let (items, rest) = part.batch.items.split_at(1);
+        let Some(sub_batch) = self.sub_batch.take() else { return };
+        let (items, rest) = sub_batch.batch.items.split_at(1);
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
         // After a split, the map names another range.
-        let is_new =
-            |target: &Target| *target != Target::Coordinator && (*target != part.target || part.way == Way::ToHome);
+        let is_new = |target: &Target| {
+            *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.way == Way::ToHome)
+        };
         let target = Some(router.target_of(&items[0].work)).filter(is_new);
         // A blocking command whose keys were parted joins the others at their home.
-        let is_parted = part.way == Way::Direct
-            && part.batch.taker().is_some()
+        let is_parted = sub_batch.way == Way::Direct
+            && sub_batch.batch.taker().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
-        let home =
-            is_parted.then(|| router.home_of_new(&part.batch)).flatten().map(|home| (Target::Range(home), Way::ToHome));
+        let home = is_parted
+            .then(|| router.home_of_new(&sub_batch.batch))
+            .flatten()
+            .map(|home| (Target::Range(home), Way::ToHome));
         let (target, way) =
             target.map(|target| (target, Way::Direct)).or(home).unwrap_or((Target::Coordinator, Way::Returned));
-        self.part = Some(Part {
+        self.sub_batch = Some(SubBatch {
             target,
             way,
-            batch: Arc::new(Batch { first: part.batch.first, items: items.to_vec() }),
+            batch: Arc::new(Batch { first: sub_batch.batch.first, items: items.to_vec() }),
             place: Place::Held,
-            deadline: part.deadline.max(now + timeout),
+            deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
             is_recorded: false,
-            bytes: part.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
-            ..part
+            bytes: sub_batch.bytes - rest.iter().map(|item| item.work.bytes()).sum::<usize>(),
+            ..sub_batch
         });
     }
 
-    /// The part in flight has [met a conflict](dstore_wire::Refused::Contended), and goes to the home of that key.
+    /// The sub-batch in flight has [met a conflict](dstore_wire::Refused::Contended), and goes to the home of that key.
     pub(super) fn send_home(&mut self, router: &Router) {
-        let Some(part) = &mut self.part else { return };
-        let home = router.home_of(&part.batch, part.contended.take());
-        (part.target, part.way) =
+        let Some(sub_batch) = &mut self.sub_batch else { return };
+        let home = router.home_of(&sub_batch.batch, sub_batch.contended.take());
+        (sub_batch.target, sub_batch.way) =
             home.map_or((Target::Coordinator, Way::Returned), |home| (Target::Range(home), Way::ToHome));
-        (part.place, part.maybe_executed, part.is_recorded) = (Place::Held, false, false);
+        (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (Place::Held, false, false);
     }
 
-    /// The part that begins with number `first` has outcomes for its first items; the others are queued again. Returns
+    /// The sub-batch that begins with number `first` has outcomes for its first items; the others are queued again. Returns
     /// the items that the outcomes answer.
     pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
-        let Part { mut batch, bytes, xread, .. } = self.part.take_if(|part| part.batch.first == first)?;
+        let SubBatch { mut batch, bytes, xread, .. } =
+            self.sub_batch.take_if(|sub_batch| sub_batch.batch.first == first)?;
         assert!((1..=batch.items.len()).contains(&outcomes.len()), "{} outcomes", outcomes.len());
         self.last_number += outcomes.len() as u64;
         self.bytes -= bytes;
@@ -304,16 +308,16 @@ impl Queue {
         self.unsent.push_front((item, None));
     }
 
-    /// Gives up the part in flight. Its numbers must be used up, so that a late outcome is not taken for the next part's.
-    pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<Part> {
-        let part = self.part.take()?;
-        self.bytes -= part.bytes;
-        self.last_number += if uses_numbers { part.batch.items.len() as u64 } else { 0 };
-        Some(part)
+    /// Gives up the sub-batch in flight. Its numbers must be used up, so that a late outcome is not taken for the next sub-batch's.
+    pub(super) fn abandon(&mut self, uses_numbers: bool) -> Option<SubBatch> {
+        let sub_batch = self.sub_batch.take()?;
+        self.bytes -= sub_batch.bytes;
+        self.last_number += if uses_numbers { sub_batch.batch.items.len() as u64 } else { 0 };
+        Some(sub_batch)
     }
 
-    /// Drops all work. Returns the part that was in flight.
-    pub(super) fn clear(&mut self) -> Option<Part> {
+    /// Drops all work. Returns the sub-batch that was in flight.
+    pub(super) fn clear(&mut self) -> Option<SubBatch> {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
         self.abandon(true)
     }
@@ -374,43 +378,43 @@ pub(super) mod tests {
     /// Stands for the coordinator.
     const ACROSS: u64 = 0;
 
-    /// Range, first number and length of each part, with range 2 from `h` and range 3 from `p`.
-    fn parts(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
+    /// Range, first number and length of each sub-batch, with range 2 from `h` and range 3 from `p`.
+    fn sub_batches(lines: &[&'static str], outcomes_max: usize) -> Vec<(u64, u64, usize)> {
         let mut router = Router { ranges: crate::cache::RangeCache::new(RangeId(1)), homes: Default::default() };
-        let (mut queue, mut parts) = (Queue::default(), Vec::new());
+        let (mut queue, mut sub_batches) = (Queue::default(), Vec::new());
         for (range, name) in [(2, b"h"), (3, b"p")] {
             router.ranges.learn(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
         }
         lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
-        while queue.cut(&router, Duration::ZERO, &mut Watches::default()) {
-            assert!(!queue.can_cut(), "one part at a time");
-            let Part { target, batch, .. } = queue.part().unwrap();
+        while queue.form(&router, Duration::ZERO, &mut Watches::default()) {
+            assert!(!queue.can_form(), "one sub-batch at a time");
+            let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());
-            parts.push((if let Target::Range(range) = target { range.0 } else { ACROSS }, first, len));
+            sub_batches.push((if let Target::Range(range) = target { range.0 } else { ACROSS }, first, len));
             queue.complete(Time::default(), first, &mut vec![Done::Reply(Reply::OK); len.min(outcomes_max)]);
         }
         assert_eq!(queue.bytes(), 0);
-        parts
+        sub_batches
     }
 
     #[test]
     fn a_pipeline_is_cut_where_its_range_changes() {
         let lines = ["SET a 1", "GET g", "GET h", "DBSIZE", "MGET a z", "DBSIZE", "SET z 1", "MGET p q", "GET b"];
         let across = [4, 5, 6].map(|first| (ACROSS, first, 1));
-        assert_eq!(parts(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
+        assert_eq!(sub_batches(&lines, 9), [&[(1, 1, 2), (2, 3, 1)][..], &across, &[(3, 7, 2), (1, 9, 1)]].concat());
     }
 
     #[test]
     fn a_pipeline_of_many_runs_is_one_transaction_but_only_once() {
         let lines = ["SET a 1", "GET h", "SET z 1", "GET b"];
-        assert_eq!(parts(&lines, 9), [(ACROSS, 1, 4)]);
-        assert_eq!(parts(&lines, 1), [(ACROSS, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
-        assert_eq!(parts(&["GET a", "MGET a z"], 9), [(ACROSS, 1, 2)]);
+        assert_eq!(sub_batches(&lines, 9), [(ACROSS, 1, 4)]);
+        assert_eq!(sub_batches(&lines, 1), [(ACROSS, 1, 4), (2, 2, 1), (3, 3, 1), (1, 4, 1)]);
+        assert_eq!(sub_batches(&["GET a", "MGET a z"], 9), [(ACROSS, 1, 2)]);
     }
 
     #[test]
     fn unanswered_items_keep_their_numbers_and_a_blocking_command_travels_alone() {
         let lines = ["GET a", "GET a", "GET a", "BLPOP a 0", "GET a"];
-        assert_eq!(parts(&lines, 2), [(1, 1, 3), (1, 3, 1), (1, 4, 1), (1, 5, 1)]);
+        assert_eq!(sub_batches(&lines, 2), [(1, 1, 3), (1, 3, 1), (1, 4, 1), (1, 5, 1)]);
     }
 }

@@ -13,7 +13,7 @@ use crate::cache::RangeCache;
 /// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
 const JOINING_RUNS_MIN: usize = 3;
 
-/// The receiver of a part.
+/// The receiver of a sub-batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Target {
     /// The leader of a range, on any node.

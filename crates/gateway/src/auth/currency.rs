@@ -13,7 +13,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_rpc::Status;
 use dstore_storage::LogIndex;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, UsersTold};
@@ -44,7 +44,7 @@ enum Need {
 
 #[derive(Clone, Copy, Debug)]
 struct Question {
-    node: u64,
+    node: NodeId,
     is_library: bool,
     asked_at: Time,
 }
@@ -167,18 +167,20 @@ impl Currency {
         match env.node.users_witness(env.now, self.attempts) {
             // The range that stores the users may have got a leader, while the call to another node hangs.
             Some(Witness::Peer { node, is_library, .. })
-                if self.question.is_some_and(|(_, open)| !is_library || (open.is_library && open.node == node)) => {}
+                if self
+                    .question
+                    .is_some_and(|(_, open)| !is_library || (open.is_library && open.node == NodeId(node))) => {}
             Some(Witness::Peer { node, range, is_library }) => {
                 let asked = ClientsAsked {
                     args: vec![USERS_QUESTION.into()],
                     ranges: vec![range.0],
                     ..ClientsAsked::default()
                 };
-                let token = out.call(node, CLIENTS.number, &asked, ANSWER_WITHIN);
-                self.question = Some((token, Question { node, is_library, asked_at: now }));
+                let token = out.call(NodeId(node), CLIENTS.number, &asked, ANSWER_WITHIN);
+                self.question = Some((token, Question { node: NodeId(node), is_library, asked_at: now }));
             }
             Some(Witness::Here { user_changes }) => {
-                let question = Question { node: 0, is_library: false, asked_at: now };
+                let question = Question { node: NodeId(0), is_library: false, asked_at: now };
                 self.take_answer(question, Need::Changes(user_changes));
             }
             None => {}
@@ -217,7 +219,7 @@ impl Currency {
     }
 
     /// The connection to a peer is down. If that has confirmed the users, this node may miss their next change.
-    pub(super) fn handle_link_down(&mut self, now: Time, node: u64) {
+    pub(super) fn handle_link_down(&mut self, now: Time, node: NodeId) {
         if self.answer.is_some_and(|(question, _)| question.node == node) {
             self.doubt(now);
         }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
 use dstore_kv::Shared;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
 use dstore_rpc::{Entropy, Status};
 use dstore_wire::channels::{HEARD, Heard};
@@ -70,7 +70,7 @@ pub(crate) struct Auth {
     /// Sessions that seemed to need no password but do, and by when they must give it.
     strangers: BTreeMap<SessionId, Time>,
     /// The version on each connected node.
-    peer_versions: BTreeMap<u64, u64>,
+    peer_versions: BTreeMap<NodeId, u64>,
     /// Replies to changes of users, each with the version that must be in force first.
     unconfirmed: BTreeMap<SessionId, (Reply, u64)>,
     /// Whether protected mode is in force: only trusted clients may connect.
@@ -343,7 +343,7 @@ impl Auth {
     }
 
     /// The connection to a node is up or down.
-    pub(crate) fn handle_link(&mut self, now: Time, node: u64, is_up: bool, out: &mut Outbox) {
+    pub(crate) fn handle_link(&mut self, now: Time, node: NodeId, is_up: bool, out: &mut Outbox) {
         self.peer_versions.remove(&node);
         if is_up {
             self.peer_versions.insert(node, 0);
@@ -353,11 +353,11 @@ impl Auth {
         }
     }
 
-    pub(crate) fn send_version(&self, node: u64, out: &mut Outbox) {
+    pub(crate) fn send_version(&self, node: NodeId, out: &mut Outbox) {
         out.send(node, HEARD.number, &Heard { user_changes: self.version.unwrap_or(0), ..Heard::default() });
     }
 
-    pub(crate) fn handle_version(&mut self, now: Time, node: u64, version: u64) {
+    pub(crate) fn handle_version(&mut self, now: Time, node: NodeId, version: u64) {
         self.peer_versions.entry(node).and_modify(|known| *known = version.max(*known));
         if self.version.is_some_and(|own| own < version) {
             self.currency.handle_rumor(now, version);

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use dstore_raft::NodeId;
 use dstore_resp::{CommandId, Reply};
 use dstore_rpc::Status;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold, HotKeysTold};
@@ -100,7 +101,7 @@ impl ClientQueries {
         id: SessionId,
         command: &Command,
         here: ClientsTold,
-        nodes: impl Iterator<Item = u64>,
+        nodes: impl Iterator<Item = NodeId>,
         out: &mut Outbox,
     ) -> Option<Reply> {
         let started_us = here.hot_keys.as_ref().map_or(0, |told| told.started_us);

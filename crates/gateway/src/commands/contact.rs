@@ -63,7 +63,7 @@ impl Contact {
 }
 
 pub(super) fn is_up(me: u64, node: u64, pubsub: &PubSub) -> bool {
-    node == me || pubsub.linked_nodes().any(|linked| linked == node)
+    node == me || pubsub.linked_nodes().any(|linked| linked == NodeId(node))
 }
 
 /// The number of ranges whose leader this node can send requests to.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_rpc::Status;
 use dstore_wire::SessionId;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, ClientsTold};
@@ -15,12 +16,12 @@ use crate::output::Outbox;
 struct Inquiry {
     asked: ClientsAsked,
     /// The nodes, by the tokens of the calls in progress.
-    calls: BTreeMap<u64, u64>,
+    calls: BTreeMap<u64, NodeId>,
     answers: Answers,
 }
 
 /// The answer of each node that was asked; none if it has not answered.
-pub(crate) type Answers = BTreeMap<u64, Option<ClientsTold>>;
+pub(crate) type Answers = BTreeMap<NodeId, Option<ClientsTold>>;
 
 /// See the [module](self).
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(crate) struct Inquiries(BTreeMap<SessionId, Inquiry>);
 
 impl Inquiries {
     /// Asks these nodes, unless this session has asked already. True if its request must wait.
-    pub(crate) fn begin(&mut self, id: SessionId, asked: ClientsAsked, nodes: &[u64], out: &mut Outbox) -> bool {
+    pub(crate) fn begin(&mut self, id: SessionId, asked: ClientsAsked, nodes: &[NodeId], out: &mut Outbox) -> bool {
         if self.0.get(&id).is_some_and(|inquiry| inquiry.asked == asked) {
             return false;
         }

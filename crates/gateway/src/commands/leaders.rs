@@ -50,7 +50,7 @@ impl Leaders {
             self.asked_at = (!lacking.is_empty()).then_some(now);
             lacking.into_iter().for_each(|(range, leader)| by_leader.entry(leader).or_default().push(range.0));
             self.figure_calls =
-                by_leader.into_iter().map(|(leader, ranges)| ask(leader, "INFO", ranges, out)).collect();
+                by_leader.into_iter().map(|(leader, ranges)| ask(NodeId(leader), "INFO", ranges, out)).collect();
         }
         (!self.figure_calls.is_empty() && now.since(self.asked_at?) < INFO_WAIT_MAX).then(|| now + INFO_POLL_INTERVAL)
     }
@@ -69,7 +69,7 @@ impl Leaders {
             }
         }
         for (leader, ranges) in by_leader {
-            self.last_question = ask(leader.0, "ROLE", ranges, out);
+            self.last_question = ask(leader, "ROLE", ranges, out);
             self.questions.insert(self.last_question, leader);
         }
     }
@@ -104,7 +104,7 @@ impl Leaders {
     }
 }
 
-fn ask(leader: u64, command: &'static str, ranges: Vec<u64>, out: &mut Outbox) -> u64 {
+fn ask(leader: NodeId, command: &'static str, ranges: Vec<u64>, out: &mut Outbox) -> u64 {
     let asked = ClientsAsked { args: vec![command.into()], ranges, ..ClientsAsked::default() };
     out.call(leader, CLIENTS.number, &asked, ANSWER_WITHIN)
 }

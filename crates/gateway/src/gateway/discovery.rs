@@ -1,7 +1,7 @@
 //! Serves clients that know of several nodes: sends them away from a node that is cut off, and finds their connections at other nodes.
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_wire::SessionId;
 use dstore_wire::channels::{ClientsAsked, Redirected};
@@ -59,7 +59,7 @@ impl Gateway {
     /// Asks other nodes what a request must know. Returns until when it waits for their answers.
     pub(super) fn inquire(&mut self, now: Time, id: SessionId, spec: &CommandSpec, args: &[Bytes]) -> Option<Time> {
         let session = self.sessions.get(id).filter(|session| !session.transaction.is_open())?;
-        let mut nodes: Vec<u64> = self.pubsub.linked_nodes().collect();
+        let mut nodes: Vec<NodeId> = self.pubsub.linked_nodes().collect();
         let asked = if spec.id == CommandId::ClientTracking {
             let client = redirect_of(&args[2..]).filter(|client| self.sessions.find(*client).is_none())?;
             nodes.retain(|node| Sessions::is_of_node(client, *node));
@@ -74,7 +74,7 @@ impl Gateway {
     }
 
     /// The client of another node that a session's CLIENT TRACKING redirects to, and that node.
-    pub(super) fn take_redirect(&mut self, id: SessionId) -> Option<(i64, u64)> {
+    pub(super) fn take_redirect(&mut self, id: SessionId) -> Option<(i64, NodeId)> {
         self.inquiries.take(id)?.into_iter().find_map(|(node, told)| Some((*told?.found.first()?, node)))
     }
 

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::stats::Answered;
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
 use dstore_rpc::Status;
 use dstore_storage::RangeId;
@@ -25,6 +24,7 @@ use crate::output::{OperatorRequest, Output};
 use crate::pubsub::Topic;
 use crate::reply::{OrError, database, either, error_text, fail, joined};
 use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
+use crate::stats::Answered;
 
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
 const BYTES_HERE_MAX: usize = 8 << 20;
@@ -337,7 +337,7 @@ impl Gateway {
         }
         if args.len() < 2 {
             let ranges = env.node.figures(env.now, &ranges, args == ["INFO"]);
-            let found = self.tracking.receive(from, redirected, &self.sessions, &self.pubsub, &mut self.out);
+            let found = self.tracking.receive(NodeId(from), redirected, &self.sessions, &self.pubsub, &mut self.out);
             let lettuce = (!host.is_empty()).then(|| self.hosts.lettuce(&host));
             return Ok(ClientsTold { ranges, found, lettuce, ..ClientsTold::default() }.encode_to_vec().into());
         }

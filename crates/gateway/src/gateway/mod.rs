@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_dispatch::Dispatcher;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{Kind, Reply};
 use dstore_rpc::Identity;
 use dstore_storage::PowerHistogram;
@@ -92,11 +92,11 @@ impl Gateway {
     pub fn new(parts: GatewayParts, now: Now) -> Gateway {
         let GatewayParts { identity, facts, limits, replies, dispatcher } = parts;
         Gateway {
-            sessions: Sessions::of_node(identity.node.0),
+            sessions: Sessions::of_node(identity.node),
             dispatcher,
             fences: Fences::default(),
             pubsub: PubSub::new(identity),
-            tracking: Tracking::of_node(identity.node.0),
+            tracking: Tracking::of_node(identity.node),
             auth: Auth::new(&facts, now.mono),
             permits: Permits::default(),
             stats: Stats::default(),
@@ -321,7 +321,7 @@ impl Gateway {
     }
 
     /// The connection to a peer is up or down.
-    pub fn handle_link(&mut self, now: Now, peer: u64, is_up: bool) {
+    pub fn handle_link(&mut self, now: Now, peer: NodeId, is_up: bool) {
         if is_up {
             self.dispatcher.sender.next_epoch();
         } else {
@@ -339,7 +339,7 @@ impl Gateway {
 
     /// Handles a pub/sub message from another node. False if the message is about something else.
     pub fn handle_message(&mut self, now: Now, from: Identity, method: u32, body: &Bytes) -> bool {
-        let (now, node, body, out) = (now.mono, from.node.0, body.clone(), &mut self.out);
+        let (now, node, body, out) = (now.mono, from.node, body.clone(), &mut self.out);
         // A message that cannot be decoded counts as lost.
         let _ = if method == WANTS.number {
             Wants::decode(body).map(|wants| self.pubsub.handle_wants(from, wants, out))

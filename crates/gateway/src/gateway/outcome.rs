@@ -84,7 +84,7 @@ impl Gateway {
         self.wake(env, id);
     }
 
-    /// Sends the replies of a part, if one has ended, and those that waited behind them.
+    /// Sends the replies of a sub-batch, if one has ended, and those that waited behind them.
     pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
         let Some(finished) = finished else { return };
         if finished.lane.number() != 0 {
@@ -115,7 +115,7 @@ impl Gateway {
         if is_uncertain { self.abort([id]) } else { self.resume(env, id) }
     }
 
-    /// The same for the part of a lane. Its replies may have to wait for those of other lanes.
+    /// The same for the sub-batch of a lane. Its replies may have to wait for those of other lanes.
     #[inline(never)]
     fn finish_in_lane(&mut self, env: Env<'_>, finished: Finished) {
         let id = finished.lane.session();
@@ -324,7 +324,7 @@ impl Gateway {
         polled.map_err(|again| self.sessions.block(id, Blocked::Wait(wait), again)).ok()
     }
 
-    /// Sends the replies that are ready, starts the requests of the backlog, and schedules the next part.
+    /// Sends the replies that are ready, starts the requests of the backlog, and schedules the next sub-batch.
     fn resume(&mut self, env: Env<'_>, id: SessionId) {
         self.flush(id);
         let Some(session) = self.sessions.get(id) else { return };

@@ -278,9 +278,9 @@ impl Gateway {
         }
     }
 
-    /// Schedules a session if its next part can be cut.
+    /// Schedules a session if its next sub-batch can be formed.
     pub(super) fn schedule(&mut self, id: SessionId) {
-        if self.dispatcher.sender.can_cut(id) {
+        if self.dispatcher.sender.can_form(id) {
             self.sessions.schedule(id, self.out.turn());
         }
     }
@@ -290,7 +290,7 @@ impl Gateway {
         loop {
             let id = match self.dispatcher.sender.pop_retry() {
                 Some(id) => id,
-                None => self.cut_next()?,
+                None => self.form_next()?,
             };
             if let Some(request) = self.dispatcher.send(now.mono, id) {
                 return Some(request);
@@ -298,12 +298,12 @@ impl Gateway {
         }
     }
 
-    /// The next lane with a new part.
-    fn cut_next(&mut self) -> Option<SessionLane> {
+    /// The next lane with a new sub-batch.
+    fn form_next(&mut self) -> Option<SessionLane> {
         loop {
             let session = self.sessions.pop_ready(self.out.turn_reply_bytes())?;
             let id = session.id();
-            if let Some(lane) = self.dispatcher.sender.cut(id, &mut session.transaction.watched) {
+            if let Some(lane) = self.dispatcher.sender.form(id, &mut session.transaction.watched) {
                 if !session.client.is_half_closed || self.dispatcher.sender.blocking_command(id).is_none() {
                     return Some(lane);
                 }

@@ -28,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_kv::{Limits, Subscribed, Subscribers};
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, glob_matches, help};
 use dstore_rpc::Identity;
 use dstore_wire::channels::{Cause, HEARD, Heard, Publication, Published, Wanted, Wants};
@@ -113,7 +113,7 @@ pub(crate) struct PubSub {
     /// Whether other nodes must get changes or messages at the end of the turn.
     needs_flush: bool,
     unconfirmed: BTreeMap<SessionId, Unconfirmed>,
-    peers: BTreeMap<u64, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
     /// The sums of `topics` and the topics of linked peers, for scripts.
     totals: Subscribers,
     /// Steps of pattern matching in this turn.
@@ -236,7 +236,7 @@ impl PubSub {
         self.totals.set(kind, &topic.name, elsewhere.fold(self.clients_here(topic), u64::saturating_add));
     }
 
-    fn topics_at(&self, node: u64) -> Vec<Topic> {
+    fn topics_at(&self, node: NodeId) -> Vec<Topic> {
         self.peers.get(&node).into_iter().flat_map(|peer| peer.topics().keys().cloned()).collect()
     }
 
@@ -356,7 +356,7 @@ impl PubSub {
     }
 
     /// The connection to a node is up or down.
-    pub(crate) fn handle_link(&mut self, now: Time, node: u64, is_up: bool, out: &mut Outbox) {
+    pub(crate) fn handle_link(&mut self, now: Time, node: NodeId, is_up: bool, out: &mut Outbox) {
         self.peer(node).set_linked(is_up);
         self.topics_at(node).iter().for_each(|topic| self.recount(topic));
         if is_up {
@@ -365,7 +365,7 @@ impl PubSub {
         }
     }
 
-    fn send_all_topics(&mut self, now: Time, node: u64, out: &mut Outbox) {
+    fn send_all_topics(&mut self, now: Time, node: NodeId, out: &mut Outbox) {
         if let version @ 1.. = self.version {
             let all: Vec<_> =
                 self.topics.iter().map(|(topic, clients)| topic.wanted_by(clients.len() as u64)).collect();
@@ -381,26 +381,32 @@ impl PubSub {
     }
 
     pub(crate) fn peer_started(&mut self, from: Identity) {
-        let changed = self.topics_at(from.node.0);
-        self.peers.entry(from.node.0).and_modify(|peer| peer.started(from.incarnation.0));
+        let changed = self.topics_at(from.node);
+        self.peers.entry(from.node).and_modify(|peer| peer.started(from.incarnation.0));
         changed.iter().for_each(|topic| self.recount(topic));
     }
 
     pub(crate) fn handle_wants(&mut self, from: Identity, wants: Wants, out: &mut Outbox) {
-        let mut changed = if wants.anew { self.topics_at(from.node.0) } else { Vec::new() };
+        let mut changed = if wants.anew { self.topics_at(from.node) } else { Vec::new() };
         let topic =
             |wanted: &Wanted| Some(Topic { kind: TopicKind::from_wire(wanted.kind)?, name: wanted.name.clone() });
         changed.extend(wants.topics.iter().filter_map(topic));
-        self.peer(from.node.0).handle_wants(from.incarnation.0, wants, out);
+        self.peer(from.node).handle_wants(from.incarnation.0, wants, out);
         changed.iter().for_each(|topic| self.recount(topic));
     }
 
-    pub(crate) fn handle_heard(&mut self, now: Time, node: u64, heard: &Heard) {
+    pub(crate) fn handle_heard(&mut self, now: Time, node: NodeId, heard: &Heard) {
         self.peers.entry(node).and_modify(|peer| peer.acknowledge(now, heard.version.min(self.version), heard.bytes));
     }
 
     /// Delivers another node's messages, and drops the subscribers of channels whose messages were lost.
-    pub(crate) fn handle_published(&mut self, from: u64, published: &Published, sessions: &Sessions, out: &mut Outbox) {
+    pub(crate) fn handle_published(
+        &mut self,
+        from: NodeId,
+        published: &Published,
+        sessions: &Sessions,
+        out: &mut Outbox,
+    ) {
         for lost in published.lost.iter().filter(|_| published.lost_for == self.me.1) {
             let clients: BTreeSet<SessionId> = self.subscribers_of(&Topic::of(lost)).map(|(_, id, _)| id).collect();
             if let count @ 1.. = clients.len() {
@@ -449,7 +455,7 @@ impl PubSub {
         }
     }
 
-    fn peer(&mut self, node: u64) -> &mut Peer {
+    fn peer(&mut self, node: NodeId) -> &mut Peer {
         self.peers.entry(node).or_insert_with(|| Peer::new(node))
     }
 
@@ -462,7 +468,7 @@ impl PubSub {
     }
 
     /// The nodes that this one has a connection to.
-    pub(crate) fn linked_nodes(&self) -> impl Iterator<Item = u64> {
+    pub(crate) fn linked_nodes(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().filter(|(_, peer)| peer.is_linked()).map(|(node, _)| *node)
     }
 
@@ -482,13 +488,13 @@ impl PubSub {
     }
 
     /// Each other node with the bytes of all messages sent to it; none while some are not sent yet.
-    pub(crate) fn sent_offsets(&self) -> Option<Vec<(u64, u64)>> {
+    pub(crate) fn sent_offsets(&self) -> Option<Vec<(NodeId, u64)>> {
         let offsets = self.peers.iter().map(|(node, peer)| Some((*node, peer.sent_offset()?)));
         if self.has_deferred() { None } else { offsets.collect() }
     }
 
     /// Whether the nodes have acknowledged these offsets.
-    pub(crate) fn has_delivered(&self, offsets: &[(u64, u64)]) -> bool {
+    pub(crate) fn has_delivered(&self, offsets: &[(NodeId, u64)]) -> bool {
         offsets.iter().all(|(node, offset)| self.peers.get(node).is_none_or(|peer| peer.has_received(*offset)))
     }
 
@@ -548,11 +554,11 @@ mod tests {
     fn a_subscription_waits_for_every_connected_node() {
         let (mut pubsub, out) = (PubSub::default(), &mut Outbox::default());
         let (now, id) = (Time::default(), SessionId::new(0, 1));
-        [8, 9].into_iter().for_each(|node| pubsub.handle_link(now, node, true, out));
+        [8, 9].into_iter().for_each(|node| pubsub.handle_link(now, NodeId(node), true, out));
         pubsub.subscribe(id, CommandId::Subscribe, &["news".into()], &Limits::default()).unwrap();
-        pubsub.handle_heard(now, 8, &Heard { version: 1, ..Heard::default() });
+        pubsub.handle_heard(now, NodeId(8), &Heard { version: 1, ..Heard::default() });
         assert_eq!(pubsub.end_turn(now, out), []);
-        pubsub.handle_link(now, 9, false, out);
+        pubsub.handle_link(now, NodeId(9), false, out);
         assert_eq!(pubsub.end_turn(now, out), [id]);
     }
 }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
-use dstore_wire::channels::{Cause, HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants};
+use dstore_raft::{NodeId, Time};
+use dstore_wire::channels::{
+    ACK_TIMEOUT, Cause, HEARD, Heard, PUBLISHED, Publication, Published, WANTS, Wanted, Wants,
+};
 
 use super::topic::{Topic, TopicKind, matching};
 use crate::output::Outbox;
-use dstore_wire::channels::ACK_TIMEOUT;
 
 /// Maximum number of channels of which another node's clients have missed messages.
 const LOST_MAX: usize = 1000;
@@ -25,7 +26,7 @@ const LOST_AFTER: Duration = Duration::from_secs(10);
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Peer {
-    node: u64,
+    node: NodeId,
     /// Whether there is a connection to it.
     is_linked: bool,
     /// The number of the last update sent, its time, and the version that it has acknowledged.
@@ -48,7 +49,7 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub(super) fn new(node: u64) -> Peer {
+    pub(super) fn new(node: NodeId) -> Peer {
         Peer { node, ..Peer::default() }
     }
 
@@ -124,7 +125,7 @@ impl Peer {
             self.lose(channel);
             return 0;
         }
-        let cause = cause.filter(|cause| cause.node == self.node || cause.place > 0);
+        let cause = cause.filter(|cause| cause.node == self.node.0 || cause.place > 0);
         self.pending.extend((receivers > 0).then(|| channel.publication(payload.clone(), cause)));
         receivers
     }
@@ -146,7 +147,7 @@ impl Peer {
             }
             let (messages, bytes) = (std::mem::take(&mut messages), std::mem::take(&mut bytes));
             if self.flying_bytes > 0 && self.flying_bytes + bytes > FLYING_BYTES_MAX {
-                tracing::debug!("{} messages of clients are dropped: node {to:016x} is too slow", messages.len());
+                tracing::debug!("{} messages of clients are dropped: node {to:016} is too slow", messages.len());
                 messages.iter().for_each(|message| self.lose(&Topic::of(message)));
                 continue;
             }

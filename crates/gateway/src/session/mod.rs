@@ -25,7 +25,7 @@ use dstore_wire::{SessionId, bytes_of};
 
 pub(crate) use self::library::Library;
 pub(crate) use self::table::Sessions;
-pub(crate) use self::transaction::{Multi, Step, Transaction};
+pub(crate) use self::transaction::{Multi, MultiState, Step};
 pub(crate) use self::wait::Wait;
 use crate::fences::MessagePaths;
 use crate::output::{Outbox, Output};
@@ -240,7 +240,7 @@ enum ReplyMode {
 pub(crate) struct Session {
     id: SessionId,
     pub(crate) client: Client,
-    pub(crate) transaction: Transaction,
+    pub(crate) transaction: MultiState,
     pub(crate) paths: MessagePaths,
     pub(crate) login: Login,
     /// The number of its last item that was answered, apart from those in lanes.
@@ -272,7 +272,7 @@ impl Session {
         Session {
             id,
             client,
-            transaction: Transaction::default(),
+            transaction: MultiState::default(),
             paths: MessagePaths::default(),
             login: Login::default(),
             last_answered: 0,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec};
 use dstore_wire::{Now, SessionId};
 
@@ -66,13 +66,13 @@ pub(crate) struct Sessions {
 impl Sessions {
     /// Creates the table for a node. Client ids begin with twenty bits of the node's id, so they are unique in the
     /// cluster. They stay below 2^53, the limit of exact integers in JavaScript.
-    pub(crate) fn of_node(node: u64) -> Sessions {
-        Sessions { last_client: node >> 44 << 32, ..Sessions::default() }
+    pub(crate) fn of_node(node: NodeId) -> Sessions {
+        Sessions { last_client: node.0 >> 44 << 32, ..Sessions::default() }
     }
 
     /// Whether a CLIENT ID may be one of this node.
-    pub(crate) fn is_of_node(client: i64, node: u64) -> bool {
-        client.cast_unsigned() >> 32 == node >> 44
+    pub(crate) fn is_of_node(client: i64, node: NodeId) -> bool {
+        client.cast_unsigned() >> 32 == node.0 >> 44
     }
 
     pub(crate) fn open(&mut self, now: Now, address: ClientAddress, user: &Arc<User>, out: &mut Outbox) -> SessionId {

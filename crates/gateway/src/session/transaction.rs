@@ -1,4 +1,4 @@
-//! [`Transaction`]: the commands that a session has queued since MULTI, and the keys that it watches.
+//! [`MultiState`]: the commands that a session has queued since MULTI, and the keys that it watches.
 
 use bytes::Bytes;
 use dstore_dispatch::Watches;
@@ -70,7 +70,7 @@ impl Multi {
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(crate) struct Transaction {
+pub(crate) struct MultiState {
     multi: Option<Multi>,
     /// Incremented by each transaction and UNWATCH, so that keys watched earlier do not affect later transactions.
     number: u64,
@@ -80,7 +80,7 @@ pub(crate) struct Transaction {
     watches_pending: usize,
 }
 
-impl Transaction {
+impl MultiState {
     pub(crate) fn multi(&self) -> Option<&Multi> {
         self.multi.as_ref()
     }

@@ -21,6 +21,7 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 use dstore_kv::Limits;
+use dstore_raft::NodeId;
 use dstore_resp::{CommandFlags, Group, ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_storage::layout::key;
@@ -59,7 +60,7 @@ pub(crate) struct Tracking {
 }
 
 impl Tracking {
-    pub(crate) fn of_node(node: u64) -> Tracking {
+    pub(crate) fn of_node(node: NodeId) -> Tracking {
         Tracking { redirects: Redirects::of_node(node), ..Tracking::default() }
     }
 
@@ -68,7 +69,7 @@ impl Tracking {
         &mut self,
         id: SessionId,
         args: &[Bytes],
-        elsewhere: Option<(i64, u64)>,
+        elsewhere: Option<(i64, NodeId)>,
         sessions: &Sessions,
         limits: &Limits,
         out: &mut Outbox,
@@ -285,7 +286,7 @@ impl Tracking {
     /// Passes on the invalidations of another node. Returns the targets that are connected.
     pub(crate) fn receive(
         &mut self,
-        node: u64,
+        node: NodeId,
         redirected: Vec<Redirected>,
         sessions: &Sessions,
         pubsub: &PubSub,
@@ -338,7 +339,7 @@ impl Tracking {
     /// would go on caching.
     pub(crate) fn lose_node(
         &mut self,
-        node: u64,
+        node: NodeId,
         sessions: &Sessions,
         pubsub: &PubSub,
         out: &mut Outbox,
@@ -350,7 +351,7 @@ impl Tracking {
     }
 
     /// Ends the redirections to some clients of a node. Returns the sessions that had them.
-    fn end_redirects(&mut self, node: u64, is_meant: impl Fn(i64) -> bool) -> Vec<SessionId> {
+    fn end_redirects(&mut self, node: NodeId, is_meant: impl Fn(i64) -> bool) -> Vec<SessionId> {
         let mut ended = Vec::new();
         for (id, options) in self.clients.iter_mut() {
             if options.redirect_node == Some(node) && options.redirect.is_some_and(&is_meant) {

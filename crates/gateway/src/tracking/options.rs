@@ -1,6 +1,7 @@
 //! [`Options`]: what a client wants of CLIENT TRACKING.
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_resp::{Reply, parse_i64};
 
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail};
@@ -14,7 +15,7 @@ pub(super) struct Options {
     /// Send invalidations to this client instead.
     pub(super) redirect: Option<i64>,
     /// Its node, if that is another one.
-    pub(super) redirect_node: Option<u64>,
+    pub(super) redirect_node: Option<NodeId>,
     /// Broadcast mode: track all keys with these prefixes, read or not.
     pub(super) prefixes: Option<Vec<Bytes>>,
     /// Track only keys read right after CLIENT CACHING YES.

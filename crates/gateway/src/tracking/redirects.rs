@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_rpc::Status;
 use dstore_wire::SessionId;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, Redirected};
@@ -32,27 +33,27 @@ struct Outgoing {
 /// How a call has ended.
 pub(super) enum Delivery {
     /// The node has passed the invalidations on, except to these clients, which are gone.
-    Done { node: u64, gone: BTreeSet<i64> },
+    Done { node: NodeId, gone: BTreeSet<i64> },
     /// They may be lost.
-    Failed { node: u64 },
+    Failed { node: NodeId },
 }
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Redirects {
-    me: u64,
-    outgoing: BTreeMap<u64, Outgoing>,
+    me: NodeId,
+    outgoing: BTreeMap<NodeId, Outgoing>,
     /// The connections of this node that others redirect to, by their CLIENT ID, with those nodes.
-    listeners: BTreeMap<i64, (SessionId, BTreeSet<u64>)>,
+    listeners: BTreeMap<i64, (SessionId, BTreeSet<NodeId>)>,
 }
 
 impl Redirects {
-    pub(super) fn of_node(me: u64) -> Redirects {
+    pub(super) fn of_node(me: NodeId) -> Redirects {
         Redirects { me, ..Redirects::default() }
     }
 
     /// Sends an invalidation to a client of another node.
-    pub(super) fn send(&mut self, node: u64, client: i64, keys: Invalidation, out: &mut Outbox) {
+    pub(super) fn send(&mut self, node: NodeId, client: i64, keys: Invalidation, out: &mut Outbox) {
         let outgoing = self.outgoing.entry(node).or_default();
         outgoing.waiting_bytes += keys.bytes_len();
         outgoing.waiting.push(match keys {
@@ -67,17 +68,17 @@ impl Redirects {
         self.flush(node, out);
     }
 
-    fn flush(&mut self, node: u64, out: &mut Outbox) {
+    fn flush(&mut self, node: NodeId, out: &mut Outbox) {
         let is_due = |outgoing: &&mut Outgoing| outgoing.call.is_none() && !outgoing.waiting.is_empty();
         let Some(outgoing) = self.outgoing.get_mut(&node).filter(is_due) else { return };
         let redirected = std::mem::take(outgoing).waiting;
         let clients = redirected.iter().map(|it| it.client).collect();
-        let asked = ClientsAsked { redirected, from: self.me, ..ClientsAsked::default() };
+        let asked = ClientsAsked { redirected, from: self.me.0, ..ClientsAsked::default() };
         outgoing.call = Some((out.call(node, CLIENTS.number, &asked, DELIVERED_WITHIN), clients));
     }
 
     /// The node that this call goes to, if it is one of these.
-    pub(super) fn node_of(&self, token: u64) -> Option<u64> {
+    pub(super) fn node_of(&self, token: u64) -> Option<NodeId> {
         let is_called = |outgoing: &Outgoing| outgoing.call.as_ref().is_some_and(|(call, _)| *call == token);
         self.outgoing.iter().find(|(_, outgoing)| is_called(outgoing)).map(|(node, _)| *node)
     }
@@ -99,12 +100,12 @@ impl Redirects {
     }
 
     /// Another node begins to redirect to this session.
-    pub(super) fn add_listener(&mut self, id: SessionId, node: u64) {
+    pub(super) fn add_listener(&mut self, id: SessionId, node: NodeId) {
         self.listeners.entry(id.client().cast_signed()).or_insert((id, BTreeSet::new())).1.insert(node);
     }
 
     /// Only a session that was added counts: after a restart, another client may have the same id.
-    pub(super) fn listener(&self, client: i64, node: u64) -> Option<SessionId> {
+    pub(super) fn listener(&self, client: i64, node: NodeId) -> Option<SessionId> {
         self.listeners.get(&client).filter(|(_, nodes)| nodes.contains(&node)).map(|(id, _)| *id)
     }
 
@@ -113,7 +114,7 @@ impl Redirects {
     }
 
     /// Drops what waits for a node. Returns the sessions that it redirects to.
-    pub(super) fn lose(&mut self, node: u64) -> Vec<SessionId> {
+    pub(super) fn lose(&mut self, node: NodeId) -> Vec<SessionId> {
         if let Some(outgoing) = self.outgoing.get_mut(&node) {
             (outgoing.waiting, outgoing.waiting_bytes) = (Vec::new(), 0);
         }

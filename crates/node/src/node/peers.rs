@@ -347,7 +347,7 @@ impl<E: Engine> Node<E> {
             let all = self.streams.lose(now.mono, peer);
             self.drop_caches_if(all);
         }
-        self.gateway.handle_link(now, peer.0, is_up);
+        self.gateway.handle_link(now, peer, is_up);
         self.drain_gateway(now);
     }
 

@@ -257,8 +257,10 @@ fn work_that_waits_for_a_stalled_disk_gives_up_its_keys() {
     begin(cluster, 3, "KEYS *");
     // The writes make its first attempt fail. The next one locks all keys, and then waits for a fetch.
     let is_locked = (0..1000).any(|number| {
-        cluster.read(1);
-        cluster.machine(1).reads_stand_still = true;
+        let (now, machine) = (cluster.now, cluster.machine(1));
+        for reading in std::mem::take(&mut machine.readings) {
+            machine.node.handle_read(now, reading.run()).unwrap();
+        }
         begin(cluster, 1, &format!("SET a{number} 1"));
         cluster.pass(3);
         cluster.take_replies(1).is_empty()

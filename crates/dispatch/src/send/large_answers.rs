@@ -1,4 +1,4 @@
-//! [`Fetches`]: the [large answers](dstore_wire::large_answer) that the sender fetches from leaders, chunk by chunk.
+//! [`LargeAnswers`]: the [large answers](dstore_wire::large_answer) that the sender fetches from leaders, chunk by chunk.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -9,7 +9,7 @@ use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
 use dstore_wire::{Claim, Executed, Refused, SessionLane, bytes_of, planted};
 use prost::Message as _;
 
-use super::queue::{Part, Place};
+use super::queue::{Place, SubBatch};
 use super::{Finished, Sender};
 
 /// Chunks on their way at a time. More would fill the connection to the leader, which then refuses answers.
@@ -17,15 +17,15 @@ const RUNNING_MAX: usize = 4;
 
 /// See the [module](self).
 #[derive(Default)]
-pub(super) struct Fetches {
+pub(super) struct LargeAnswers {
     /// Answers that wait for memory, or for their turn.
-    waiting: Vec<Fetching>,
+    waiting: Vec<LargeAnswer>,
     /// By the token of the call for the next chunk.
-    running: BTreeMap<u64, Fetching>,
+    running: BTreeMap<u64, LargeAnswer>,
 }
 
 /// An answer, and the chunks of it that have arrived.
-pub(super) struct Fetching {
+pub(super) struct LargeAnswer {
     lane: SessionLane,
     answer: KeptAnswer,
     executed: Executed,
@@ -35,11 +35,11 @@ pub(super) struct Fetching {
     total_bytes: usize,
 }
 
-impl Fetches {
-    /// A leader keeps the answer to a session's part.
+impl LargeAnswers {
+    /// A leader keeps the answer to a session's sub-batch.
     pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
         let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
-        self.waiting.push(Fetching { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
+        self.waiting.push(LargeAnswer { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });
     }
 
     pub(super) fn is_any_waiting(&self) -> bool {
@@ -47,39 +47,41 @@ impl Fetches {
     }
 
     /// Removes the fetch that a call belongs to.
-    pub(super) fn take_running(&mut self, token: u64) -> Option<Fetching> {
+    pub(super) fn take_running(&mut self, token: u64) -> Option<LargeAnswer> {
         self.running.remove(&token)
     }
 }
 
 impl Sender {
-    /// Goes on with the fetches that wait. Returns the parts that this completes.
+    /// Goes on with the fetches that wait. Returns the sub-batches that this completes.
     #[inline]
     pub fn resume_fetches(&mut self, now: Time) -> Vec<Finished> {
         let mut finished = Vec::new();
-        if self.fetches.is_any_waiting() {
-            for fetching in std::mem::take(&mut self.fetches.waiting) {
+        if self.large_answers.is_any_waiting() {
+            for fetching in std::mem::take(&mut self.large_answers.waiting) {
                 finished.extend(self.fetch(now, fetching));
             }
         }
         finished
     }
 
-    /// Asks for the next chunk if there is memory for the answer, or completes the part.
-    fn fetch(&mut self, now: Time, fetching: Fetching) -> Option<Finished> {
+    /// Asks for the next chunk if there is memory for the answer, or completes the sub-batch.
+    fn fetch(&mut self, now: Time, fetching: LargeAnswer) -> Option<Finished> {
         let (timeout, answer) = (self.timeout, fetching.answer);
-        let Some(part) = self.part_of(&fetching) else {
+        let Some(sub_batch) = self.sub_batch_of(&fetching) else {
             self.out.send(NodeId(answer.node), DISCARD.number, &answer);
             return None;
         };
-        // The call times out first, so that there is time left to send the part again.
-        part.deadline = now + 2 * timeout;
-        if self.fetches.running.len() >= RUNNING_MAX || !fetching.claim.hold(fetching.total_bytes) {
+        // The call times out first, so that there is time left to send the sub-batch again.
+        sub_batch.deadline = now + 2 * timeout;
+        if self.large_answers.running.len() >= RUNNING_MAX || !fetching.claim.hold(fetching.total_bytes) {
             mark!(FetchWaitsForMemory);
-            self.fetches.waiting.push(fetching);
+            self.large_answers.waiting.push(fetching);
         } else if fetching.fetched_bytes < fetching.total_bytes {
             let fetch = Fetch { answer, offset: fetching.fetched_bytes as u64 };
-            self.fetches.running.insert(self.out.call(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
+            self.large_answers
+                .running
+                .insert(self.out.call(NodeId(answer.node), FETCH.number, &fetch, timeout), fetching);
         } else {
             return self.take_answer(now, fetching.lane, fetching.executed.done_with(fetching.pieces));
         }
@@ -90,7 +92,7 @@ impl Sender {
     pub(super) fn handle_fetched(
         &mut self,
         now: Time,
-        mut fetching: Fetching,
+        mut fetching: LargeAnswer,
         result: Result<Bytes, Status>,
     ) -> Option<Finished> {
         let chunk = result.ok().and_then(|body| Fetched::decode(body).ok()).unwrap_or_default();
@@ -101,7 +103,7 @@ impl Sender {
         }
         mark!(AnswerNotFetched);
         self.out.send(NodeId(fetching.answer.node), DISCARD.number, &fetching.answer);
-        let first = self.part_of(&fetching)?.batch.first;
+        let first = self.sub_batch_of(&fetching)?.batch.first;
         if planted!(self, CallUnfetchedNotExecuted) {
             return self.give_up(fetching.lane, "NOQUORUM not executed", false);
         }
@@ -109,8 +111,11 @@ impl Sender {
         None
     }
 
-    /// The part that waits for an answer, unless it was given up.
-    fn part_of(&mut self, fetching: &Fetching) -> Option<&mut Part> {
-        self.queues.get_mut(fetching.lane)?.part_mut().filter(|part| part.place == Place::Kept(fetching.answer))
+    /// The sub-batch that waits for an answer, unless it was given up.
+    fn sub_batch_of(&mut self, fetching: &LargeAnswer) -> Option<&mut SubBatch> {
+        self.queues
+            .get_mut(fetching.lane)?
+            .sub_batch_mut()
+            .filter(|sub_batch| sub_batch.place == Place::Kept(fetching.answer))
     }
 }
