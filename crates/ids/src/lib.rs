@@ -69,6 +69,12 @@ impl fmt::Display for NodeId {
     }
 }
 
+impl fmt::LowerHex for NodeId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::LowerHex::fmt(&self.0, f)
+    }
+}
+
 macro_rules! display_number {
     ($($name:ident),*) => { $(impl fmt::Display for $name {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -43,17 +43,18 @@ impl Sighting {
         self.shape.as_ref().map_or(0, |shape| shape.generation)
     }
 
-    /// Its size in each database; zeros if that is not measured.
-    pub(crate) fn database_bytes(&self) -> PerDatabase {
+    /// The stored size of each database. A range without a shape stores none.
+    pub(crate) fn database_bytes(&self) -> Option<PerDatabase> {
+        self.shape.as_ref()?;
         // Until all nodes tell the size of each database, there is one limit for all, and any database will do.
-        let whole = [if self.shape.is_some() { self.news.bytes } else { 0 }];
+        let whole = [self.news.bytes];
         let told = if self.news.database_bytes.is_empty() { &whole[..] } else { &self.news.database_bytes };
-        std::array::from_fn(|db| told.get(db).copied().unwrap_or(0))
+        Some(std::array::from_fn(|db| told.get(db).copied().unwrap_or(0)))
     }
 
-    /// The same if the key space is cut, and zeros otherwise.
+    /// What the range adds to the size of the cluster.
     pub(crate) fn size(&self) -> PerDatabase {
-        if self.shape.is_some() { self.database_bytes() } else { PerDatabase::default() }
+        self.database_bytes().unwrap_or_default()
     }
 
     /// Whether this range has absorbed the other.

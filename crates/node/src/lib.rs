@@ -15,6 +15,8 @@
 //! | module | owns |
 //! |---|---|
 //! | `ranges`, `group_commit` | the replicas, what they share, which of them have work; when entries are sealed |
+//! | `cluster::store` | nothing: it is the controller's only access to the ranges, by statuses and commands |
+//! | `single_range` | what is special about a cluster that has never split |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
 //! | `cluster::gossip`, `atlas` | what leaders tell all nodes about their ranges |
 //! | `cluster::steering` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
@@ -58,6 +60,7 @@ pub mod offline;
 mod operator_calls;
 mod output;
 mod ranges;
+mod single_range;
 mod status;
 mod users;
 

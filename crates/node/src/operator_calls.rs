@@ -7,11 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_gateway::OperatorRequest;
-use dstore_kv::{has_size, size_of_record};
 use dstore_resp::Reply;
 use dstore_rpc::NodeId;
-use dstore_storage::layout::key;
-use dstore_storage::{Direction, Engine, EngineError};
 use dstore_wire::SessionId;
 use dstore_wire::messages::{ADMINISTER, Administer, Administered};
 use dstore_wire::overview::{Cut, OVERVIEW, OverviewAsked, PlacedRange, Share};
@@ -22,10 +19,6 @@ use crate::status::placement_text::reason_name;
 
 /// Time for the leader's answer. It waits for nothing.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
-
-/// At most so many records and bytes are read to find the size of a cluster without cuts. Bounds how long that blocks the loop.
-const MEASURED_RECORDS_MAX: usize = 10_000;
-const MEASURED_BYTES_MAX: u64 = 16 << 20;
 
 /// The reply to a change that no leader has answered.
 pub(crate) const NO_LEADER: &str = "NOQUORUM the leader of the system range does not answer";
@@ -111,20 +104,4 @@ pub(crate) fn row(placed: &PlacedRange, is_cut: bool) -> Reply {
         ]);
     }
     Reply::Array(row)
-}
-
-/// The size of a cluster without cuts, which stores none. Exact for little data; otherwise the engine's, which is compressed and has old versions.
-pub(crate) fn estimate_bytes(engine: &impl Engine) -> Result<u64, EngineError> {
-    let (span, mut bytes) = (key::user_span(), 0);
-    let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
-    for _ in 0..MEASURED_RECORDS_MAX {
-        let Some((key, stored)) = cursor.entry() else { return Ok(bytes) };
-        bytes += if has_size(key) { size_of_record(key, stored) } else { 0 };
-        if bytes > MEASURED_BYTES_MAX {
-            break;
-        }
-        cursor.advance()?;
-    }
-    let stats = engine.stats();
-    Ok(bytes.max(stats.disk_bytes + stats.unflushed_bytes))
 }

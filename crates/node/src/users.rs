@@ -9,10 +9,11 @@ use bytes::Bytes;
 use dstore_gateway::{LibraryContact, Witness};
 use dstore_kv::{Shared, View, ViewError, Visitor};
 use dstore_raft::Time;
-use dstore_range::{LIBRARY_RANGE, NodeError, SYSTEM_RANGE};
+use dstore_range::{LIBRARY_RANGE, NodeError};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
 
+use crate::cluster::store::Store;
 use crate::metadata::{self, USER_RANGE};
 use crate::ranges::{Ranges, libraries};
 
@@ -36,13 +37,11 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
     if let Some((leader, _)) = library.contact(now).and(library.leader()) {
         return Some(Witness::Peer { node: leader.0, range: library.id(), is_library: true });
     }
-    if !ranges.is_cut() {
-        return None;
-    }
+
     if let Some(user_changes) = ranges.user_ranges().find_map(|replica| vouch(now, ranges, replica.id())) {
         return Some(Witness::Here { user_changes });
     }
-    let others = ranges.known().copied().filter(|range| ![SYSTEM_RANGE, LIBRARY_RANGE].contains(range));
+    let others = ranges.known().filter(|range| !ranges.is_everywhere(*range));
     let led = others.filter_map(|range| Some((ranges.leader(range).filter(|leader| *leader != me)?, range)));
     // By node, so that one silent leader of many ranges costs one attempt.
     let mut by_leader = BTreeMap::<u64, Vec<RangeId>>::new();
@@ -72,7 +71,7 @@ pub(crate) fn logged(ranges: &Ranges<impl Engine>) -> Result<Shared, NodeError> 
     let mut records = BTreeMap::from_iter(metadata::scan(engine, span.clone(), usize::MAX, copy)?);
     let is_wanted = |key: &[u8]| span.start[..] <= *key && *key < span.end[..];
     // A crash may have undone the first split. The library's log then continues that of the only range.
-    for range in [USER_RANGE, LIBRARY_RANGE].into_iter().skip(ranges.is_cut().into()) {
+    for range in [USER_RANGE, LIBRARY_RANGE].into_iter().filter(|range| ranges.is_everywhere(*range)) {
         let applied = metadata::applied(engine, range)?.position.index;
         metadata::visit_logged(log, range, applied, |_, entry| {
             for op in entry.ops {

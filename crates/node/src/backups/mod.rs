@@ -30,6 +30,7 @@ use self::open::OpenBackups;
 use self::searches::{GONE, Searches, numbers};
 use crate::backup_pieces::messages::{INTEREST, Interest, Kind, PIECE, Piece, Wanted};
 use crate::backup_pieces::{Asker, BackupDone, BackupRead, PieceSource};
+use crate::cluster::store::Store;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
@@ -138,9 +139,9 @@ impl Backups {
         let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
         let applied = replica.applied();
         let is_behind = replica.is_being_replaced() || applied.stamp < stamp || applied.position.index.0 == 0;
-        let is_recovering = epoch(applied.position.term) < epoch(replica.status().term);
-        // A new node may have one of several ranges before its gateway knows of the others.
-        if is_behind || is_recovering || replica.span().is_some() || ranges.is_cut() {
+        let is_recovering = epoch(applied.position.term) < epoch(replica.raft_status().term);
+
+        if is_behind || is_recovering || !ranges.key_space().is_whole(replica.shape()) {
             return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
         } else if !self.open.have_room(session) {
             return Ok(Reply::error(NO_ROOM));
@@ -349,10 +350,10 @@ fn only_log<E: Engine>(
 ) -> Result<PieceSource, Reply> {
     let replica = ranges.get(range).filter(|_| range != SYSTEM_RANGE).ok_or_else(|| missing(range))?;
     let (applied, archived_epoch) = (replica.applied().position, term.map_or(0, epoch));
-    if replica.span().is_some() || ranges.is_cut() {
+    if !ranges.key_space().is_whole(replica.shape()) {
         // Behind the first split, this log lacks writes. The gateway is about to refuse it.
         Err(Reply::error("TRYAGAIN the range is being split"))
-    } else if epoch(replica.status().term) > archived_epoch {
+    } else if epoch(replica.raft_status().term) > archived_epoch {
         Err(Reply::error(if term.is_some() { RECOVERED } else { NEEDS_TERM }))
     } else if epoch(applied.term) < archived_epoch || applied.index <= after {
         Err(Reply::Null)

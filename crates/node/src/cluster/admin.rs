@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_range::{CheckStatus, HandOverError, Range, SYSTEM_RANGE, library_span};
+use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, library_span};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::{key, system};
-use dstore_storage::{Engine, LogIndex, RangeId, Reader};
+use dstore_storage::{LogIndex, RangeId, Reader};
 use dstore_wire::Now;
 use dstore_wire::messages::{
     Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, NodeRecord, Remove,
@@ -19,9 +19,9 @@ use super::membership::{Membership, Registry};
 use super::operations::obstacle_to_removal;
 use super::placement::awaited_ranges;
 use super::steering::core_voters;
+use crate::cluster::store::Store;
 use crate::host::Host;
 use crate::output::Outbox;
-use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
 /// The progress of a request whose range has no leader. Tools give up when they see this text for too long.
@@ -61,8 +61,9 @@ fn error(error: impl Into<String>, peer_address: &str) -> Administered {
     Administered { error: error.into(), peer_address: peer_address.to_owned(), ..Administered::default() }
 }
 
-pub(super) fn served<E: Engine>(range: RangeId, ranges: &mut Ranges<E>) -> Result<&mut Range<E>, Failure> {
-    ranges.served_mut(range).ok_or(Failure::NotServed(range))
+/// Redirects the request unless this node serves the range.
+pub(super) fn require_served(range: RangeId, ranges: &impl Store) -> Result<(), Failure> {
+    if ranges.serves(range) { Ok(()) } else { Err(Failure::NotServed(range)) }
 }
 
 impl Controller {
@@ -73,7 +74,7 @@ impl Controller {
         from: NodeId,
         request: &Administer,
         host: &dyn Host,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<Administered, NodeError> {
         let answer = match request {
@@ -107,7 +108,7 @@ impl Controller {
 }
 
 /// Names the leader to ask instead.
-fn redirect(range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) -> Administered {
+fn redirect(range: RangeId, registry: &Registry, ranges: &impl Store) -> Administered {
     match ranges.leader(range).filter(|leader| *leader != ranges.me()).map(|leader| registry.address(leader.0)) {
         Some("") => pending("another node leads, and has not said where it is"),
         Some(address) => error("another node leads", address),
@@ -116,9 +117,9 @@ fn redirect(range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) -
 }
 
 /// Hands over all ranges that this node leads.
-fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Ranges<impl Engine>) -> Answer {
+fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut impl Store) -> Answer {
     let me = ranges.me().0;
-    let led = ranges.user_ranges().find(|replica| replica.leads());
+    let led = ranges.led().into_iter().find(|range| *range != SYSTEM_RANGE);
     let is_named = wanted.to != 0 || !wanted.names.is_empty();
     let to = match is_named.then(|| registry.find(wanted.to, &wanted.names)) {
         Some(Ok(to)) if led.is_some() && to == me => return refuse(format!("node {me:016x} leads already")),
@@ -126,26 +127,37 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
         // The leader may know nodes that this node does not.
         to => to.and_then(Result::ok).map(NodeId),
     };
-    // Another node's ranges could only come back here.
-    if led.is_none() && !is_named && ranges.is_cut() {
-        return Ok(done(format!("node {me:016x} leads no range with keys")));
+    if let Some(only) = ranges.key_space().only_range() {
+        return hand_over_together(now, led.unwrap_or(only), to, registry, ranges);
     }
-    if led.is_some() && ranges.is_cut() {
-        return hand_over_each(now, to, ranges);
+    match (led, ranges.leader(metadata::USER_RANGE)) {
+        (Some(_), _) => hand_over_each(now, to, ranges),
+        // Another node's ranges could only come back here.
+        (None, _) if !is_named => Ok(done(format!("node {me:016x} leads no range with keys"))),
+        (None, Some(NodeId(id))) => {
+            Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(id)))
+        }
+        (None, None) => {
+            let first = ranges.ids().find(|id| *id != SYSTEM_RANGE).unwrap_or(metadata::USER_RANGE);
+            hand_over_together(now, first, to, registry, ranges)
+        }
     }
-    if ranges.is_cut()
-        && let Some(NodeId(id)) = ranges.leader(metadata::USER_RANGE)
-    {
-        return Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(id)));
-    }
-    // If this node leads no user range, the error says which node does.
-    let first = led.or(ranges.user_ranges().next()).map(Range::id);
-    let Some(first) = first else { return refuse(HandOverError::NobodyElse.to_string()) };
+}
+
+/// Hands all ranges to the successor in `first`. If this node does not lead that range, the error says which node does.
+fn hand_over_together(
+    now: Now,
+    first: RangeId,
+    to: Option<NodeId>,
+    registry: &Registry,
+    ranges: &mut impl Store,
+) -> Answer {
+    let me = ranges.me();
     match ranges.hand_over(now, first, to) {
         Ok(to) => {
             let mut kept = None;
             for range in ranges.led().into_iter().filter(|range| *range != first) {
-                let refusal = ranges.hand_over(now, range, Some(NodeId(to))).err().filter(|_| range != SYSTEM_RANGE);
+                let refusal = ranges.hand_over(now, range, Some(to)).err().filter(|_| range != SYSTEM_RANGE);
                 kept = kept.or(refusal.map(|why| format!("range {range} stays here, try again: {why}")));
             }
             kept.map_or_else(|| Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}"))), refuse)
@@ -155,10 +167,10 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut Rang
     }
 }
 
-/// The same if ranges may have different voters. Those in which `to` does not vote go to the best voter.
-fn hand_over_each(now: Now, to: Option<NodeId>, ranges: &mut Ranges<impl Engine>) -> Answer {
+/// Hands over ranges that may have different voters. The ranges in which `to` does not vote go to the best voter.
+fn hand_over_each(now: Now, to: Option<NodeId>, ranges: &mut impl Store) -> Answer {
     let votes =
-        |range: &RangeId| to.zip(ranges.get(*range)).is_some_and(|(to, replica)| replica.members().is_voter(to));
+        |range: &RangeId| to.zip(ranges.status(*range)).is_some_and(|(to, replica)| replica.members.is_voter(to));
     let (named, others): (Vec<_>, Vec<_>) = ranges.led().into_iter().partition(votes);
     if let Some(to) = to.filter(|_| named.is_empty()) {
         return refuse(format!("node {:016x} votes in no range that this node leads", to.0));
@@ -184,12 +196,12 @@ fn join(
     cluster_level: u32,
     membership: &Membership,
     host: &dyn Host,
-    ranges: &mut Ranges<impl Engine>,
+    ranges: &mut impl Store,
 ) -> Answer {
     let Join { node, incarnation, peer_address, version, level, key, token } = wanted.clone();
     let record = NodeRecord { node, incarnation, peer_address, version, level, key, ..NodeRecord::default() };
     let (registry, applied) = (membership.registry(), applied_record(node, ranges)?);
-    let leader = served(SYSTEM_RANGE, ranges)?;
+    require_served(SYSTEM_RANGE, ranges)?;
     validate_join(&record, cluster_level, registry)?;
     let taken = registry.members().find(|known| known.peer_address == record.peer_address && known.node != node);
     if let Some(NodeRecord { node: owner, peer_address, .. }) = taken {
@@ -201,7 +213,7 @@ fn join(
     }
     // A node without a token knows the cluster's secret.
     if !token.is_empty() {
-        invitations::redeem(now, from, wanted, leader)?;
+        invitations::redeem(now, from, wanted, ranges)?;
     }
     // Connections with another key have ended once the driver knows the node's own.
     if applied.is_some() && (token.is_empty() || registry.knows_key(node)) {
@@ -213,7 +225,7 @@ fn join(
             ..done(format!("node {node:016x} is a member"))
         });
     }
-    store_record(now, &record, leader)?;
+    store_record(now, &record, ranges)?;
     tracing::info!(target: "audit", event = "node joined", what = format!("{node:016x} at {}", record.peer_address));
     Ok(pending(format!("node {node:016x} joins")))
 }
@@ -233,14 +245,9 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
     }
 }
 
-fn remove(
-    now: Now,
-    wanted: &Remove,
-    controller: &mut Controller,
-    ranges: &mut Ranges<impl Engine>,
-    out: &mut Outbox,
-) -> Answer {
-    let status = &served(SYSTEM_RANGE, ranges)?.status();
+fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut impl Store, out: &mut Outbox) -> Answer {
+    require_served(SYSTEM_RANGE, ranges)?;
+    let status = &ranges.raft_status(SYSTEM_RANGE).ok_or(Failure::NotServed(SYSTEM_RANGE))?;
     let node = controller.registry().find(wanted.node, &wanted.names).map_err(Failure::Refused)?;
     let (record, members) = (applied_record(node, ranges)?, addresses(controller.registry()));
     if record.is_none() && !ranges.has_member(SYSTEM_RANGE, node) {
@@ -287,24 +294,23 @@ fn remove(
     }
     let known = record.or_else(|| controller.registry().get(node).cloned()).unwrap_or_default();
     let removed = NodeRecord { node, removed_at_ms: now.wall_ms().max(1), ..known };
-    store_record(now, &removed, served(SYSTEM_RANGE, ranges)?)?;
+    store_record(now, &removed, ranges)?;
     tracing::info!(target: "audit", event = "node removed", what = format!("{node:016x}"));
     Ok(Administered { members, node, ..pending(format!("node {node:016x} leaves")) })
 }
 
 /// Writes an invitation down. Without a token, withdraws all that were not used.
-fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut Ranges<impl Engine>) -> Answer {
-    let data = ranges.engine().clone();
-    let leader = served(SYSTEM_RANGE, ranges)?;
+fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut impl Store) -> Answer {
+    require_served(SYSTEM_RANGE, ranges)?;
     if wanted.token.is_empty() {
-        return Ok(done(format!("invitations withdrawn: {}", invitations.withdraw(now, leader))));
+        return Ok(done(format!("invitations withdrawn: {}", invitations.withdraw(now, ranges))));
     }
-    Ok(if invitations.invite(now, wanted, &data, leader)? { done("the node is invited") } else { pending("") })
+    Ok(if invitations.invite(now, wanted, ranges)? { done("the node is invited") } else { pending("") })
 }
 
 /// Starts a comparison of a range's replicas, or returns the result of one.
-fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
-    let (mut range, ids) = (RangeId(wanted.range), BTreeSet::from_iter(ranges.known().copied()));
+fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
+    let (mut range, ids) = (RangeId(wanted.range), BTreeSet::from_iter(ranges.known()));
     let has_key = |span: Option<&std::ops::Range<Bytes>>| span.is_some_and(|span| span.contains(&wanted.key));
     if !wanted.key.is_empty() {
         let owners = ids.iter().filter_map(|id| Some((*id, ranges.shape(*id).filter(|it| has_key(Some(&it.span)))?)));
@@ -313,15 +319,17 @@ fn check(now: Now, wanted: &Check, ranges: &mut Ranges<impl Engine>) -> Answer {
     } else if !ids.contains(&range) {
         return refuse(format!("there is no range {range}"));
     }
-    let leader = served(range, ranges)?;
+    require_served(range, ranges)?;
     if wanted.id == 0 {
-        let Some(check) = leader.begin_check(now) else { return Ok(pending("")) };
+        ranges.send(now, range, RangeCommand::BeginCheck);
+        let running = ranges.status(range).and_then(|it| it.check).filter(|check| !check.finished);
+        let Some(check) = running.map(|check| check.id) else { return Ok(pending("")) };
         return Ok(Administered { check, ..pending(format!("range {range}: replicas compute their checksums")) });
     }
     // Leadership or the key may have moved in the meantime.
     let is_wanted =
         |check: &&CheckStatus| check.id == wanted.id && (wanted.key.is_empty() || has_key(check.span.as_ref()));
-    let Some(check) = leader.check_status().filter(is_wanted) else { return Ok(pending("")) };
+    let Some(check) = ranges.status(range).and_then(|it| it.check).filter(is_wanted) else { return Ok(pending("")) };
     let next_key = check.span.as_ref().and_then(|span| key_behind(&span.end));
     let text = check.describe(range);
     let answer = match (check.finished, check.differing().is_empty()) {
@@ -351,16 +359,16 @@ fn addresses(registry: &Registry) -> Vec<MemberAddress> {
     registry.members().map(address).collect()
 }
 
-fn applied_record(node: u64, ranges: &Ranges<impl Engine>) -> Result<Option<NodeRecord>, NodeError> {
-    Ok(metadata::decode(ranges.engine().get(&system::node_key(node))?))
+fn applied_record(node: u64, ranges: &impl Store) -> Result<Option<NodeRecord>, NodeError> {
+    Ok(metadata::decode(ranges.data().get(&system::node_key(node))?))
 }
 
 /// Writes a node's record, unless the same write is already in progress.
-fn store_record(now: Now, record: &NodeRecord, leader: &mut Range<impl Engine>) -> Result<(), NodeError> {
+fn store_record(now: Now, record: &NodeRecord, ranges: &mut impl Store) -> Result<(), NodeError> {
     let key = system::node_key(record.node);
-    let logged: Option<NodeRecord> = metadata::decode(leader.get(&key)?);
+    let logged: Option<NodeRecord> = metadata::decode(ranges.read_system(&key)?);
     if logged.is_none_or(|logged| record.is_removed() && !logged.is_removed()) {
-        leader.put(now, metadata::put(key, record));
+        ranges.write_system(now, metadata::put(key, record));
     }
     Ok(())
 }

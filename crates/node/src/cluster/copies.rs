@@ -1,17 +1,16 @@
 //! Whether an operator's request leaves the data with fewer copies. The leader of the system range refuses that without consent.
 
 use dstore_range::SYSTEM_RANGE;
-use dstore_storage::Engine;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::placement::Policy;
 
-use super::admin::{Failure, served};
+use super::admin::{Failure, require_served};
 use super::steering::policy;
 use super::{Controller, SILENT_AFTER};
+use crate::cluster::store::Store;
 use crate::metadata;
-use crate::ranges::Ranges;
 
 /// The copies that each range gets on some nodes.
 #[derive(Clone, Copy)]
@@ -48,12 +47,7 @@ impl Copies {
 
 impl Controller {
     /// The copies that the removal of a node costs, in words. A node that is down is no copy: it is removed in order to be replaced.
-    pub(super) fn loss_by_removal(
-        &self,
-        now: Now,
-        node: u64,
-        ranges: &mut Ranges<impl Engine>,
-    ) -> Result<Option<String>, Failure> {
+    pub(super) fn loss_by_removal(&self, now: Now, node: u64, ranges: &impl Store) -> Result<Option<String>, Failure> {
         let is_up = |node: u64| {
             node == self.registry().own().node
                 || (self.connected.contains(&node)
@@ -68,17 +62,13 @@ impl Controller {
     }
 
     /// The copies that a new policy costs, in words.
-    pub(super) fn loss_by_policy(
-        &self,
-        new: &Policy,
-        ranges: &mut Ranges<impl Engine>,
-    ) -> Result<Option<String>, Failure> {
+    pub(super) fn loss_by_policy(&self, new: &Policy, ranges: &impl Store) -> Result<Option<String>, Failure> {
         let nodes = self.staying(ranges)?;
         Ok(Copies::of(&policy(ranges), &nodes).loss(Copies::of(new, &nodes)))
     }
 
     /// A note for the operator if the cluster has too few nodes for its copies; else empty.
-    pub(super) fn shortage_of_nodes(&self, ranges: &mut Ranges<impl Engine>) -> Result<String, Failure> {
+    pub(super) fn shortage_of_nodes(&self, ranges: &impl Store) -> Result<String, Failure> {
         let policy = policy(ranges);
         let copies = Copies::of(&policy, &self.staying(ranges)?);
         if copies.voting >= policy.replicas as usize {
@@ -89,10 +79,11 @@ impl Controller {
     }
 
     /// The members, without those whose removal is logged but not applied yet. Two removals at once must not count on each other's node.
-    fn staying(&self, ranges: &mut Ranges<impl Engine>) -> Result<Vec<&NodeRecord>, Failure> {
-        let (leader, mut staying) = (served(SYSTEM_RANGE, ranges)?, Vec::new());
+    fn staying(&self, ranges: &impl Store) -> Result<Vec<&NodeRecord>, Failure> {
+        require_served(SYSTEM_RANGE, ranges)?;
+        let mut staying = Vec::new();
         for record in self.registry().members() {
-            let logged: Option<NodeRecord> = metadata::decode(leader.get(&system::node_key(record.node))?);
+            let logged: Option<NodeRecord> = metadata::decode(ranges.read_system(&system::node_key(record.node))?);
             if !logged.as_ref().unwrap_or(record).is_removed() {
                 staying.push(record);
             }

@@ -9,15 +9,13 @@ use std::time::Duration;
 use dstore_gateway::Lookups;
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
-use dstore_range::{QUOTAS, Range};
-use dstore_storage::Engine;
+use dstore_range::{QUOTAS, Removals};
 use dstore_wire::DATABASES;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
 
 use super::Controller;
-use crate::metadata::USER_RANGE;
+use crate::cluster::store::Store;
 use crate::output::{Outbox, Output};
-use crate::ranges::Ranges;
 
 /// For so long after it has lost a key in use, a database is shown as evicting such keys.
 const IN_USE_SHOWN_FOR: Duration = Duration::from_secs(60);
@@ -65,8 +63,7 @@ impl DatabaseReports {
 }
 
 /// This node's counters, by database.
-pub(crate) fn own_counts(lookups: &Lookups, ranges: &Ranges<impl Engine>) -> [DatabaseCounts; DATABASES as usize] {
-    let removals = *ranges.resources().pool.removals();
+pub(crate) fn own_counts(lookups: &Lookups, removals: &Removals) -> [DatabaseCounts; DATABASES as usize] {
     std::array::from_fn(|db| DatabaseCounts {
         hits: lookups.hits[db],
         misses: lookups.misses[db],
@@ -81,13 +78,13 @@ impl Controller {
     pub(crate) fn report_databases(
         &mut self,
         now: Time,
-        lookups: &Lookups,
-        ranges: &Ranges<impl Engine>,
+        counts: &[DatabaseCounts],
+        ranges: &impl Store,
         out: &mut Outbox,
     ) {
-        let mut counts = Vec::from(own_counts(lookups, ranges));
+        let mut counts = Vec::from(counts);
         while counts.pop_if(|counts| *counts == DatabaseCounts::default()).is_some() {}
-        let bytes = ranges.local(USER_RANGE).filter(|_| !ranges.is_cut()).and_then(Range::database_bytes);
+        let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
         let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default() };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
         if self.level >= QUOTAS {
@@ -96,7 +93,7 @@ impl Controller {
         }
         reports.hear(now, ranges.me(), report);
         reports.counts.retain(|node, _| !registry.is_removed(node.0));
-        if !ranges.library().is_some_and(|library| library.shared().has_limit()) {
+        if !ranges.library_status().is_some_and(|library| library.shared.has_limit()) {
             reports.bytes = None;
         }
     }

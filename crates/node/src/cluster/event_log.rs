@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::{Configuration, Time};
-use dstore_storage::{Engine, RangeId, Term};
+use dstore_storage::{RangeId, Term};
 use dstore_wire::Now;
 
 use super::membership::{Membership, Registry};
-use crate::ranges::Ranges;
+use crate::cluster::store::Store;
 
 /// A missing leader is logged only after this many election timeouts: a repeated election is normal.
 const GRACE_ELECTIONS: u32 = 3;
@@ -26,11 +26,11 @@ pub(super) struct EventLog {
 
 impl EventLog {
     /// Logs a range's leader, if it has changed.
-    pub(super) fn log_leader(&mut self, now: Now, range: RangeId, registry: &Registry, ranges: &Ranges<impl Engine>) {
-        let Some(replica) = ranges.local(range) else { return };
-        let Some((leader, term)) = replica.leader() else {
+    pub(super) fn log_leader(&mut self, now: Now, range: RangeId, registry: &Registry, ranges: &impl Store) {
+        let Some(replica) = ranges.status(range).filter(|_| ranges.is_in_use(range)) else { return };
+        let Some((leader, term)) = replica.leader else {
             // A node that joins does not vote yet and hears of the leader later.
-            if !replica.members().is_empty() {
+            if !replica.members.is_empty() {
                 self.leaderless.entry(range).or_insert(now.mono);
             }
             return;
@@ -51,20 +51,20 @@ impl EventLog {
         now: Now,
         connected: &BTreeSet<u64>,
         membership: &Membership,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
     ) {
         let registry = membership.registry();
-        self.leaders.retain(|range, _| ranges.get(*range).is_some());
-        self.leaderless.retain(|range, _| ranges.local(*range).is_some());
+        self.leaders.retain(|range, _| ranges.status(*range).is_some());
+        self.leaderless.retain(|range, _| ranges.is_in_use(*range));
         // A start without a leader raises no event, so check here too.
-        ranges.ids().into_iter().for_each(|range| self.log_leader(now, range, registry, ranges));
-        let grace = ranges.resources().limits.election_timeout * GRACE_ELECTIONS;
+        ranges.ids().for_each(|range| self.log_leader(now, range, registry, ranges));
+        let grace = ranges.limits().election_timeout * GRACE_ELECTIONS;
         let longest = self.leaderless.iter().max_by_key(|(_, since)| now.mono.since(**since));
         let Some((range, since)) = longest.filter(|(_, since)| now.mono.since(**since) >= grace) else { return };
         if membership.is_leaving() || self.quorum_lost {
             return;
         }
-        let voters = ranges.get(*range).map(|replica| replica.members().voters().to_vec()).unwrap_or_default();
+        let voters = ranges.status(*range).map(|replica| replica.members.voters().to_vec()).unwrap_or_default();
         let answers = |node: u64| node == ranges.me().0 || connected.contains(&node);
         let (up, away): (Vec<u64>, Vec<u64>) = voters.iter().map(|node| node.0).partition(|node| answers(*node));
         let ranges: Vec<String> = self.leaderless.keys().map(RangeId::to_string).collect();
@@ -83,7 +83,7 @@ impl EventLog {
 }
 
 /// Logs a committed change to the members of a range.
-pub(super) fn log_members(range: RangeId, before: &Configuration, after: &Configuration, registry: &Registry) {
+pub(crate) fn log_members(range: RangeId, before: &Configuration, after: &Configuration, registry: &Registry) {
     let mut changes = Vec::new();
     for node in BTreeSet::from_iter(before.members().into_iter().chain(after.members())) {
         let becomes = match (after.is_voter(node), after.is_member(node)) {

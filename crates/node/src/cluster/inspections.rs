@@ -7,16 +7,15 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_range::ISOLATION;
 use dstore_rpc::Status;
-use dstore_storage::Engine;
 use dstore_wire::Now;
 use dstore_wire::operations::{INSPECT, Inspect, Inspected};
 
 use super::Controller;
-use super::in_doubt::parts_in_doubt;
+
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::directory::Described;
 use crate::output::{Caller, Outbox, Output};
-use crate::ranges::Ranges;
 
 /// Time for a node's reply. It waits for nothing.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -83,7 +82,7 @@ impl Controller {
         now: Now,
         id: u64,
         request: Inspect,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let (own, body) = (self.inspect(now, &request, ranges, out)?, INSPECT.encode(&request));
@@ -123,21 +122,20 @@ impl Controller {
         &mut self,
         now: Now,
         request: &Inspect,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<Inspected, NodeError> {
-        let me = ranges.me().0;
         if !request.wants_replicas {
-            return Ok(parts_in_doubt(now.mono, ranges));
+            return ranges.inspect(now, request, false);
         }
-        if !request.lost.is_empty() && !request.lost.contains(&me) {
+        let obeys = !request.lost.is_empty() && !request.lost.contains(&ranges.me().0);
+        if obeys {
             self.inspections.has_recovered = true;
             self.membership.declare_lost(now, &request.lost, ranges, out)?;
-            for order in request.revivals.iter().filter(|order| order.node == me) {
-                ranges.revive(now, order)?;
-            }
-            ranges.raise_library_version(now, request.library_version)?;
         }
-        Ok(Inspected { contacts: self.health.contacts(now.mono, CONTACT_AGE_MAX), ..ranges.report_replicas()? })
+        Ok(Inspected {
+            contacts: self.health.contacts(now.mono, CONTACT_AGE_MAX),
+            ..ranges.inspect(now, request, obeys)?
+        })
     }
 }

@@ -7,15 +7,15 @@
 //! An invitation is kept for a day after it has expired, so that a node that comes too late is told why.
 
 use bytes::Bytes;
-use dstore_range::Range;
 use dstore_rpc::{NodeId, Secret};
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, Reader, WriteOp};
+use dstore_storage::{Reader, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::messages::{Invitation, Invite, Join, TOKEN_BYTES};
 use prost::Message as _;
 
 use super::admin::{Failure, refuse};
+use crate::cluster::store::Store;
 use crate::output::Output;
 use crate::{NodeError, metadata};
 
@@ -32,7 +32,7 @@ fn key_of(token: &[u8]) -> Option<Bytes> {
     Some(system::invitation_key(u64::from_be_bytes(*id)))
 }
 
-/// The invitations in this node's copy of the system range. The argument `leader` is that range, served here.
+/// The invitations in this node's copy of the system range. Only the leader of that range changes them.
 #[derive(Default)]
 pub(super) struct Invitations {
     all: Vec<Invitation>,
@@ -48,51 +48,45 @@ impl Invitations {
         Ok((before != self.all).then(|| Output::Invitations(secrets.collect())))
     }
 
-    /// Writes an invitation down. True once it is applied to `data`.
-    pub(super) fn invite(
-        &self,
-        now: Now,
-        invite: &Invite,
-        data: &dyn Reader,
-        leader: &mut Range<impl Engine>,
-    ) -> Result<bool, Failure> {
+    /// Writes an invitation down. True once it is applied.
+    pub(super) fn invite(&self, now: Now, invite: &Invite, ranges: &mut impl Store) -> Result<bool, Failure> {
         let Some(key) = key_of(&invite.token) else { return refuse("a token has another length") };
         if invite.valid_ms == 0 || invite.valid_ms > VALID_MS_MAX {
             return refuse("an invitation is valid for seven days at most");
         }
-        if data.get(&key)?.is_some() {
+        if ranges.data().get(&key)?.is_some() {
             return Ok(true);
         }
         if self.all.len() >= INVITATIONS_MAX {
             return refuse("there are too many invitations: withdraw those that nobody needs");
         }
         let (token, expires_at_ms) = (invite.token.clone(), now.wall_ms() + invite.valid_ms);
-        store(now, key, &Invitation { token, expires_at_ms, node: 0 }, leader)?;
+        store(now, key, &Invitation { token, expires_at_ms, node: 0 }, ranges)?;
         Ok(false)
     }
 
     /// Withdraws the invitations that were not used, and counts them.
-    pub(super) fn withdraw(&self, now: Now, leader: &mut Range<impl Engine>) -> usize {
-        self.delete(now, leader, |invitation| invitation.node == 0)
+    pub(super) fn withdraw(&self, now: Now, ranges: &mut impl Store) -> usize {
+        self.delete(now, ranges, |invitation| invitation.node == 0)
     }
 
     /// Deletes invitations that expired long ago.
-    pub(super) fn expire(&self, now: Now, leader: &mut Range<impl Engine>) {
-        self.delete(now, leader, |invitation| invitation.expires_at_ms.saturating_add(DAY_MS) < now.wall_ms());
+    pub(super) fn expire(&self, now: Now, ranges: &mut impl Store) {
+        self.delete(now, ranges, |invitation| invitation.expires_at_ms.saturating_add(DAY_MS) < now.wall_ms());
     }
 
-    fn delete(&self, now: Now, leader: &mut Range<impl Engine>, which: impl Fn(&&Invitation) -> bool) -> usize {
+    fn delete(&self, now: Now, ranges: &mut impl Store, which: impl Fn(&&Invitation) -> bool) -> usize {
         let keys: Vec<Bytes> = self.all.iter().filter(which).filter_map(|one| key_of(&one.token)).collect();
-        keys.iter().cloned().for_each(|key| leader.put(now, WriteOp::Delete { key }));
+        keys.iter().cloned().for_each(|key| ranges.write_system(now, WriteOp::Delete { key }));
         keys.len()
     }
 }
 
 /// Checks the token of a node that asks to join, and records that the node has used it.
-pub(super) fn redeem(now: Now, from: NodeId, join: &Join, leader: &mut Range<impl Engine>) -> Result<(), Failure> {
+pub(super) fn redeem(now: Now, from: NodeId, join: &Join, ranges: &mut impl Store) -> Result<(), Failure> {
     let (node, token) = (join.node, &join.token[..]);
     let Some(key) = key_of(token) else { return refuse("its token has another length") };
-    let invitation: Option<Invitation> = metadata::decode(leader.get(&key)?);
+    let invitation: Option<Invitation> = metadata::decode(ranges.read_system(&key)?);
     let Some(invitation) = invitation.filter(|invitation| invitation.token == token) else {
         return refuse("its token was withdrawn, or has expired long ago");
     };
@@ -101,21 +95,21 @@ pub(super) fn redeem(now: Now, from: NodeId, join: &Join, leader: &mut Range<imp
     }
     match invitation.node {
         0 if now.wall_ms() >= invitation.expires_at_ms => refuse("its token has expired"),
-        0 => Ok(store(now, key, &Invitation { node, ..invitation }, leader)?),
+        0 => Ok(store(now, key, &Invitation { node, ..invitation }, ranges)?),
         used if used == node => Ok(()),
         used => refuse(format!("its token was used by node {used:016x}")),
     }
 }
 
-fn store(now: Now, key: Bytes, invitation: &Invitation, leader: &mut Range<impl Engine>) -> Result<(), NodeError> {
+fn store(now: Now, key: Bytes, invitation: &Invitation, ranges: &mut impl Store) -> Result<(), NodeError> {
     let value = Bytes::from(invitation.encode_to_vec());
-    if leader.get(&key)?.as_ref() != Some(&value) {
+    if ranges.read_system(&key)?.as_ref() != Some(&value) {
         let what = match invitation.node {
             0 => "a node".to_owned(),
             node => format!("{node:016x} has come"),
         };
         tracing::info!(target: "audit", event = "invited", what);
-        leader.put(now, WriteOp::Put { key, value });
+        ranges.write_system(now, WriteOp::Put { key, value });
     }
     Ok(())
 }

@@ -10,12 +10,12 @@
 //! `docs/internals/node.md` lists the levels.
 
 use dstore_range::{LEVEL, SYSTEM_RANGE, decode_level, encode_level};
+use dstore_storage::Reader;
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, Reader};
 use dstore_wire::Now;
 use dstore_wire::messages::NodeRecord;
 
-use crate::ranges::Ranges;
+use crate::cluster::store::Store;
 use crate::{NodeError, metadata};
 
 /// Reads the cluster's level from a copy of the system range. A cluster founded by this node starts at the level of its first leader.
@@ -34,12 +34,12 @@ pub(super) fn read(data: &dyn Reader, is_founder: bool) -> Result<u32, NodeError
 }
 
 /// Raises the cluster's level to what all nodes support, if this node leads the system range.
-pub(super) fn raise(now: Now, current: u32, records: &[NodeRecord], ranges: &mut Ranges<impl Engine>) {
+pub(super) fn raise(now: Now, current: u32, records: &[NodeRecord], ranges: &mut impl Store) {
     let members = records.iter().filter(|record| !record.is_removed());
     let level = members.map(|record| record.level.min(LEVEL)).min().unwrap_or(0);
-    if let Some(replica) = ranges.served_mut(SYSTEM_RANGE).filter(|_| level > current) {
+    if level > current && ranges.serves(SYSTEM_RANGE) {
         mark!(LevelRaised);
         tracing::info!("all nodes support feature level {level}: it is in use from now on");
-        replica.put(now, encode_level(system::level_key(), level));
+        ranges.write_system(now, encode_level(system::level_key(), level));
     }
 }

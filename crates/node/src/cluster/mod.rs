@@ -1,19 +1,20 @@
 //! [`Controller`]: the cluster controller. It passes events between the parts that look after the cluster, and serves no client.
+//!
+//! The controller reaches the ranges only through [`Store`].
 
 pub(crate) mod admin;
 mod copies;
 pub(crate) mod database_reports;
-mod event_log;
+pub(crate) mod event_log;
 mod gossip;
 pub(crate) mod health;
-mod in_doubt;
 mod inspections;
 mod invitations;
 mod level;
 mod member_changes;
 pub(crate) mod membership;
 mod moves;
-mod operations;
+pub(crate) mod operations;
 mod orphans;
 mod placement;
 pub(crate) mod plans;
@@ -21,6 +22,7 @@ mod recovery;
 pub(crate) mod rollback;
 pub(crate) mod snapshots;
 mod steering;
+pub(crate) mod store;
 #[cfg(test)]
 mod testing;
 pub(crate) mod traffic;
@@ -30,11 +32,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{Event, LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, encode_level};
+use dstore_range::{Event, LEVEL, LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, LogIndex, RangeId, WriteOp};
+use dstore_storage::{LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
-use dstore_wire::messages::{Descriptor, RETAIN, Retain};
+use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::{News, VACANCY, Vacancy};
 
 use self::database_reports::DatabaseReports;
@@ -53,10 +55,9 @@ use self::snapshots::SnapshotQueue;
 use self::steering::Steering;
 use self::traffic::TrafficReports;
 use crate::NodeError;
-use crate::directory::Described;
+use crate::cluster::store::Store;
 use crate::metadata::{self, USER_RANGE};
 use crate::output::{Outbox, Output};
-use crate::ranges::Ranges;
 
 /// A member that was silent for longer cannot take over leadership or a vote, and its leader greets it.
 const SILENT_AFTER: Duration = Duration::from_secs(2);
@@ -87,8 +88,6 @@ pub(crate) struct Controller {
     founders: Vec<NodeId>,
     /// The last entry of the system range that the parts have read.
     refreshed_at: Option<LogIndex>,
-    /// The same for the descriptors and the plan, which are read earlier in a turn.
-    described_at: Option<LogIndex>,
 }
 
 impl Controller {
@@ -96,12 +95,12 @@ impl Controller {
         membership: Membership,
         rollback: RollbackGuard,
         founders: Vec<NodeId>,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<Controller, NodeError> {
-        let level = level::read(ranges.engine(), !founders.is_empty())?;
+        let level = level::read(ranges.data(), !founders.is_empty())?;
         let mut controller = Controller { membership, rollback, founders, level, ..Controller::default() };
-        out.extend(controller.invitations.refresh(ranges.engine())?);
+        out.extend(controller.invitations.refresh(ranges.data())?);
         Ok(controller)
     }
 
@@ -123,13 +122,7 @@ impl Controller {
     }
 
     /// A connection that this node dialed to a peer is up.
-    pub(crate) fn handle_link_up(
-        &mut self,
-        now: Now,
-        peer: NodeId,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn handle_link_up(&mut self, now: Now, peer: NodeId, ranges: &mut impl Store, out: &mut Outbox) {
         self.connected.insert(peer.0);
         self.gossip.hurry_all();
         // The peer must examine this start before it believes the greeting.
@@ -138,20 +131,18 @@ impl Controller {
         out.extend([self.health.report_to(now, peer), self.membership.greet(peer, ranges)]);
         // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
         // range, the library and the system range, the next for the next range, and so on.
-        for range in ranges.ids() {
+        for range in Vec::from_iter(ranges.ids()) {
             let turn = range.0.saturating_sub(LIBRARY_RANGE.0) as usize;
-            if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me())
-                && let Some(replica) = ranges.get_mut(range)
-            {
-                replica.stand_first(now.mono);
+            if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me()) {
+                ranges.send(now, range, RangeCommand::StandFirst);
             }
         }
     }
 
-    pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut Ranges<impl Engine>) {
+    pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut impl Store) {
         self.connected.remove(&peer.0);
         ranges.atlas_mut().doubt(|sighting| sighting.leader == peer);
-        ranges.touch_all().for_each(|replica| replica.peer_lost(now.mono, peer));
+        ranges.send_all(now, &RangeCommand::PeerLost(peer));
     }
 
     /// Handles an event from a range.
@@ -160,7 +151,7 @@ impl Controller {
         now: Now,
         range: RangeId,
         event: Event,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let registry = self.membership.registry();
@@ -175,21 +166,16 @@ impl Controller {
                 self.gossip.hurry(range);
                 self.placement.hurry(now.mono);
                 if range == SYSTEM_RANGE {
-                    self.steering.begin(now.mono, ranges.resources().limits.election_timeout);
+                    self.steering.begin(now.mono, ranges.limits().election_timeout);
                     bootstrap(now, self.membership.pass(), ranges)?;
-                } else if let Some(replica) = ranges.get_mut(range) {
-                    replica.follow_level(now, self.level)?;
+                } else {
+                    ranges.send(now, range, RangeCommand::FollowLevel(self.level));
                 }
             }
-            Event::Members => {
-                self.gossip.hurry(range);
-                if let Some((before, after)) = ranges.get_mut(range).and_then(|replica| replica.take_members_news()) {
-                    event_log::log_members(range, &before, &after, registry);
-                }
-            }
+            Event::Members => self.gossip.hurry(range),
             Event::SnapshotWanted(to) => {
                 self.snapshots.push(range, to);
-                self.snapshots.advance(now.mono, self.health.disks(), ranges)?;
+                self.snapshots.advance(now, self.health.disks(), ranges)?;
             }
             Event::SnapshotReady(to, body) => out.extend(self.snapshots.handle_ready(range, to, body)),
         }
@@ -201,17 +187,17 @@ impl Controller {
         now: Now,
         transfer: u64,
         result: Result<(), String>,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) -> Result<(), NodeError> {
-        self.snapshots.handle_sent(now.mono, transfer, result, ranges);
-        self.snapshots.advance(now.mono, self.health.disks(), ranges)
+        self.snapshots.handle_sent(now, transfer, result, ranges);
+        self.snapshots.advance(now, self.health.disks(), ranges)
     }
 
     /// Runs the health check and a round of placement, if they are due.
     pub(crate) fn handle_timeout(
         &mut self,
         now: Now,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         self.health.check(now, self.rollback.is_on_probation(), self.membership.registry(), ranges, out);
@@ -219,7 +205,7 @@ impl Controller {
         if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
-                ranges.get_mut(range).map_or(Ok(()), |replica| replica.follow_level(now, self.level))?;
+                ranges.send(now, range, RangeCommand::FollowLevel(self.level));
             }
             level::raise(now, self.level, &records, ranges);
         }
@@ -228,17 +214,11 @@ impl Controller {
 
     /// Sends the news of the ranges that are led here, if any is due.
     #[inline]
-    pub(crate) fn tell_news(
-        &mut self,
-        now: Now,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Result<(), NodeError> {
-        ranges.share_eviction(now).into_iter().for_each(|range| self.gossip.hurry(range));
-        if !self.gossip.is_due(now.mono) || !(ranges.is_cut() || self.is_placing(ranges)) {
+    pub(crate) fn tell_news(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
+        if !self.gossip.is_due(now.mono) || !(ranges.key_space().has_split() || self.is_placing(ranges)) {
             return Ok(());
         }
-        let floor = ranges.resources().limits.free_bytes_floor;
+        let floor = ranges.limits().free_bytes_floor;
         let room = self.health.disks().status(None).free_bytes.map(|free| free.saturating_sub(floor));
         self.gossip.tell(now, &self.membership.registry().peers(), room, ranges, out)
     }
@@ -248,11 +228,11 @@ impl Controller {
         now: Now,
         from: NodeId,
         news: News,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         let told = news.ranges.iter().map(|range| RangeId(range.range)).collect();
-        self.gossip.hear(now.mono, from, news, ranges);
+        self.gossip.hear(now, from, news, ranges);
         self.follow_news(now, told, ranges, out)
     }
 
@@ -261,12 +241,12 @@ impl Controller {
         &self,
         now: Now,
         ids: Vec<RangeId>,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         for id in ids {
             if let Some((to, vacancy)) =
-                ranges.follow_news(now, id)?.filter(|_| self.health.disks().space() == Space::Ample)
+                ranges.reconcile(now, id)?.filter(|_| self.health.disks().space() == Space::Ample)
             {
                 out.push_back(Output::Send { to, method: VACANCY.number, body: VACANCY.encode(&vacancy) });
             }
@@ -274,29 +254,20 @@ impl Controller {
         Ok(())
     }
 
-    pub(crate) fn handle_vacancy(&mut self, now: Now, from: NodeId, vacancy: Vacancy, ranges: &Ranges<impl Engine>) {
-        if ranges.get(RangeId(vacancy.range)).is_some_and(|replica| replica.leads()) {
+    pub(crate) fn handle_vacancy(&mut self, now: Now, from: NodeId, vacancy: Vacancy, ranges: &impl Store) {
+        if ranges.status(RangeId(vacancy.range)).is_some_and(|replica| replica.leads) {
             self.placement.note_vacancy(now.mono, from, vacancy);
         }
     }
 
     /// The periodic work, once a second.
-    pub(crate) fn tick(
-        &mut self,
-        now: Now,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Result<(), NodeError> {
-        announce_log_retention(now, self.health.disks().space(), ranges, out);
-        ranges.count_stalls();
+    pub(crate) fn tick(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
         self.enforce_deadlines(now, ranges);
-        ranges.open_given_up(now)?;
+
         self.count_unknown_coordinators(now, ranges);
         self.membership.store_lost(now, ranges)?;
         self.membership.announce(now, ranges, out)?;
-        if let Some(leader) = ranges.served_mut(SYSTEM_RANGE) {
-            self.invitations.expire(now, leader);
-        }
+        self.invitations.expire(now, ranges);
         if self.registry().is_removed(ranges.me().0) {
             plans::hand_over_sealed(now, ranges);
         }
@@ -305,38 +276,27 @@ impl Controller {
         self.event_log.log_lost_quorum(now, &self.connected, &self.membership, ranges);
         // Which peers a range needs can change with consensus alone.
         self.membership.sync_peers(ranges, out);
-        self.snapshots.advance(now.mono, self.health.disks(), ranges)?;
+        self.snapshots.advance(now, self.health.disks(), ranges)?;
         for range in ranges.served() {
-            let Some(replica) = ranges.get_mut(range) else { continue };
-            replica.store_suspects(now, self.level)?;
-            replica.maybe_check(now)?;
-            replica.forget_earlier_starts(now)?;
+            ranges.send(now, range, RangeCommand::Maintain { level: self.level });
         }
         Ok(())
     }
 
-    /// Reads the descriptors and the plan again, if the system range has changed. True if so.
-    #[inline]
-    pub(crate) fn refresh_ranges(
+    /// The descriptors or the plan may have changed.
+    pub(crate) fn handle_descriptors(
         &mut self,
         now: Now,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
-    ) -> Result<bool, NodeError> {
-        let system = ranges.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
-        let applied = system.map(|system| system.applied().position.index);
-        let is_new = applied.is_some() && std::mem::replace(&mut self.described_at, applied) != applied;
-        if is_new {
-            ranges.set_described(Described::read(ranges.engine())?);
-            self.placement.hurry(now.mono);
-            self.follow_news(now, ranges.described().ranges.keys().copied().collect(), ranges, out)?;
-        }
-        Ok(is_new)
+    ) -> Result<(), NodeError> {
+        self.placement.hurry(now.mono);
+        self.follow_news(now, ranges.described().ranges.keys().copied().collect(), ranges, out)
     }
 
     /// Takes the steps of splits and merges that are due at this node.
     #[inline]
-    pub(crate) fn follow_plan(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    pub(crate) fn follow_plan(&mut self, now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
         for plan in Vec::from_iter(ranges.described().open_plans().cloned()) {
             if plans::advance(now, &plan, ranges)? {
                 self.learn(now, &plan, ranges);
@@ -345,63 +305,54 @@ impl Controller {
         Ok(())
     }
 
-    /// Takes in what the turn has applied.
-    pub(crate) fn end_turn(&mut self, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) -> Result<(), NodeError> {
-        let applied = ranges.get(SYSTEM_RANGE).map(|replica| replica.applied().position.index);
+    /// Takes in what the turn has applied. `applied` is the last applied entry of the system range.
+    pub(crate) fn end_turn(
+        &mut self,
+        applied: Option<LogIndex>,
+        ranges: &mut impl Store,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
         if self.refreshed_at == applied {
             return Ok(());
         }
         self.refreshed_at = applied;
         self.membership.refresh(ranges, out)?;
-        self.level = level::read(ranges.engine(), !self.founders.is_empty())?;
-        out.extend(self.invitations.refresh(ranges.engine())?);
+        self.level = level::read(ranges.data(), !self.founders.is_empty())?;
+        out.extend(self.invitations.refresh(ranges.data())?);
         self.membership.sync_peers(ranges, out);
         Ok(())
     }
 }
 
 /// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the policy, the level and the pass.
-fn bootstrap(now: Now, pass: Bytes, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+fn bootstrap(now: Now, pass: Bytes, ranges: &mut impl Store) -> Result<(), NodeError> {
     let mut descriptors = Vec::new();
-    for replica in ranges.user_ranges() {
-        let span = replica.span().cloned().unwrap_or_default();
-        let start = if replica.id() == USER_RANGE { Bytes::new() } else { span.start };
+    for replica in ranges.statuses().filter(|replica| replica.id != SYSTEM_RANGE) {
+        let span = replica.shape.map(|shape| shape.span.clone()).unwrap_or_default();
+        let start = if replica.id == USER_RANGE { Bytes::new() } else { span.start };
         descriptors.push(Descriptor {
-            range: replica.id().0,
+            range: replica.id.0,
             start,
             end: span.end,
             generation: 1,
             ..Descriptor::default()
         });
     }
-    let allows_sharding = ranges.resources().limits.allows_sharding || descriptors.len() > 1;
-    let consent = allows_sharding.then(|| plans::consent(ranges.ids().into_iter()));
+    let allows_sharding = ranges.limits().allows_sharding || descriptors.len() > 1;
+    let consent = allows_sharding.then(|| plans::consent(ranges.ids()));
     let policy = allows_sharding.then(|| metadata::put(system::policy_key(), &steering::policy(ranges)));
-    let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
-    if leader.get(&system::descriptor_key(USER_RANGE))?.is_none() {
+    let Some(system) = ranges.status(SYSTEM_RANGE).filter(|it| it.serving.is_some()) else { return Ok(()) };
+    let members = system.members.members();
+    if ranges.read_system(&system::descriptor_key(USER_RANGE))?.is_none() {
         for mut descriptor in descriptors {
-            descriptor.replicas = leader.members().members().into_iter().map(|node| node.0).collect();
-            leader.put(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
+            descriptor.replicas = members.iter().map(|node| node.0).collect();
+            ranges.write_system(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
         }
-        leader.put(now, encode_level(system::level_key(), LEVEL));
-        consent.into_iter().chain(policy).for_each(|op| leader.put(now, op));
+        ranges.write_system(now, encode_level(system::level_key(), LEVEL));
+        consent.into_iter().chain(policy).for_each(|op| ranges.write_system(now, op));
     }
-    if leader.get(&system::pass_key())?.is_none() {
-        leader.put(now, WriteOp::Put { key: system::pass_key(), value: pass });
+    if ranges.read_system(&system::pass_key())?.is_none() {
+        ranges.write_system(now, WriteOp::Put { key: system::pass_key(), value: pass });
     }
     Ok(())
-}
-
-/// For ranges served here, tells the members up to which entry the log may be cut.
-fn announce_log_retention(now: Now, space: Space, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
-    let me = ranges.me();
-    for range in ranges.served() {
-        let Some(replica) = ranges.get_mut(range) else { continue };
-        let Some(term) = replica.serving() else { continue };
-        let index = replica.unneeded(now.mono, space == Space::Ample);
-        replica.note_unneeded(now.mono, index);
-        let body = RETAIN.encode(&Retain { range: replica.id().0, term: term.0, index: index.0 });
-        let others = replica.members().members().into_iter().filter(|node| *node != me);
-        out.extend(others.map(|to| Output::Send { to, method: RETAIN.number, body: body.clone() }));
-    }
 }

@@ -1,21 +1,21 @@
 //! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
 
 use dstore_range::{HOMES, SYSTEM_RANGE};
+use dstore_storage::RangeId;
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::Administered;
 use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange, Reason};
 
-use super::admin::{Answer, Failure, done, pending, refuse, served};
+use super::admin::{Answer, Failure, done, pending, refuse, require_served};
 use super::steering::{assign, is_settled, policy};
 use super::{Controller, SILENT_AFTER, plans};
+use crate::cluster::store::Store;
 use crate::metadata;
-use crate::ranges::Ranges;
 
 impl Controller {
     /// Reads or changes the policy.
-    pub(super) fn change_policy(&self, now: Now, change: &PolicyChange, ranges: &mut Ranges<impl Engine>) -> Answer {
+    pub(super) fn change_policy(&self, now: Now, change: &PolicyChange, ranges: &mut impl Store) -> Answer {
         if !self.may_place(ranges)? {
             return Ok(pending(""));
         }
@@ -42,13 +42,13 @@ impl Controller {
             }
             tracing::warn!("the placement is being changed: {loss}");
         }
-        served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::policy_key(), &new));
+        ranges.write_system(now, metadata::put(system::policy_key(), &new));
         tracing::info!(target: "audit", event = "placement changed", what = format!("{new:?}"));
         Ok(pending(""))
     }
 
     /// Moves one replica.
-    pub(super) fn relocate(&self, now: Now, wanted: &Move, ranges: &mut Ranges<impl Engine>) -> Answer {
+    pub(super) fn relocate(&self, now: Now, wanted: &Move, ranges: &mut impl Store) -> Answer {
         if !self.may_place(ranges)? {
             return Ok(pending(""));
         }
@@ -98,7 +98,7 @@ impl Controller {
         &self,
         now: Now,
         [left, right]: [RangeId; 2],
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) -> Result<Option<Administered>, Failure> {
         let news = |range| ranges.atlas().get(range).map(|sighting| &sighting.news);
         let (Some(wanted), Some(at_left), Some(at_right)) =
@@ -126,7 +126,7 @@ impl Controller {
     }
 
     /// Refuses the removal of a node that holds a range without a majority.
-    pub(super) fn check_removal(&self, now: Now, node: u64, ranges: &Ranges<impl Engine>) -> Result<(), Failure> {
+    pub(super) fn check_removal(&self, now: Now, node: u64, ranges: &impl Store) -> Result<(), Failure> {
         let answers = |voter: &&u64| self.gossip.last_heard(now.mono, dstore_raft::NodeId(**voter)).0 < SILENT_AFTER;
         let lacks_majority = |id: &&RangeId| {
             // A range that has had no leader since this node's start has no news.
@@ -143,8 +143,8 @@ impl Controller {
     }
 
     /// Whether a request about placement can be decided now.
-    fn may_place(&self, ranges: &mut Ranges<impl Engine>) -> Result<bool, Failure> {
-        served(SYSTEM_RANGE, ranges)?;
+    fn may_place(&self, ranges: &mut impl Store) -> Result<bool, Failure> {
+        require_served(SYSTEM_RANGE, ranges)?;
         match ranges.described().plan {
             _ if !is_settled(ranges) => Ok(false),
             None => refuse(plans::NEEDS_CONSENT),

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use dstore_range::{ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE};
+use dstore_storage::RangeId;
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::Administered;
 use dstore_wire::operations::{Cancel, Inspect, ListOperations, Operation, Operations};
@@ -13,15 +13,17 @@ use dstore_wire::placement::{Assignment, Reason};
 use dstore_wire::plan::{Plan, ReshapeKind};
 
 use super::Controller;
-use super::admin::{Answer, Failure, done, pending, refuse, served};
-use super::in_doubt::PARTS_MAX;
+use super::admin::{Answer, Failure, done, pending, refuse, require_served};
+
 use super::steering::{assign, is_settled, policy};
 use crate::atlas::Sighting;
+use crate::cluster::store::Store;
 use crate::directory::cut;
 use crate::metadata;
 use crate::output::Outbox;
-use crate::ranges::Ranges;
 
+/// An operator's list has so many parts in doubt.
+pub(crate) const PARTS_MAX: usize = 64;
 /// After so many seconds, other plans need not wait for a plan, even if its ranges have leaders.
 const PLAN_SLOW_S: u64 = 60;
 
@@ -49,12 +51,12 @@ impl OperationTimers {
     }
 
     /// Whether other plans may begin before this one ends.
-    pub(super) fn may_pass(&self, plan: &Plan, ranges: &Ranges<impl Engine>) -> bool {
+    pub(super) fn may_pass(&self, plan: &Plan, ranges: &impl Store) -> bool {
         self.age_s(plan) >= PLAN_SLOW_S || stalled_range(plan, ranges).is_some()
     }
 
     /// Refuses to move a range that is down, or whose move was just cancelled.
-    pub(super) fn check_move(&self, range: RangeId, ranges: &Ranges<impl Engine>) -> Result<(), Failure> {
+    pub(super) fn check_move(&self, range: RangeId, ranges: &impl Store) -> Result<(), Failure> {
         if ranges.is_long_stalled(range) {
             refuse(format!("range {range} has no leader, so it cannot move; see `dstore cluster status`"))
         } else if self.cancelled_moves.contains_key(&range) {
@@ -67,7 +69,7 @@ impl OperationTimers {
 
 impl Controller {
     /// Runs once a second. The leader of the system range cancels one operation that has passed its deadline.
-    pub(super) fn enforce_deadlines(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
+    pub(super) fn enforce_deadlines(&mut self, now: Now, ranges: &mut impl Store) {
         let timers = &mut self.timers;
         timers.plans = ranges.described().open_plans().map(|plan| (plan.number, timers.age_s(plan) + 1)).collect();
         for cancelled in [&mut timers.cancelled_moves, &mut timers.cancelled_plans] {
@@ -98,9 +100,9 @@ impl Controller {
     }
 
     /// Cancels what a range is doing, on the leader of the system range.
-    pub(super) fn cancel(&mut self, now: Now, wanted: Cancel, ranges: &mut Ranges<impl Engine>) -> Answer {
+    pub(super) fn cancel(&mut self, now: Now, wanted: Cancel, ranges: &mut impl Store) -> Answer {
         let range = RangeId(wanted.range);
-        served(SYSTEM_RANGE, ranges)?;
+        require_served(SYSTEM_RANGE, ranges)?;
         if !is_settled(ranges) {
             return Ok(pending(""));
         }
@@ -117,7 +119,7 @@ impl Controller {
             )));
         } else if was_cancelled && !moves {
             return Ok(done(format!("the move of range {range} is cancelled")));
-        } else if !ranges.known().any(|known| *known == range) {
+        } else if !ranges.known().any(|known| known == range) {
             return refuse(format!("there is no range {range}; see `dstore cluster ranges`"));
         } else {
             self.cancel_move(now, range, ranges)?;
@@ -135,19 +137,18 @@ impl Controller {
         }
     }
 
-    fn cancel_plan(&mut self, now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) {
-        let (Some(mut latest), Some(system)) = (ranges.described().plan.clone(), ranges.served_mut(SYSTEM_RANGE))
-        else {
+    fn cancel_plan(&mut self, now: Now, plan: &Plan, ranges: &mut impl Store) {
+        let Some(mut latest) = ranges.described().plan.clone().filter(|_| ranges.serves(SYSTEM_RANGE)) else {
             return;
         };
         latest.cancel(plan.number);
-        system.put(now, metadata::put(system::plan_key(), &latest));
+        ranges.write_system(now, metadata::put(system::plan_key(), &latest));
         self.timers.cancelled_plans.extend([plan.left, plan.right].map(|range| (RangeId(range), 0)));
         tracing::info!(target: "audit", event = "operation cancelled", what = format!("{} of range {}", kind_name(plan), plan.left));
     }
 
     /// Assigns a range to the nodes that have it now.
-    fn cancel_move(&mut self, now: Now, range: RangeId, ranges: &mut Ranges<impl Engine>) -> Result<(), Failure> {
+    fn cancel_move(&mut self, now: Now, range: RangeId, ranges: &mut impl Store) -> Result<(), Failure> {
         let Some((assignment, Sighting { news, .. })) = move_of(range, ranges) else {
             return refuse(format!("range {range} does not split, merge or move; see `dstore cluster operations`"));
         };
@@ -172,7 +173,7 @@ impl Controller {
         &mut self,
         now: Now,
         ListOperations { id }: ListOperations,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Answer {
         if self.inspections.is_running(id) {
@@ -191,7 +192,7 @@ impl Controller {
         Ok(Administered { operations: Some(all), ..done("") })
     }
 
-    fn operations(&self, now: Now, ranges: &Ranges<impl Engine>) -> Vec<Operation> {
+    fn operations(&self, now: Now, ranges: &impl Store) -> Vec<Operation> {
         let (described, age_s) = (ranges.described(), |since_ms| now.wall_ms().saturating_sub(since_ms) / 1000);
         let mut all = Vec::from_iter(described.open_plans().map(|plan| Operation {
             kind: kind_name(plan).to_owned(),
@@ -227,19 +228,19 @@ impl Controller {
 }
 
 /// A range of a plan that has had no leader for a while.
-pub(super) fn stalled_range(plan: &Plan, ranges: &Ranges<impl Engine>) -> Option<RangeId> {
+pub(super) fn stalled_range(plan: &Plan, ranges: &impl Store) -> Option<RangeId> {
     [plan.left, plan.right].map(RangeId).into_iter().find(|range| ranges.is_stalled(*range))
 }
 
 /// The user ranges that a node may still be a member of.
-pub(super) fn held_by(node: u64, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = RangeId> {
+pub(super) fn held_by(node: u64, ranges: &impl Store) -> impl Iterator<Item = RangeId> {
     let all = ranges.described().ranges.keys().copied();
     all.filter(move |range| !ranges.is_everywhere(*range) && !ranges.is_placed_without(*range, node))
 }
 
 /// A stalled range that a removed node has to leave.
-pub(super) fn obstacle_to_removal(node: u64, ranges: &Ranges<impl Engine>) -> Option<RangeId> {
-    ranges.known().copied().find(|range| ranges.is_stalled(*range) && !ranges.is_placed_without(*range, node))
+pub(super) fn obstacle_to_removal(node: u64, ranges: &impl Store) -> Option<RangeId> {
+    ranges.known().find(|range| ranges.is_stalled(*range) && !ranges.is_placed_without(*range, node))
 }
 
 fn kind_name(plan: &Plan) -> &'static str {
@@ -247,13 +248,13 @@ fn kind_name(plan: &Plan) -> &'static str {
 }
 
 /// Where a range should be and where it is, if these differ.
-fn move_of(range: RangeId, ranges: &Ranges<impl Engine>) -> Option<(&Assignment, &Sighting)> {
+fn move_of(range: RangeId, ranges: &impl Store) -> Option<(&Assignment, &Sighting)> {
     let both = ranges.described().assignment(range).zip(ranges.atlas().get(range));
     both.filter(|(assignment, sighting)| !ranges.is_everywhere(range) && !sighting.news.fulfils(assignment))
 }
 
 /// Whether a move by hand, or for a merge, has passed its deadline. The planner withdraws its other moves itself.
-fn is_move_overdue(now: Now, range: RangeId, ranges: &Ranges<impl Engine>) -> bool {
+fn is_move_overdue(now: Now, range: RangeId, ranges: &impl Store) -> bool {
     move_of(range, ranges).is_some_and(|(assignment, sighting)| {
         let led_ms = now.mono.since(sighting.led_since).as_millis() as u64;
         let age_ms = now.wall_ms().abs_diff(assignment.since_ms).min(led_ms);

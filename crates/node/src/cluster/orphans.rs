@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use dstore_range::SYSTEM_RANGE;
-use dstore_storage::Engine;
 use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
 
 use super::{Controller, SILENT_AFTER};
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::output::Outbox;
-use crate::ranges::Ranges;
 
 /// A node joins before it coordinates. So a coordinator is no member if a current copy of the system range lacks it for so many seconds.
 const UNKNOWN_S_MIN: u8 = 4;
@@ -26,7 +25,7 @@ impl Controller {
         &mut self,
         id: Id,
         parties: &[Party],
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<bool, NodeError> {
         let Some(record) = self.membership.registry().get(id.node.0) else {
@@ -41,7 +40,7 @@ impl Controller {
     }
 
     /// Runs once a second.
-    pub(super) fn count_unknown_coordinators(&mut self, now: Now, ranges: &Ranges<impl Engine>) {
+    pub(super) fn count_unknown_coordinators(&mut self, now: Now, ranges: &impl Store) {
         let is_heard = |leader| self.gossip.last_heard(now.mono, leader).0 < SILENT_AFTER;
         let is_current = ranges.leader(SYSTEM_RANGE).is_some_and(is_heard) && self.gossip.is_informed(now.mono, ranges);
         self.unknown_coordinators.0.retain(|node, seconds| {

@@ -7,11 +7,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
-use dstore_raft::{NodeId, Time};
-use dstore_range::{LIBRARY_RANGE, Range, SYSTEM_RANGE};
+use dstore_raft::{EntryId, NodeId, Time};
+use dstore_range::{RangeCommand, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::local;
-use dstore_storage::{Engine, LogIndex, Position, RangeId, WriteOp};
+use dstore_storage::{LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::placement::Vacancy;
 use dstore_wire::plan::ReshapeKind;
@@ -21,9 +20,9 @@ use super::member_changes::{Goal, MemberChanges, Step, Target};
 use super::membership::Membership;
 use super::operations::stalled_range;
 use super::steering::core_voters;
+use crate::cluster::store::Store;
 use crate::output::Outbox;
-use crate::ranges::Ranges;
-use crate::{NodeError, metadata};
+use crate::{NodeError, metadata, single_range};
 
 /// Interval at which the members of ranges led here are compared with their target.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,8 +46,8 @@ pub(super) struct Placement {
 struct Led {
     /// Its commit index in the last round.
     commit: LogIndex,
-    /// The term and the entry of its last change of members. An older vacancy may have been filled and left since.
-    changed_at: (u64, u64),
+    /// The entry of its last change of members. An older vacancy may have been filled and left since.
+    changed_at: EntryId,
     vacancies: BTreeMap<NodeId, Vacancy>,
 }
 
@@ -64,26 +63,29 @@ impl Placement {
     }
 
     /// Which nodes a range should have now.
-    fn goal<E: Engine>(&self, replica: &Range<E>, ranges: &Ranges<E>) -> Goal {
-        let (id, described) = (replica.id(), ranges.described());
+    fn goal(&self, replica: &ReplicaStatus<'_>, ranges: &impl Store) -> Goal {
+        let (id, described) = (replica.id, ranges.described());
         let ids = |nodes: &[u64]| Vec::from_iter(nodes.iter().copied().map(NodeId));
         // This node's copy of the system range may not show the plan yet.
         let is_at_rest =
-            replica.shape().is_none_or(|shape| shape.phase.is_none() && shape.generation < described.horizon());
+            replica.shape.is_none_or(|shape| shape.phase.is_none() && shape.generation < described.horizon());
         let may_change = self.is_informed && is_at_rest && !described.is_reshaping(id);
-        if replica.shape().is_none() || id == LIBRARY_RANGE {
+        if !single_range::follows_assignment(id, replica.shape) {
             // The planner does not see the system range. That follows the library, whose news names extra voters during a change.
             let told = ranges.atlas().get(described.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
-            let is_settled =
-                |voters: &Vec<NodeId>| ranges.library().is_some_and(|library| library.members().voters() == voters);
+            let is_settled = |voters: &Vec<NodeId>| {
+                ranges.library_status().is_some_and(|library| library.members.voters() == voters)
+            };
             let followed = || told.map(|it| ids(&it.news.voters)).filter(is_settled);
             let voters = described.assignment(described.core()).map(|it| ids(&it.voters)).or_else(followed);
             return Goal::Everywhere { voters: voters.filter(|_| may_change).unwrap_or_default() };
         }
         let Some(assignment) = described.assignment(id).filter(|_| may_change) else { return Goal::Unchanged };
-        let term = replica.applied().position.term.0;
+        let term = replica.applied.position.term.0;
         let vacancies = self.led.get(&id).into_iter().flat_map(|led| {
-            led.vacancies.iter().filter(move |(_, it)| it.term == term && (it.term, it.index) >= led.changed_at)
+            led.vacancies.iter().filter(move |(_, it)| {
+                it.term == term && EntryId::new(Term(it.term), LogIndex(it.index)) >= led.changed_at
+            })
         });
         let vacant = vacancies.map(|(node, _)| *node).collect();
         Goal::Assigned { voters: ids(&assignment.voters), learners: ids(&assignment.learners), vacant }
@@ -94,19 +96,19 @@ impl Placement {
         &mut self,
         now: Now,
         is_informed: bool,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) -> Result<Option<Vec<NodeRecord>>, NodeError> {
         if now.mono < self.next_round {
             return Ok(None);
         }
         (self.next_round, self.is_informed) = (now.mono + ROUND_INTERVAL, is_informed);
-        self.led.retain(|id, _| ranges.get(*id).is_some_and(Range::leads));
+        self.led.retain(|id, _| ranges.status(*id).is_some_and(|replica| replica.leads));
         let served = ranges.served();
         if served.is_empty() {
             return Ok(None);
         }
-        if ranges.get(SYSTEM_RANGE).is_some_and(|replica| replica.applied().position != Position::default()) {
-            return Ok(Some(metadata::nodes(ranges.engine())?));
+        if ranges.status(SYSTEM_RANGE).is_some_and(|replica| replica.applied.position != Position::default()) {
+            return Ok(Some(metadata::nodes(ranges.data())?));
         }
         // A node that joined gets the system range later, unless it is removed first. Without it, a leader cannot add or remove any
         // node, itself included.
@@ -128,10 +130,10 @@ impl Placement {
         range: RangeId,
         records: &[NodeRecord],
         membership: &mut Membership,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        let Some(goal) = ranges.get(range).map(|replica| self.goal(replica, ranges)) else { return Ok(()) };
+        let Some(goal) = ranges.status(range).map(|replica| self.goal(&replica, ranges)) else { return Ok(()) };
         let is_far =
             |record: &&NodeRecord| ranges.described().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
         let mut target = Target {
@@ -160,8 +162,7 @@ impl Placement {
         {
             target.kept.extend(target.removed.iter().copied().map(NodeId));
         }
-        let Some(replica) = ranges.get_mut(range) else { return Ok(()) };
-        let status = &replica.status();
+        let Some(status) = &ranges.raft_status(range) else { return Ok(()) };
         let led = self.led.entry(range).or_default();
         let caught_up_at = std::mem::replace(&mut led.commit, status.commit);
         let step = MemberChanges { now: now.mono, status, target: &target, caught_up_at }.next_step();
@@ -177,30 +178,31 @@ impl Placement {
                     );
                 }
             }
-            Step::Change(changes) => match replica.change_members(&changes) {
-                Ok(()) => {
-                    led.changed_at = (status.term.0, replica.last_index().0);
+            Step::Change(changes) => match ranges.change_members(range, &changes) {
+                None => {}
+                Some(Ok(entry)) => {
+                    led.changed_at = entry;
                     tracing::debug!("range {range}: members are to change: {changes:016x?}");
                     membership.sync_peers(ranges, out);
                 }
-                Err(refused) => tracing::debug!("range {range}: members do not change yet: {refused}"),
+                Some(Err(refused)) => tracing::debug!("range {range}: members do not change yet: {refused}"),
             },
         }
 
         for record in removed.filter(|record| is_long_gone(now, record)) {
-            ranges.get_mut(range).map_or(Ok(()), |replica| replica.forget_node(now, NodeId(record.node)))?;
+            ranges.send(now, range, RangeCommand::ForgetNode(NodeId(record.node)));
         }
         Ok(())
     }
 }
 
 /// The ranges that must record a node's removal before the node may go.
-pub(super) fn awaited_ranges(node: u64, ranges: &Ranges<impl Engine>) -> BTreeSet<RangeId> {
-    ranges.known().copied().filter(|range| !ranges.is_stalled_without(*range, node)).collect()
+pub(super) fn awaited_ranges(node: u64, ranges: &impl Store) -> BTreeSet<RangeId> {
+    ranges.known().filter(|range| !ranges.is_stalled_without(*range, node)).collect()
 }
 
 /// Whether a removed node must stay for a plan. A split may give it a vote in one more range.
-fn is_needed_by_plan(record: &NodeRecord, ranges: &Ranges<impl Engine>) -> bool {
+fn is_needed_by_plan(record: &NodeRecord, ranges: &impl Store) -> bool {
     let lacks_node = |range| ranges.is_placed_without(RangeId(range), record.node);
     !record.is_lost
         && ranges.described().open_plans().any(|plan| {
@@ -219,17 +221,16 @@ fn record_removals(
     now: Now,
     range: RangeId,
     records: &[NodeRecord],
-    ranges: &mut Ranges<impl Engine>,
+    ranges: &mut impl Store,
 ) -> Result<BTreeSet<u64>, NodeError> {
     let span = local::removed_span(range);
-    let recorded = metadata::scan(ranges.engine(), span, usize::MAX, |key, _| local::decode_removed(key))?;
+    let recorded = metadata::scan(ranges.data(), span, usize::MAX, |key, _| local::decode_removed(key))?;
     let mut removed = BTreeSet::from_iter(recorded);
-    let planted = planted!(ranges, LetGoUnwritten);
-    let Some(replica) = ranges.get_mut(range) else { return Ok(removed) };
+    let planted = planted!(ranges.bug(), LetGoUnwritten);
+
     for record in records {
-        let key = local::removed_key(range, record.node);
-        if record.is_removed() && removed.insert(record.node) && !planted && replica.get(&key)?.is_none() {
-            replica.put(now, WriteOp::Put { key, value: Bytes::new() });
+        if record.is_removed() && removed.insert(record.node) && !planted {
+            ranges.send(now, range, RangeCommand::RecordRemoval(NodeId(record.node)));
         } else if !record.is_removed() && removed.contains(&record.node) {
             mark!(RemovalKnownToRangeAlone);
         }

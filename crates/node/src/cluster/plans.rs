@@ -3,21 +3,21 @@
 //! A plan waits for the one before it, unless that is stalled or slow. All state is in the replicas. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
-use dstore_range::{ISOLATION, LIBRARY_RANGE, PLACEMENT, SYSTEM_RANGE, Shape, library_span};
+use dstore_range::{ISOLATION, LIBRARY_RANGE, PLACEMENT, RangeCommand, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{key, system, tag};
-use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
 use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 use dstore_wire::{DATABASES, Now};
 
 use super::Controller;
-use super::admin::{Answer, done, pending, refuse, served};
+use super::admin::{Answer, done, pending, refuse, require_served};
 use super::membership::Registry;
 use super::operations::{held_by, obstacle_to_removal, stalled_range};
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE};
-use crate::ranges::Ranges;
 
 /// Each node hears of all ranges, and each transaction looks at all of them.
 const RANGES_MAX: usize = 4096;
@@ -41,14 +41,10 @@ pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
 }
 
 /// Handles an operator's request, on the leader of the system range.
-pub(super) fn administer(
-    now: Now,
-    wanted: &Reshape,
-    controller: &Controller,
-    ranges: &mut Ranges<impl Engine>,
-) -> Answer {
-    let logged: Option<Plan> = metadata::decode(served(SYSTEM_RANGE, ranges)?.get(&system::plan_key())?);
-    let (described, Ok(kind)) = (Described::read(ranges.engine())?, ReshapeKind::try_from(wanted.kind)) else {
+pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ranges: &mut impl Store) -> Answer {
+    require_served(SYSTEM_RANGE, ranges)?;
+    let logged: Option<Plan> = metadata::decode(ranges.read_system(&system::plan_key())?);
+    let (described, Ok(kind)) = (Described::read(ranges.data())?, ReshapeKind::try_from(wanted.kind)) else {
         return refuse("this version does not know what is asked");
     };
     let last = match (&described.plan, kind) {
@@ -59,13 +55,13 @@ pub(super) fn administer(
             return refuse("not all nodes run a version that can split ranges");
         }
         (None, ReshapeKind::Allow) => {
-            served(SYSTEM_RANGE, ranges)?.put(now, consent(described.ranges.keys().copied()));
+            ranges.write_system(now, consent(described.ranges.keys().copied()));
             tracing::info!(target: "audit", event = "sharding enabled", what = "");
             return Ok(pending(""));
         }
         (None, _) => return refuse(NEEDS_CONSENT),
     };
-    if !is_valid_cut(&wanted.cut, ranges.resources().limits.commands.key_bytes_max) {
+    if !is_valid_cut(&wanted.cut, ranges.limits().commands.key_bytes_max) {
         return refuse("a range cannot begin there: the key is too long, or the database does not exist");
     }
     if logged.as_ref() != Some(last) {
@@ -80,7 +76,7 @@ fn reshape(
     wanted: &Reshape,
     (described, last): (&Described, &Plan),
     controller: &Controller,
-    ranges: &mut Ranges<impl Engine>,
+    ranges: &mut impl Store,
 ) -> Answer {
     let kind = wanted.kind();
     let begins_range = |range: &Descriptor| range.start == wanted.cut;
@@ -103,7 +99,7 @@ fn reshape(
         ReshapeKind::Split if described.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
             // The cut is the operator's from now on: the planner must not remove it.
             if let Some(range) = described.owner_of(&wanted.cut).filter(|_| super::steering::is_settled(ranges)) {
-                served(SYSTEM_RANGE, ranges)?.put(now, put(&Descriptor { has_planned_cut: false, ..range.clone() }));
+                ranges.write_system(now, put(&Descriptor { has_planned_cut: false, ..range.clone() }));
             }
             Ok(pending(""))
         }
@@ -131,7 +127,7 @@ fn reshape(
 }
 
 /// Begins an operator's plan, once its ranges are free and on the same nodes.
-fn begin(now: Now, plan: &Plan, controller: &Controller, ranges: &mut Ranges<impl Engine>) -> Answer {
+fn begin(now: Now, plan: &Plan, controller: &Controller, ranges: &mut impl Store) -> Answer {
     let both = [plan.left, plan.right].map(RangeId);
     let rival = rival_of(plan);
     let mut needed = both.into_iter().chain(rival.and_then(|rival| stalled_range(rival, ranges)));
@@ -144,7 +140,7 @@ fn begin(now: Now, plan: &Plan, controller: &Controller, ranges: &mut Ranges<imp
     {
         return Ok(moving);
     }
-    served(SYSTEM_RANGE, ranges)?.put(now, metadata::put(system::plan_key(), plan));
+    ranges.write_system(now, metadata::put(system::plan_key(), plan));
     let event = if plan.kind() == ReshapeKind::Merge { "merge begun" } else { "split begun" };
     tracing::info!(target: "audit", event, what = format!("ranges {} and {}", plan.left, plan.right));
     Ok(Administered { plan: plan.number, ..pending("") })
@@ -157,7 +153,7 @@ fn rival_of(plan: &Plan) -> Option<&Plan> {
 
 impl Controller {
     /// Whether no open plan holds up a new one on other ranges.
-    pub(super) fn may_begin_plan(&self, ranges: &Ranges<impl Engine>) -> bool {
+    pub(super) fn may_begin_plan(&self, ranges: &impl Store) -> bool {
         let open = || ranges.described().open_plans();
         open().count() < OPEN_PLANS_MAX
             && open().all(|plan| self.level >= ISOLATION && self.timers.may_pass(plan, ranges))
@@ -169,9 +165,9 @@ pub(super) fn has_most_ranges(described: &Described) -> bool {
 }
 
 /// No plan begins then: a node that leaves must know all ranges that it votes in. A node that only waits for stalled ranges does not count.
-pub(super) fn is_node_leaving(registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
+pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool {
     let is_stuck = |node| {
-        ranges.is_cut()
+        ranges.key_space().has_split()
             && obstacle_to_removal(node, ranges).is_some()
             && held_by(node, ranges).all(|range| ranges.is_stalled(range))
     };
@@ -179,8 +175,8 @@ pub(super) fn is_node_leaving(registry: &Registry, ranges: &Ranges<impl Engine>)
 }
 
 /// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.
-pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges: &mut Ranges<impl Engine>) -> bool {
-    let (described, key_bytes_max) = (ranges.described(), ranges.resources().limits.commands.key_bytes_max);
+pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges: &mut impl Store) -> bool {
+    let (described, key_bytes_max) = (ranges.described(), ranges.limits().commands.key_bytes_max);
     let cut = if kind == ReshapeKind::Merge || range == described.core() {
         described.start_of(range)
     } else {
@@ -194,8 +190,8 @@ pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges:
             .filter(|cut| !described.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
     };
     let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described)) else { return false };
-    if let Some(system) = ranges.served_mut(SYSTEM_RANGE).filter(|_| rival_of(&plan).is_none()) {
-        system.put(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
+    if rival_of(&plan).is_none() {
+        ranges.write_system(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
     }
     true
 }
@@ -224,21 +220,23 @@ fn plan_for(kind: ReshapeKind, cut: &Bytes, described: &Described) -> Option<Pla
 }
 
 /// Takes the steps of an open plan that are due at this node. True if it has just ended a merge of the planner that was not declined.
-pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -> Result<bool, NodeError> {
+pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut impl Store) -> Result<bool, NodeError> {
     let left = ranges.shape(RangeId(plan.left)).cloned();
     for id in [plan.left, plan.right].map(RangeId) {
-        ranges.touch_if(id, |replica| replica.follow_plan(now, plan, left.as_ref()))?;
+        if ranges.leader(id) == Some(ranges.me()) {
+            ranges.send(now, id, RangeCommand::FollowPlan { plan: Box::new(plan.clone()), left: left.clone() });
+        }
     }
-    let Some(leader) = ranges.get(SYSTEM_RANGE).filter(|system| system.serving().is_some()) else { return Ok(false) };
+    if !ranges.serves(SYSTEM_RANGE) {
+        return Ok(false);
+    }
     let Some(ops) = result_of(plan, ranges) else { return Ok(false) };
-    let logged: Option<Plan> = metadata::decode(leader.get(&system::plan_key())?);
-    if let Some(mut latest) = logged.filter(|logged| Some(logged) == ranges.described().plan.as_ref())
-        && let Some(leader) = ranges.get_mut(SYSTEM_RANGE)
-    {
+    let logged: Option<Plan> = metadata::decode(ranges.read_system(&system::plan_key())?);
+    if let Some(mut latest) = logged.filter(|logged| Some(logged) == ranges.described().plan.as_ref()) {
         latest.end(plan.number);
         let ended = metadata::put(system::plan_key(), &latest);
         let has_merged = plan.is_planned && plan.kind() == ReshapeKind::Merge && !ops.is_empty();
-        ops.into_iter().chain([ended]).for_each(|op| leader.put(now, op));
+        ops.into_iter().chain([ended]).for_each(|op| ranges.write_system(now, op));
         return Ok(has_merged);
     }
     Ok(false)
@@ -246,16 +244,16 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) -
 
 /// Hands over the right range of a merge, on a node that is being removed. A leader of the left range that does not know the plan may have
 /// removed it there.
-pub(super) fn hand_over_sealed(now: Now, ranges: &mut Ranges<impl Engine>) {
+pub(super) fn hand_over_sealed(now: Now, ranges: &mut impl Store) {
     for right in Vec::from_iter(ranges.described().open_plans().map(|plan| RangeId(plan.right))) {
-        if ranges.get(right).is_some_and(|range| range.leads() && range.shape().is_some_and(Shape::is_sealed)) {
+        if ranges.status(right).is_some_and(|range| range.leads && range.shape.is_some_and(Shape::is_sealed)) {
             _ = ranges.hand_over(now, right, None);
         }
     }
 }
 
 /// The changes to the descriptors, once replicas or news show how a plan has ended.
-fn result_of(plan: &Plan, ranges: &Ranges<impl Engine>) -> Option<Vec<WriteOp>> {
+fn result_of(plan: &Plan, ranges: &impl Store) -> Option<Vec<WriteOp>> {
     let (left, right, described) = (RangeId(plan.left), RangeId(plan.right), &ranges.described().ranges);
     let after = |id| ranges.shape(id).filter(|shape| shape.generation >= plan.number);
     if plan.kind() == ReshapeKind::Merge && after(right).is_some() {

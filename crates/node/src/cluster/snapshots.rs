@@ -21,20 +21,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{Body, Message, NodeId, ProgressState, SnapshotMeta, Time};
-use dstore_range::{Applied, LIBRARY_RANGE, SYSTEM_RANGE, Shape, entry_id, spans_of};
-use dstore_rpc::{Code, Execution, Status};
-use dstore_storage::layout::local;
-use dstore_storage::snapshot::{Export, Install, Spans};
-use dstore_storage::{Engine, RangeId};
+use dstore_raft::{NodeId, ProgressState, Time};
+use dstore_range::{LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE};
+use dstore_storage::RangeId;
+use dstore_storage::snapshot::Export;
+use dstore_wire::Now;
 use dstore_wire::messages::SnapshotOpening;
-use dstore_wire::{RaftBody, planted};
 use prost::Message as _;
 
 use super::health::{Disks, Space};
+use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::output::Output;
-use crate::ranges::Ranges;
-use crate::{NodeError, metadata};
 
 /// Delay before a failed snapshot is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -63,8 +61,8 @@ struct Transfer {
 
 impl Transfer {
     /// False after a change of leader, a merge, or a move that was withdrawn.
-    fn is_wanted(&self, ranges: &Ranges<impl Engine>) -> bool {
-        let peers = ranges.get(self.range).map(|replica| replica.status().peers).unwrap_or_default();
+    fn is_wanted(&self, ranges: &impl Store) -> bool {
+        let peers = ranges.raft_status(self.range).map(|status| status.peers).unwrap_or_default();
         peers.iter().any(|peer| peer.id == self.to && matches!(peer.state, ProgressState::SnapshotSent { .. }))
     }
 }
@@ -101,19 +99,17 @@ impl SnapshotQueue {
     }
 
     /// Gives up the snapshots that are of no use any more, and begins those that have a place.
-    pub(super) fn advance(
-        &mut self,
-        now: Time,
-        disks: &Disks,
-        ranges: &mut Ranges<impl Engine>,
-    ) -> Result<(), NodeError> {
+    pub(super) fn advance(&mut self, now: Now, disks: &Disks, ranges: &mut impl Store) -> Result<(), NodeError> {
         self.sending.retain(|_, transfer| transfer.is_wanted(ranges));
-        while let Some((range, to)) = self.pop(now) {
-            if self.may_try(now, (range, to), disks.peer_space(now, to)) {
-                self.produce(range, to, ranges)?;
-            } else if let Some(replica) = ranges.get_mut(range) {
+        while let Some((range, to)) = self.pop(now.mono) {
+            if self.may_try(now.mono, (range, to), disks.peer_space(now.mono, to)) {
+                self.last_id += 1;
+                if let unsent @ Some(_) = ranges.begin_snapshot(now, range, to, self.last_id)? {
+                    self.sending.insert(self.last_id, Transfer { range, to, unsent });
+                }
+            } else {
                 // The follower would refuse it now; it asks again later.
-                replica.snapshot_sent(to, false);
+                ranges.send(now, range, RangeCommand::SnapshotFailed(to));
             }
         }
         Ok(())
@@ -149,43 +145,6 @@ impl SnapshotQueue {
         space == Space::Ample || tries_anyway
     }
 
-    fn produce(&mut self, range: RangeId, to: NodeId, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
-        // Applied entries are committed, so a leader that does not serve yet may send them too. A follower ignores a
-        // snapshot from a node that no longer leads.
-        if planted!(ranges, DropSnapshotWish) && ranges.served_mut(range).is_none() {
-            return Ok(());
-        }
-        // While the follower has waited, the range may have moved away, and may be coming back as an empty replica.
-        let Some(leader) = ranges.get(range).filter(|replica| replica.leads()) else { return Ok(()) };
-        let shape = leader.shape().cloned();
-        self.last_id += 1;
-        let export = Export::begin(
-            ranges.engine(),
-            self.last_id,
-            spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind)),
-        );
-        let mut applied = metadata::applied(export.reader(), range)?;
-        if planted!(ranges, SnapshotAtFlushed) {
-            applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
-        }
-        let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
-        if range != SYSTEM_RANGE && !configuration.is_member(to) {
-            ranges.get_mut(range).into_iter().for_each(|replica| replica.snapshot_sent(to, false));
-            return Ok(());
-        }
-        // The size ignores compression. A move can go elsewhere, but a voter must get its chance to catch up.
-        let is_move = shape.is_some() && !configuration.is_voter(to);
-        let room_bytes = ranges.get(range).filter(|_| is_move).and_then(|replica| replica.data_bytes()).unwrap_or(0);
-        let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
-        if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
-            tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
-            let (id, span) = (self.last_id, shape.as_ref().map(Shape::encode));
-            let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes };
-            self.sending.insert(id, Transfer { range, to, unsent: Some((export, opening)) });
-        }
-        Ok(())
-    }
-
     /// Consensus has produced the message that opens the snapshot's stream.
     pub(super) fn handle_ready(&mut self, range: RangeId, to: NodeId, raft: Bytes) -> Option<Output> {
         let (&id, transfer) = self.sending.iter_mut().find(|(_, it)| (it.range, it.to) == (range, to))?;
@@ -195,105 +154,30 @@ impl SnapshotQueue {
     }
 
     /// The receiver has stored the whole snapshot, or the transfer failed.
-    pub(super) fn handle_sent(
-        &mut self,
-        now: Time,
-        id: u64,
-        result: Result<(), String>,
-        ranges: &mut Ranges<impl Engine>,
-    ) {
+    pub(super) fn handle_sent(&mut self, now: Now, id: u64, result: Result<(), String>, ranges: &mut impl Store) {
         let Some(Transfer { range, to, .. }) = self.sending.remove(&id) else { return };
-        let Some(replica) = ranges.get_mut(range) else { return };
-        replica.snapshot_sent(to, result.is_ok());
+        if ranges.status(range).is_none() {
+            return;
+        }
+        ranges.send(
+            now,
+            range,
+            if result.is_ok() { RangeCommand::SnapshotSent(to) } else { RangeCommand::SnapshotFailed(to) },
+        );
         if let Err(why) = result {
             tracing::warn!("range {range}: node {:016x} did not get the snapshot: {why}", to.0);
-            self.failures.entry(to).or_default().push((range, now));
+            self.failures.entry(to).or_default().push((range, now.mono));
         } else {
             tracing::info!("range {range}: node {:016x} has the snapshot", to.0);
         }
     }
 }
 
-/// The opening of a snapshot that a peer sends.
-pub(crate) struct IncomingSnapshot {
-    id: u64,
-    range: RangeId,
-    shape: Option<Shape>,
-    meta: SnapshotMeta,
-    message: Message,
-}
-
-impl IncomingSnapshot {
-    pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
-        let SnapshotOpening { raft, id, span, .. } = SnapshotOpening::decode(body.clone()).ok()?;
-        let shape = match span {
-            Some(stored) => Some(Shape::decode(&stored)?),
-            None => None,
-        };
-        let raft = RaftBody::decode(raft).ok()?;
-        let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
-        let Body::Snapshot(meta) = &message.body else { return None };
-        Some(IncomingSnapshot { id, range, shape, meta: SnapshotMeta::clone(meta), message })
-    }
-
-    /// Prepares to store the chunks, or refuses them.
-    pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
-        let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
-        let (range, spans) = (self.range, spans(self.range, self.shape.as_ref(), planted!(ranges, RequestsStayBehind)));
-        if let Some(why) = ranges.objection_to_snapshot(range, self.shape.as_ref()) {
-            return Err(refuse(Code::Overloaded, why));
-        }
-        let Some(replica) = ranges.get_mut(range) else {
-            return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
-        };
-
-        if replica.is_being_replaced() {
-            mark!(SnapshotRefusedBusy);
-            return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
-        }
-        // With low space, a second copy of the data may still fit. The engine ends a snapshot that does not.
-        if space == Space::Critical {
-            mark!(SnapshotRefusedFull);
-            return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
-        }
-        let install = replica.offer_snapshot(self.id, spans);
-        Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
-    }
-
-    pub(crate) fn fits(&self, ranges: &Ranges<impl Engine>) -> bool {
-        ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
-    }
-
-    /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
-    pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
-        if self.fits(ranges)
-            && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
-        {
-            replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
-            ranges.expect_install(self.range, self.shape);
-        }
-    }
-}
-
-/// The spans in a range's snapshot. Only a planted bug omits the request records.
-fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
-    if omits_requests {
-        let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
-        let spans = spans_of(range, shape);
-        let [before, behind] = requests;
-        let around = spans.iter().flat_map(|span| {
-            let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
-            if span.contains(&before) { halves.to_vec() } else { vec![span.clone()] }
-        });
-        return Spans::new(around.collect()).expect("they ascend");
-    }
-    spans_of(range, shape)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::testing::{NOW, empty_replicas};
+    use crate::cluster::testing::NOW;
+    use crate::ranges::testing::empty_replicas;
 
     /// Adds followers as (range, node), and returns all that get a place.
     fn begun(queue: &mut SnapshotQueue, now: Time, followers: &[(u64, u64)]) -> Vec<(u64, u64)> {
@@ -310,8 +194,8 @@ mod tests {
     #[test]
     fn a_follower_that_has_waited_longer_than_the_replica_lived_gets_nothing() {
         let (mut queue, mut ranges) = (SnapshotQueue::default(), empty_replicas());
-        queue.push(metadata::USER_RANGE, NodeId(2));
-        queue.advance(NOW, &Disks::default(), &mut ranges).unwrap();
+        queue.push(crate::metadata::USER_RANGE, NodeId(2));
+        queue.advance(Now { mono: NOW, wall_us: 0 }, &Disks::default(), &mut ranges).unwrap();
         assert!(queue.waiting.is_empty() && queue.sending.is_empty());
     }
 

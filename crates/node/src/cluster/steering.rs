@@ -6,9 +6,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_placement::{Cluster, NodeState, RangeState, Step};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{PLACEMENT, SYSTEM_RANGE, group_of};
+use dstore_range::{PLACEMENT, RangeCommand, SYSTEM_RANGE, group_of};
+use dstore_storage::RangeId;
 use dstore_storage::layout::system;
-use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{Descriptor, NodeRecord};
 use dstore_wire::placement::{Assignment, Directive, ORDER, Order, Policy, REPLICAS_MAX, Reason};
@@ -17,9 +17,9 @@ use dstore_wire::traffic::Crossing;
 
 use super::health::Space;
 use super::{Controller, plans};
+use crate::cluster::store::Store;
 use crate::metadata;
 use crate::output::{Outbox, Output};
-use crate::ranges::Ranges;
 
 /// Interval between two rounds of the planner.
 const ROUND_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,48 +43,45 @@ impl Steering {
 }
 
 /// The cluster's policy, or the one that it would get from this node.
-pub(super) fn policy(ranges: &Ranges<impl Engine>) -> Policy {
-    let limits = &ranges.resources().limits;
+pub(super) fn policy(ranges: &impl Store) -> Policy {
+    let limits = ranges.limits();
     let policy = ranges.described().policy.as_ref().unwrap_or(&limits.policy).clone();
     let voters = u32::try_from(limits.voters_max).unwrap_or(u32::MAX).min(REPLICAS_MAX);
     Policy { replicas: if policy.replicas == 0 { voters } else { policy.replicas }, ..policy }
 }
 
 /// How many nodes vote in the ranges that every node holds.
-pub(super) fn core_voters(ranges: &Ranges<impl Engine>) -> usize {
+pub(super) fn core_voters(ranges: &impl Store) -> usize {
     let replicas = ranges.described().policy.as_ref().map_or(0, |policy| policy.replicas);
-    ranges.resources().limits.voters_max.max(replicas as usize)
+    ranges.limits().voters_max.max(replicas as usize)
 }
 
 /// Whether this node leads the system range and has applied all of it. Only then may it change a descriptor.
-pub(super) fn is_settled(ranges: &Ranges<impl Engine>) -> bool {
-    ranges.get(SYSTEM_RANGE).is_some_and(|system| {
-        system.serving().is_some()
-            && system.inflight_bytes() == 0
-            && system.applied().position.index == ranges.described().index
-    })
+pub(super) fn is_settled(ranges: &impl Store) -> bool {
+    ranges.serves(SYSTEM_RANGE)
+        && ranges.status(SYSTEM_RANGE).is_some_and(|system| {
+            system.backlog.inflight_bytes == 0 && system.applied.position.index == ranges.described().index
+        })
 }
 
 /// Stores a range's assignment.
-pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &mut Ranges<impl Engine>) {
+pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &mut impl Store) {
     let Some(before) = ranges.described().ranges.get(&range).cloned() else { return };
     if before.assignment.is_some() && !ranges.is_everywhere(range) {
         tracing::info!("range {range}: assigned to the nodes {:016x?} ({:?})", assignment.voters, assignment.reason());
     }
     let descriptor = Descriptor { assignment: Some(assignment), ..before };
-    if let Some(system) = ranges.served_mut(SYSTEM_RANGE) {
-        system.put(now, metadata::put(system::descriptor_key(range), &descriptor));
-    }
+    ranges.write_system(now, metadata::put(system::descriptor_key(range), &descriptor));
 }
 
 impl Controller {
     /// Whether the cluster places its ranges.
-    pub(crate) fn is_placing(&self, ranges: &Ranges<impl Engine>) -> bool {
+    pub(crate) fn is_placing(&self, ranges: &impl Store) -> bool {
         self.level >= PLACEMENT && ranges.described().plan.is_some()
     }
 
     /// The cluster as this node sees it: the planner's input.
-    pub(crate) fn survey(&self, now: Now, ranges: &Ranges<impl Engine>) -> Cluster {
+    pub(crate) fn survey(&self, now: Now, ranges: &impl Store) -> Cluster {
         let (described, registry) = (ranges.described(), self.registry());
         let nodes =
             registry.all().filter(|record| !record.is_removed() || ranges.has_member(SYSTEM_RANGE, record.node));
@@ -106,7 +103,7 @@ impl Controller {
             now_ms: now.wall_ms(),
             policy,
             nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
-            cache_bytes: ranges.resources().limits.cache_bytes_max as u64,
+            cache_bytes: ranges.limits().cache_bytes_max as u64,
             core,
             core_voters: core_voters(ranges).max(voting),
             ranges: states,
@@ -132,7 +129,7 @@ impl Controller {
         }
     }
 
-    fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> RangeState {
+    fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &impl Store) -> RangeState {
         let Descriptor { range: id, has_planned_cut, generation, .. } = *descriptor;
         let (assignment, is_reshaping) = (descriptor.assignment.clone(), ranges.described().is_reshaping(RangeId(id)));
         let state = RangeState { id, assignment, has_planned_cut, is_reshaping, ..RangeState::default() };
@@ -156,17 +153,15 @@ impl Controller {
     }
 
     /// Runs a round of the planner, if one is due here.
-    pub(super) fn steer(&mut self, now: Now, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+    pub(super) fn steer(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) {
         if now.mono < self.steering.next_round || !self.is_placing(ranges) || !is_settled(ranges) {
             return;
         }
         self.steering.next_round = now.mono + ROUND_INTERVAL;
         self.steering.ordered_at.retain(|_, at| now.mono.since(*at) < ORDER_AGE_MAX);
         let cluster = self.survey(now, ranges);
-        if ranges.described().policy.is_none()
-            && let Some(system) = ranges.served_mut(SYSTEM_RANGE)
-        {
-            system.put(now, metadata::put(system::policy_key(), &cluster.policy));
+        if ranges.described().policy.is_none() {
+            ranges.write_system(now, metadata::put(system::policy_key(), &cluster.policy));
         }
         for step in dstore_placement::plan(&cluster) {
             match step {
@@ -187,7 +182,7 @@ impl Controller {
     }
 
     /// Remembers which keys were used together across the cut that a merge of the planner has just removed.
-    pub(super) fn learn(&self, now: Now, plan: &Plan, ranges: &mut Ranges<impl Engine>) {
+    pub(super) fn learn(&self, now: Now, plan: &Plan, ranges: &mut impl Store) {
         let traffic = self.traffic.of_cluster();
         let Some(Crossing { first, last, commands, load, .. }) = traffic.between(plan.left, plan.right) else { return };
         if *load >= dstore_placement::CROSSING_MIN {
@@ -200,14 +195,11 @@ impl Controller {
                 plan.left,
                 plan.right
             );
-            ranges
-                .served_mut(SYSTEM_RANGE)
-                .into_iter()
-                .for_each(|system| system.put(now, metadata::put(system::policy_key(), &policy)));
+            ranges.write_system(now, metadata::put(system::policy_key(), &policy));
         }
     }
 
-    fn order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+    fn order(&mut self, now: Now, order: Order, ranges: &mut impl Store, out: &mut Outbox) {
         match ranges.leader(RangeId(order.range)) {
             Some(leader) if leader == ranges.me() => self.handle_order(now, order, ranges),
             Some(to) => out.push_back(Output::Send { to, method: ORDER.number, body: ORDER.encode(&order) }),
@@ -216,17 +208,14 @@ impl Controller {
     }
 
     /// Carries out the planner's word to the leader of a range.
-    pub(crate) fn handle_order(&mut self, now: Now, order: Order, ranges: &mut Ranges<impl Engine>) {
+    pub(crate) fn handle_order(&mut self, now: Now, order: Order, ranges: &mut impl Store) {
         let range = RangeId(order.range);
         match order.directive {
             Some(Directive::HandOver(to)) => {
                 self.health.hand_over(now, range, NodeId(to), self.membership.registry(), ranges)
             }
-            Some(Directive::FindCut(is_by_load)) => {
-                let policy = policy(ranges);
-                if let Some(leader) = ranges.served_mut(range) {
-                    leader.find_cut(now, is_by_load, policy);
-                }
+            Some(Directive::FindCut(by_load)) => {
+                ranges.send(now, range, RangeCommand::FindCut { by_load, policy: Box::new(policy(ranges)) });
             }
             None => {}
         }

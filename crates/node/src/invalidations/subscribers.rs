@@ -137,7 +137,7 @@ impl Subscribers {
 
 /// Whether a node finds the changes in its own replica. A voter that waits for a snapshot applies nothing.
 fn applies_entries(node: NodeId, leader: &Range<impl Engine>) -> bool {
-    leader.status().peers.iter().any(|it| it.id == node && it.is_voter && it.state == ProgressState::Replicate)
+    leader.raft_status().peers.iter().any(|it| it.id == node && it.is_voter && it.state == ProgressState::Replicate)
 }
 
 /// The messages with these changes for one node.

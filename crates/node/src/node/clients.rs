@@ -8,6 +8,7 @@ use dstore_wire::{Now, ReplyBudget, SessionId};
 
 use super::Node;
 use crate::NodeError;
+use crate::cluster::store::Store;
 
 impl<E: Engine> Node<E> {
     /// A client connected.
@@ -104,7 +105,7 @@ impl<E: Engine> Node<E> {
     /// Whether the leaders on this node take no further work. With cuts, the gateway's requests do not count: they may wait for another
     /// leader, whose own wait for this one.
     pub(super) fn are_leaders_congested(&self) -> bool {
-        if self.ranges.is_cut() { self.ranges.is_congested() } else { self.is_congested() }
+        if self.ranges.key_space().has_split() { self.ranges.is_congested() } else { self.is_congested() }
     }
 
     /// The memory of replies.

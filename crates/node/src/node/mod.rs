@@ -29,7 +29,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, HOMES, LEVEL, NodePool, SYSTEM_RANGE};
+use dstore_range::{Event, HOMES, LEVEL, NodePool, RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -40,8 +40,11 @@ use crate::NodeError;
 use crate::answers::{Answers, Notes};
 use crate::backups::{Backups, FrozenRange};
 use crate::cluster::Controller;
+use crate::cluster::database_reports::own_counts;
+use crate::cluster::event_log::log_members;
 use crate::cluster::membership::{Member, Membership};
 use crate::cluster::rollback::{self, History, RollbackGuard};
+use crate::cluster::store::Store;
 use crate::cluster::traffic::Totals;
 use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
@@ -49,7 +52,7 @@ use crate::job::ReadDone;
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
-use crate::ranges::{Ranges, Resources, libraries};
+use crate::ranges::{Ranges, Resources, libraries, reporting};
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -150,7 +153,8 @@ impl<E: Engine> Node<E> {
             ..NodeRecord::default()
         };
         let mut outputs = Outbox::new();
-        let membership = Membership::open(own, &founders, &contacts, parts.pass, &ranges, &mut outputs)?;
+        let membership =
+            Membership::open(own, &founders, &contacts, parts.pass, ranges.engine(), ranges.log(), &mut outputs)?;
         let guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
         let dispatcher = Dispatcher::new(identity, USER_RANGE, &limits, &ranges.resources().pool, !seed);
         let mut cluster = Controller::open(membership, guard, voters, &ranges, &mut outputs)?;
@@ -177,7 +181,7 @@ impl<E: Engine> Node<E> {
     /// Ends a turn of the loop: runs or forwards the new commands, proposes their effects as one entry, applies and answers commits.
     pub fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
-        self.cluster.rollback.maybe_end_probation(now, &mut self.ranges);
+        self.maybe_end_probation(now);
         self.gateway.begin_turn(at!(self, now));
         self.drain_gateway(now);
         let begun = self.ranges.begin_turn();
@@ -207,7 +211,10 @@ impl<E: Engine> Node<E> {
             let has_more = self.gateway.end_turn(at!(self, now));
             self.drain_gateway(now);
             for (range, event) in std::mem::take(&mut self.events) {
-                self.cluster.handle_event(now, range, event, &mut self.ranges, &mut self.outputs)?;
+                self.handle_event(now, range, event)?;
+            }
+            for range in self.ranges.share_eviction(now) {
+                self.cluster.gossip.hurry(range);
             }
             self.cluster.tell_news(now, &mut self.ranges, &mut self.outputs)?;
             if !has_more && !self.ranges.is_any_touched() {
@@ -218,7 +225,8 @@ impl<E: Engine> Node<E> {
         if let Some(batch) = self.ranges.poll_write_back(now.mono) {
             self.outputs.push_back(Output::WriteBack(batch));
         }
-        self.cluster.end_turn(&mut self.ranges, &mut self.outputs)?;
+        let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied().position.index);
+        self.cluster.end_turn(system_index, &mut self.ranges, &mut self.outputs)?;
         if let Some(witnessed) = self.cluster.rollback.witness.poll_store(now.mono) {
             self.outputs.push_back(Output::Witnessed(witnessed));
         }
@@ -231,6 +239,16 @@ impl<E: Engine> Node<E> {
             self.outputs.push_back(Output::Removed);
         }
         self.process.take_failure()
+    }
+
+    /// Passes an event of a range to the controller.
+    fn handle_event(&mut self, now: Now, range: RangeId, event: Event) -> Result<(), NodeError> {
+        if matches!(event, Event::Members)
+            && let Some((before, after)) = self.ranges.get_mut(range).and_then(|replica| replica.take_member_changes())
+        {
+            log_members(range, &before, &after, self.cluster.registry());
+        }
+        self.cluster.handle_event(now, range, event, &mut self.ranges, &mut self.outputs)
     }
 
     /// Passes a request to a range of this node.
@@ -254,7 +272,7 @@ impl<E: Engine> Node<E> {
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
         let mut applied = 0;
-        if self.ranges.is_cut()
+        if self.ranges.key_space().has_split()
             && let Some(replica) = self.ranges.get(range).filter(|_| range != SYSTEM_RANGE)
         {
             applied = replica.applied().stamp.as_u64();
@@ -384,7 +402,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromGateway::Limits(limits) => {
-                    self.ranges.set_command_limits(&limits);
+                    self.ranges.set_command_limits(now, &limits);
                     continue;
                 }
                 FromGateway::ReportChanges(wanted) => {
@@ -393,7 +411,7 @@ impl<E: Engine> Node<E> {
                     continue;
                 }
                 FromGateway::ResetStats => {
-                    self.ranges.iter_mut().for_each(dstore_range::Range::count_anew);
+                    self.ranges.send_all(now, &RangeCommand::ResetCounts);
                     *self.ranges.resources().pool.removals() = dstore_range::Removals::default();
                     continue;
                 }
@@ -435,6 +453,14 @@ impl<E: Engine> Node<E> {
         self.cluster.handle_timeout(now, &mut self.ranges, &mut self.outputs)?;
         if now.mono >= self.next_tick {
             self.next_tick = now.mono + TICK_INTERVAL;
+            reporting::announce_log_retention(
+                now,
+                self.cluster.health.disks().space(),
+                &mut self.ranges,
+                &mut self.outputs,
+            );
+            self.ranges.count_stalls();
+            self.ranges.open_given_up(now)?;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
             self.ranges.remove_leftovers()?;
@@ -443,7 +469,8 @@ impl<E: Engine> Node<E> {
             self.ranges.grow_use_table()?;
             self.gateway.tick(at!(self, now));
             self.gateway.dispatcher.renew_tickets(now, &mut self.ranges);
-            self.cluster.report_databases(now.mono, &self.gateway.counts().lookups, &self.ranges, &mut self.outputs);
+            let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removals());
+            self.cluster.report_databases(now.mono, &counts, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
             let crossings = self.gateway.dispatcher.take_crossings();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);

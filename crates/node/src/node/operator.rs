@@ -16,8 +16,10 @@ use prost::Message as _;
 use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
+use crate::cluster::store::Store;
 use crate::directory::cut;
-use crate::operator_calls::{NO_LEADER, estimate_bytes, progress, relayed, row};
+use crate::operator_calls::{NO_LEADER, progress, relayed, row};
+use crate::single_range::estimate_bytes;
 use crate::status::overview::overview;
 use crate::status::placement::{placed_ranges, placement};
 use crate::status::totals::Totals;
@@ -70,7 +72,7 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a client's KV.SHARDING, or passes it on to the system range's leader.
     pub(super) fn handle_operator_request(&mut self, now: Now, session: SessionId, request: OperatorRequest) {
-        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.ranges.is_cut();
+        let is_about_one_range = matches!(request, OperatorRequest::List) && !self.ranges.key_space().has_split();
         let reply = match (self.ranges.leader(SYSTEM_RANGE), request) {
             (_, OperatorRequest::Administer(request)) => return self.relay(now, session, request),
             (_, OperatorRequest::Crossings) => Ok(self.list_crossings()),
@@ -196,7 +198,7 @@ impl<E: Engine> Node<E> {
     /// The last applied entry of a range, and the last entry of its log.
     pub fn reach(&self, range: RangeId) -> Option<(LogIndex, LogIndex)> {
         let replica = self.ranges.get(range)?;
-        Some((replica.applied().position.index, replica.last_index()))
+        Some((replica.applied().position.index, replica.status().last.index))
     }
 
     fn view(&self) -> NodeView<'_, E> {
@@ -227,7 +229,7 @@ impl<E: Engine> Node<E> {
         self.gateway.describe_clients(after_s, &mut overview);
         // A few nodes are enough to tell of all ranges.
         let system = self.ranges.get(SYSTEM_RANGE).filter(|system| system.leader().is_some());
-        if system.is_none_or(|system| system.leads() || system.members().is_voter(self.ranges.me())) {
+        if system.is_none_or(|system| system.leads() || system.status().members.is_voter(self.ranges.me())) {
             overview.placement = self.placement(now)?;
         }
         Ok(overview)
@@ -242,7 +244,7 @@ impl<E: Engine> Node<E> {
     pub fn frozen_for(&self) -> String {
         let mut holders: Vec<String> = self.backups.describe().collect();
         holders.extend(self.cluster.snapshots.sending().map(|(_, to)| format!("the snapshot for node {:016x}", to.0)));
-        let summed = self.ranges.iter().filter(|range| range.is_summing());
+        let summed = self.ranges.iter().filter(|range| range.status().is_summing);
         holders.extend(summed.map(|range| format!("the checksum of range {}", range.id())));
         if holders.is_empty() { "a long read".to_owned() } else { holders.join(" and ") }
     }

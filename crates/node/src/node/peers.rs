@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_dispatch::Notice;
 use dstore_raft::Body;
-use dstore_range::SYSTEM_RANGE;
+use dstore_range::{RangeCommand, SYSTEM_RANGE};
 use dstore_rpc::{Code, Execution, Identity, NodeId, RequestId, Status};
 use dstore_storage::snapshot::Install;
 use dstore_storage::{Engine, LogIndex, RangeId, Term};
@@ -26,8 +26,9 @@ use super::Node;
 use crate::NodeError;
 use crate::backup_pieces::messages::{INTEREST, PIECE};
 use crate::cluster::membership::admits;
-use crate::cluster::snapshots::IncomingSnapshot;
+use crate::cluster::store::Store;
 use crate::output::{Caller, Output};
+use crate::ranges::snapshots::IncomingSnapshot;
 
 impl<E: Engine> Node<E> {
     fn admits(&self, peer: NodeId) -> bool {
@@ -48,11 +49,10 @@ impl<E: Engine> Node<E> {
         match method {
             number if number == messages::RAFT.number => return self.handle_raft(now, peer, body),
             number if number == messages::RETAIN.number => {
-                if let Ok(messages::Retain { range, term, index }) = messages::Retain::decode(body) {
-                    self.ranges.touch_if(RangeId(range), |replica| {
-                        Ok(replica.leader() == Some((from, Term(term)))
-                            && replica.note_unneeded(now.mono, LogIndex(index)))
-                    })?;
+                if let Ok(messages::Retain { range, term, index }) = messages::Retain::decode(body)
+                    && self.ranges.get(RangeId(range)).is_some_and(|it| it.leader() == Some((from, Term(term))))
+                {
+                    self.ranges.send(now, RangeId(range), RangeCommand::ReleaseLog(LogIndex(index)));
                 }
             }
             number if number == messages::ANNOUNCE.number => {
@@ -70,10 +70,8 @@ impl<E: Engine> Node<E> {
                 }
             }
             number if number == messages::SUM.number => {
-                if let Ok(sum) = messages::Sum::decode(body)
-                    && let Some(replica) = self.ranges.get_mut(RangeId(sum.range))
-                {
-                    replica.note_sum(from, &sum);
+                if let Ok(sum) = messages::Sum::decode(body) {
+                    self.ranges.send(now, RangeId(sum.range), RangeCommand::NoteSum(from, sum));
                 }
             }
             number if number == messages::UNBLOCK.number => {
@@ -128,7 +126,9 @@ impl<E: Engine> Node<E> {
                 self.follow_changes(now, false);
             }
             number if number == USES.number => {
-                ranges.library().iter().for_each(|it| it.hear_uses(now, &decode(body.clone())))
+                if let Some(library) = ranges.library() {
+                    ranges.send(now, library.id(), RangeCommand::HearUses(decode(body)));
+                }
             }
             number if number == DATABASE_REPORT.number => {
                 self.cluster.database_reports.hear(now.mono, from, decode(body))
@@ -264,8 +264,9 @@ impl<E: Engine> Node<E> {
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
-        let home = if self.ranges.is_cut() { SYSTEM_RANGE } else { range };
-        let has_left = self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(home, from.node.0);
+
+        let has_left =
+            self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(SYSTEM_RANGE, from.node.0);
         let refused = if has_left || !self.admits(from.node) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
@@ -328,7 +329,7 @@ impl<E: Engine> Node<E> {
                 let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
                 guard.handle_reply(call, result, registry, &self.ranges, &mut self.outputs);
                 // Raft messages may follow in the same turn.
-                guard.maybe_end_probation(now, &mut self.ranges);
+                self.maybe_end_probation(now);
             }
             Caller::Inspection(call) => self.cluster.inspections.handle_reply(call, result),
             Caller::Membership(call) => {

@@ -1,17 +1,21 @@
 //! Keeps the range cache current: which range has which keys, who leads it, and where its changed keys come from.
+//!
+//! The cache has three sources: this node's replicas, the leaders' reports, and the descriptors. Only this file passes them on. No request
+//! of a client is routed by a source itself.
 
 use dstore_dispatch::Route;
-use dstore_range::{ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE, Shape};
+use dstore_range::{ISOLATION, LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE, Shape};
 use dstore_rpc::Identity;
-use dstore_storage::{Engine, LogIndex, Position, RangeId, Term};
+use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::messages::Descriptor;
 use dstore_wire::placement::{Invalidation, Writers};
 use dstore_wire::{AppliedChanges, Now, Told, Touched};
 
 use super::Node;
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::invalidations::with_writer;
-use crate::ranges::libraries;
+use crate::ranges::{libraries, reporting};
 
 impl<E: Engine> Node<E> {
     /// Takes in the state of a range after its turn, or its news.
@@ -22,7 +26,7 @@ impl<E: Engine> Node<E> {
         let local = self.ranges.local(range);
         let leader = local.map_or_else(|| self.ranges.leadership(range), |replica| replica.leader());
         let is_served_here = local.is_some_and(|it| it.serving().is_some());
-        if !self.ranges.is_cut() {
+        if !self.ranges.key_space().has_split() {
             return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
         self.subscribers.note_cut();
@@ -50,7 +54,9 @@ impl<E: Engine> Node<E> {
                 if let Some(span) = replica.span() {
                     self.gateway.dispatcher.set_state(now.mono, range, span, Some(replica.applied().stamp));
                 }
-                self.cluster.gossip.note_replica(replica, &self.ranges);
+                if reporting::is_report_due(replica, &self.ranges) {
+                    self.cluster.gossip.hurry(range);
+                }
             }
             (None, Some(span)) => self.gateway.dispatcher.set_state(now.mono, range, span, None),
             (None, None) => self.gateway.dispatcher.forget(now.mono, range),
@@ -92,7 +98,8 @@ impl<E: Engine> Node<E> {
     /// Takes in splits, merges and assignments that the turn has applied, and goes on with the running plan.
     #[inline]
     pub(super) fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
-        if self.cluster.refresh_ranges(now, &mut self.ranges, &mut self.outputs)? {
+        if self.ranges.refresh_descriptors()? {
+            self.cluster.handle_descriptors(now, &mut self.ranges, &mut self.outputs)?;
             for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
                 self.gateway.dispatcher.sender.ranges_mut().learn(*range, (start, end), *generation);
             }
@@ -108,7 +115,7 @@ impl<E: Engine> Node<E> {
     /// Has replicas and leaders report changed keys, as far as anybody needs them.
     pub(super) fn follow_changes(&mut self, now: Now, renews: bool) {
         self.streams.subscribe(now.mono, self.cluster.registry().peers(), renews, &mut self.outputs);
-        self.ranges.report_changes(self.streams.is_wanted() || self.subscribers.need_changes());
+        self.ranges.report_changes(now, self.streams.is_wanted() || self.subscribers.need_changes());
     }
 
     /// Once a second: keeps the streams of changed keys alive, and looks for silent ones.
@@ -141,12 +148,14 @@ impl<E: Engine> Node<E> {
     /// Takes in a leader's message about changed keys.
     pub(super) fn handle_invalidation(&mut self, now: Now, from: Identity, mut message: Invalidation) {
         let me = self.ranges.me();
-        if let Some(Writers { range, term, index, keys }) = message.writers.take()
-            && let Some(replica) = self.ranges.get_mut(RangeId(range))
-        {
+        if let Some(Writers { range, term, index, keys }) = message.writers.take() {
             let writers =
                 keys.into_iter().map(|key| with_writer(me, key)).filter_map(|(key, writer)| Some((key, writer?)));
-            replica.hear_writers(Position { index: LogIndex(index), term: Term(term) }, writers);
+            self.ranges.send(
+                now,
+                RangeId(range),
+                RangeCommand::HearWriters(Position::new(index, term), writers.collect()),
+            );
         }
         self.gateway.hear_changes(self.streams.receive(now.mono, me, from, message));
         self.drain_gateway(now);

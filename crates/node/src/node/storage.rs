@@ -1,5 +1,6 @@
 //! Events from log, engine and the threads that work on them.
 
+use dstore_range::RangeCommand;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, EngineError, LogIndex, RangeId};
 use dstore_wire::Now;
@@ -8,6 +9,7 @@ use super::Node;
 use crate::NodeError;
 use crate::backup_pieces::BackupDone;
 use crate::cluster::health::Space;
+use crate::cluster::store::Store;
 use crate::job::ReadDone;
 
 #[cfg(doc)]
@@ -16,7 +18,18 @@ use crate::output::Output;
 impl<E: Engine> Node<E> {
     /// The writes of a range up to `ticket` are durable.
     pub fn handle_durable(&mut self, now: Now, range: RangeId, ticket: u64) {
-        self.cluster.rollback.pass_durable(now, range, ticket, &mut self.ranges);
+        if !self.cluster.rollback.withholds(range, ticket) {
+            self.ranges.handle_durable(now, range, ticket);
+        }
+    }
+
+    /// If the probation ends now, tells the ranges which writes have become durable during it.
+    #[inline]
+    pub(super) fn maybe_end_probation(&mut self, now: Now) {
+        let Some(withheld) = self.cluster.rollback.maybe_end_probation(now.mono) else { return };
+        for (range, ticket) in withheld {
+            self.ranges.handle_durable(now, range, ticket);
+        }
     }
 
     /// True once when the engine should be flushed, however little was logged: the log of a dropped replica waits for that.
@@ -28,10 +41,9 @@ impl<E: Engine> Node<E> {
     /// The engine was flushed: after a power loss each range has at least these entries. Cuts the log up to where no member needs it.
     /// The list is empty after a flush that only [`Node::poll_flush`] has asked for.
     pub fn handle_flushed(&mut self, now: Now, persisted: &[(RangeId, LogIndex)]) {
-        for (range, index) in persisted {
-            if let Some(replica) = self.ranges.get_mut(*range) {
-                replica.handle_flushed(now.mono, *index, self.backups.is_archiving(now.mono));
-            }
+        let is_archived = self.backups.is_archiving(now.mono);
+        for &(range, persisted) in persisted {
+            self.ranges.send(now, range, RangeCommand::Flushed { persisted, is_archived });
         }
         match self.ranges.delete_retired_logs(!persisted.is_empty()) {
             Ok(deleted) => deleted.into_iter().for_each(|range| self.drain_range(now, range)),

@@ -57,7 +57,7 @@ impl<E: Engine> ThreadReader<E> {
 impl<E: Engine> Node<E> {
     /// Creates the reader for another I/O thread.
     pub fn add_thread(&mut self) -> ThreadReader<E> {
-        ThreadReader { gate: self.gateway.add_thread(), data: self.ranges.lease_reader() }
+        ThreadReader { gate: self.gateway.add_thread(), data: self.ranges.lease_reader(self.now) }
     }
 
     /// Voids the permits if they are outdated. With I/O threads, this must come between any input and its outputs.

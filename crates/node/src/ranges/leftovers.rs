@@ -10,8 +10,10 @@ use dstore_storage::{Direction, Engine, EngineError, Reader, WriteOp};
 use dstore_wire::planted;
 
 use super::Ranges;
-use super::lifecycle::{extent, write};
+use super::lifecycle::write;
+use crate::cluster::store::Store;
 use crate::metadata;
+use crate::single_range::extent;
 
 /// Leftover records of one span that are deleted in a second.
 const LEFTOVERS_MAX: usize = 10_000;
@@ -36,7 +38,7 @@ impl<E: Engine> Ranges<E> {
         for id in Vec::from_iter(gone.map(Range::id)) {
             self.drop_replica(id, EntryId::default())?;
         }
-        if self.has_pending_change() || !self.is_cut() || self.leftovers.are_gone {
+        if self.has_pending_change() || !self.key_space().has_split() || self.leftovers.are_gone {
             return Ok(());
         }
         self.leftovers.are_gone = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;

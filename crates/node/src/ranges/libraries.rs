@@ -7,13 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{LIBRARY_RANGE, NodeError, Range};
+use dstore_range::{LIBRARY_RANGE, NodeError, Range, RangeCommand};
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Term, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::placement::LibraryNews;
 
 use super::Ranges;
+use crate::cluster::store::Store;
 use crate::metadata;
 
 /// A node counts as heard for so many election timeouts.
@@ -50,34 +51,33 @@ pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
 }
 
 fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
-    ranges.get(LIBRARY_RANGE).map_or(0, Range::applied_library_version)
+    ranges.status(LIBRARY_RANGE).map_or(0, |replica| replica.library_version)
 }
 
 /// What this node tells.
-pub(crate) fn own_news(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
+pub(super) fn own_news(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
     let at = ranges.get(LIBRARY_RANGE)?.applied().position;
     // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
     let of_peers = heard(now, ranges).map(|(_, news)| news.version);
     let latest_version = ranges
         .user_ranges()
-        .map(Range::applied_library_version)
+        .map(|replica| replica.status().library_version)
         .chain(of_peers)
         .fold(ranges.libraries.logged, u64::max);
     Some(LibraryNews { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
 }
 
 /// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
-pub(crate) fn hear(now: Time, from: NodeId, news: LibraryNews, ranges: &mut Ranges<impl Engine>) {
-    ranges.libraries.told.insert(from, (now, news));
-    let latest = heard(now, ranges).map(|(_, news)| news.latest_version).max();
+pub(super) fn hear(now: Now, from: NodeId, news: LibraryNews, ranges: &mut Ranges<impl Engine>) {
+    ranges.libraries.told.insert(from, (now.mono, news));
+    let latest = heard(now.mono, ranges).map(|(_, news)| news.latest_version).max();
     ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
     let entry = EntryId::new(Term(news.term), LogIndex(news.index));
-    if ranges
-        .get(LIBRARY_RANGE)
-        .is_some_and(|it| it.leader().is_none() && it.has_data() && it.commit_index() < entry.index)
-        && let Some(library) = ranges.get_mut(LIBRARY_RANGE)
-    {
-        library.learn_applied(entry);
+    let leaderless = ranges.get(LIBRARY_RANGE).filter(|it| it.leader().is_none() && it.has_data());
+    if let Some(library) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
+        // The entry is applied elsewhere. So it is committed, and so are the earlier entries of its term.
+        let committed = EntryId::new(entry.term, entry.index.min(library.last.index));
+        ranges.send(now, LIBRARY_RANGE, RangeCommand::LearnCommit(committed));
     }
 }
 
@@ -89,7 +89,7 @@ fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeI
 }
 
 fn member_count(ranges: &Ranges<impl Engine>) -> usize {
-    ranges.get(LIBRARY_RANGE).map_or(0, |library| library.members().members().len())
+    ranges.status(LIBRARY_RANGE).map_or(0, |library| library.members.members().len())
 }
 
 /// Whether this node hears more than half of the nodes.
@@ -104,7 +104,7 @@ pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
 }
 
 /// Whether this node has lacked a version for a while. It cannot run commands then.
-pub(crate) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
+pub(super) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
     ranges.libraries.lacked.is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
 }
 
@@ -119,7 +119,7 @@ pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
     let current =
         Vec::from_iter(heard(now.mono, ranges).filter(|(_, news)| news.version >= latest).map(|(node, _)| node));
     for range in ranges.served() {
-        let votes = |node: &NodeId| ranges.get(range).is_some_and(|it| it.members().is_settled_voter(*node));
+        let votes = |node: &NodeId| ranges.status(range).is_some_and(|it| it.members.is_settled_voter(*node));
         if let to @ Some(_) = current.iter().copied().find(votes).filter(|_| !ranges.is_everywhere(range))
             && let Ok(to) = ranges.hand_over(now, range, to)
         {

@@ -16,15 +16,19 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    LIBRARY_RANGE, Marker, NodeError, Output, Phase, Range, SYSTEM_RANGE, Shape, departed_at, retirement, stored_shape,
+    LIBRARY_RANGE, Marker, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, retirement,
+    stored_shape,
 };
-use dstore_storage::layout::{local, tag};
+use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
 use dstore_wire::{Now, planted};
 
 use super::Ranges;
+use crate::cluster::store::Store;
 use crate::directory::Described;
 use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
+use crate::single_range;
+use crate::single_range::extent;
 
 /// More ranges than any node has: a peer that asks for more is faulty.
 const REPLICAS_MAX: usize = 100_000;
@@ -41,7 +45,6 @@ const ARCHIVED_SECONDS: u8 = 10;
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Lifecycle {
-    described: Described,
     /// Replicas whose next entry moves their boundary.
     pub(super) at_boundary: BTreeSet<RangeId>,
     /// Children that have a log but no data: a crash has undone their split. Each with its parent and that entry.
@@ -65,12 +68,6 @@ pub(super) struct Lifecycle {
     merges: u64,
     /// The last outputs of removed replicas.
     pub(super) outputs: VecDeque<(RangeId, Output)>,
-}
-
-/// The shape of a replica with data. The only range of a cluster without cuts has all keys.
-pub(super) fn extent(shape: Option<&Shape>) -> Shape {
-    let all = || Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::FEED + 1]);
-    shape.cloned().unwrap_or_else(|| Shape { span: all(), ..Shape::default() })
 }
 
 impl<E: Engine> Ranges<E> {
@@ -114,7 +111,7 @@ impl<E: Engine> Ranges<E> {
         for id in metadata::ranges_with_records(&engine)? {
             if departed_at(&engine, id)?.is_some() {
                 self.lifecycle.newest_dropped = id.0;
-                self.residence.note_cut(true);
+                self.key_space.note_split();
             }
         }
         Ok(())
@@ -217,31 +214,35 @@ impl<E: Engine> Ranges<E> {
         std::mem::take(&mut self.lifecycle.wants_flush)
     }
 
-    /// Takes in this node's copy of the system range.
-    pub(crate) fn set_described(&mut self, described: Described) {
+    /// Reads the descriptors and the plan again, if the system range has changed. True if so.
+    #[inline]
+    pub(crate) fn refresh_descriptors(&mut self) -> Result<bool, NodeError> {
+        let system = self.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
+        let applied = system.map(|system| system.applied().position.index);
+        let is_new = applied.is_some() && std::mem::replace(&mut self.described_at, applied) != applied;
+        if is_new {
+            self.set_described(Described::read(self.engine())?);
+        }
+        Ok(is_new)
+    }
+
+    fn set_described(&mut self, described: Described) {
         self.atlas_mut().forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
         self.reshaped.extend(self.all.keys().filter(|id| described.is_gone(**id)));
-        self.residence.note_cut(described.ranges.len() > 1);
+        if described.ranges.len() > 1 {
+            self.key_space.note_split();
+        }
         if described.horizon() != self.described().horizon()
             || described.open_plans().count() < self.described().open_plans().count()
         {
             self.leftovers.expect();
         }
-        self.lifecycle.described = described;
-    }
-
-    pub(crate) fn described(&self) -> &Described {
-        &self.lifecycle.described
+        self.described = described;
     }
 
     /// The numbers of splits and of merges that this node has applied since its start.
     pub(crate) fn splits_and_merges(&self) -> (u64, u64) {
         (self.lifecycle.splits, self.lifecycle.merges)
-    }
-
-    /// Whether a range was merged away, as far as this node knows.
-    pub(crate) fn is_gone(&self, id: RangeId) -> bool {
-        self.lifecycle.described.is_gone(id)
     }
 
     /// The last entry that matters of a range that was merged away, if this node still has its log.
@@ -260,7 +261,7 @@ impl<E: Engine> Ranges<E> {
     /// After the turns of the ranges: removes what snapshots replace, and applies the entries that move a boundary.
     pub(super) fn reshape(&mut self, now: Now) -> Result<(), NodeError> {
         for (id, shape) in std::mem::take(&mut self.lifecycle.incoming) {
-            if self.get(id).is_some_and(Range::is_installing) {
+            if self.status(id).is_some_and(|replica| replica.is_installing) {
                 for overlapped in self.overlapped_by(id, shape.as_ref()) {
                     tracing::info!("range {overlapped}: a snapshot of range {id} has its keys; the replica is removed");
                     self.close(overlapped);
@@ -295,23 +296,26 @@ impl<E: Engine> Ranges<E> {
     /// Applies the entry with this shape, if the node is ready for it. An entry that does not fit the replicas is never applied.
     fn cross_boundary(&mut self, now: Now, id: RangeId, shape: &Shape) -> Result<bool, NodeError> {
         let replica = &self.all[&id].range;
-        let (before, is_cut) = (extent(replica.shape()), replica.shape().is_some());
+        let before = extent(replica.shape());
         if shape.span.start != before.span.start || shape.generation <= before.generation {
             Ok(false)
         } else if let Some((child, first)) = shape.child() {
-            let fits = if child == LIBRARY_RANGE { !is_cut } else { is_cut && first.span.end == before.span.end };
-            let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.is_writing());
-            if fits && is_free && replica.is_boundary_durable() { self.split(now, id, child) } else { Ok(false) }
+            let fits = single_range::may_create(replica.shape(), child, &first);
+            let is_free = self.get(child).is_none_or(|empty| !empty.has_data() && !empty.status().is_writing);
+            if fits && is_free && replica.status().durable > replica.applied().position.index {
+                self.split(now, id, child)
+            } else {
+                Ok(false)
+            }
         } else if let Some(Phase::Absorbed(absorbed)) = shape.phase {
             let (right, seal) = (RangeId(absorbed.range), EntryId::from(absorbed.seal));
             if planted!(self, AbsorbBeforeSeal) && self.all.contains(right) {
                 return self.merge(id, right);
             }
-            let Some(replica) = self.all.get_mut(right).map(|resident| &mut resident.range) else { return Ok(false) };
+            let Some(replica) = self.get(right) else { return Ok(false) };
             if replica.applied().position.index < seal.index {
-                if replica.learn_commit(seal) {
+                if self.command(now, right, RangeCommand::LearnCommit(seal)) {
                     mark!(SealLearned);
-                    self.get_mut(right);
                 }
                 return Ok(false);
             }
@@ -342,7 +346,7 @@ impl<E: Engine> Ranges<E> {
             self.handle_message(now, id, message)?;
         }
         self.reshaped.extend([parent, child]);
-        self.replay_splits();
+        self.replay_splits(now);
         Ok(true)
     }
 
@@ -366,9 +370,9 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Tells the parents of unborn children that their splits are committed.
-    pub(super) fn replay_splits(&mut self) {
+    pub(super) fn replay_splits(&mut self, now: Now) {
         for (parent, entry) in Vec::from_iter(self.lifecycle.unborn.values().copied()) {
-            if self.get_mut(parent).is_some_and(|replica| replica.learn_commit(entry)) {
+            if self.command(now, parent, RangeCommand::LearnCommit(entry)) {
                 mark!(SplitReplayed);
             }
         }
@@ -381,12 +385,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Why a snapshot with this shape cannot be installed now, if so.
-    pub(crate) fn objection_to_snapshot(&self, id: RangeId, shape: Option<&Shape>) -> Option<String> {
+    pub(super) fn objection_to_snapshot(&self, id: RangeId, shape: Option<&Shape>) -> Option<String> {
         let (Lifecycle { unborn, incoming, doomed, .. }, new) = (&self.lifecycle, extent(shape));
         let own = self.get(id).filter(|own| own.has_data());
         if id == SYSTEM_RANGE {
             return shape.map(|_| "the system range has no span".to_owned());
-        } else if (shape.is_none() && id != USER_RANGE)
+        } else if !single_range::may_have(id, shape)
             || own.is_some_and(|own| extent(own.shape()).span.start != new.span.start)
         {
             return Some(format!("range {id} has other keys here"));
@@ -421,7 +425,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// A snapshot without an objection goes to its replica.
-    pub(crate) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
+    pub(super) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
         if id != SYSTEM_RANGE {
             self.lifecycle.incoming.insert(id, shape);
             self.leftovers.expect();

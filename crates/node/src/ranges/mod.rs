@@ -1,12 +1,18 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
+mod in_doubt;
 mod leftovers;
 pub(crate) mod libraries;
 mod lifecycle;
 mod quotas;
+pub(crate) mod reporting;
 mod residence;
 mod revival;
+pub(crate) mod snapshots;
 mod stalls;
+mod store;
+#[cfg(test)]
+pub(crate) mod testing;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +23,11 @@ use dstore_cache::{Cached, WriteBack};
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    HandOverError, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeParts, SYSTEM_RANGE,
-    Uncommitted,
+    Backlog, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeCommand, RangeParts,
+    SYSTEM_RANGE, Uncommitted,
 };
 use dstore_rpc::Identity;
-use dstore_storage::{Engine, EngineError, Log, RangeId};
+use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
 use self::leftovers::Leftovers;
@@ -31,8 +37,12 @@ use self::quotas::Quotas;
 use self::residence::Residence;
 use self::revival::Revivals;
 use self::stalls::Leaderless;
+use crate::atlas::Atlas;
+use crate::cluster::store::Store;
+use crate::directory::Described;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
+use crate::single_range::KeySpace;
 
 /// Delay before a write that a busy engine refused is retried.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -53,6 +63,13 @@ pub(crate) struct Ranges<E> {
     writing: Vec<RangeId>,
     group_commit: GroupCommit,
     resources: Resources<E>,
+    key_space: KeySpace,
+    /// The descriptors, and the last entry of the system range when they were read.
+    described: Described,
+    described_at: Option<LogIndex>,
+    atlas: Atlas,
+    /// The first error of a command. It stops the node at the end of the turn.
+    failure: Option<NodeError>,
     lifecycle: Lifecycle,
     residence: Residence,
     leftovers: Leftovers,
@@ -96,11 +113,16 @@ impl Summary {
     /// Takes in the state of a range after it was called.
     fn update<E: Engine>(&mut self, id: RangeId, resident: &mut Resident<E>) {
         let range = &resident.range;
-        let load = Load::of(range);
+        let Backlog { inflight_bytes, unwritten_bytes, is_behind } = range.backlog();
+        let load = Load {
+            inflight_bytes,
+            unwritten_bytes,
+            led_unwritten_bytes: if range.leads() { unwritten_bytes } else { 0 },
+        };
         if load != resident.load {
             self.load.replace(std::mem::replace(&mut resident.load, load), load);
         }
-        if range.is_behind() {
+        if is_behind {
             self.behind.insert(id);
         } else if !self.behind.is_empty() {
             self.behind.remove(&id);
@@ -135,11 +157,6 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    fn of<E: Engine>(range: &Range<E>) -> Load {
-        let (inflight_bytes, unwritten_bytes) = (range.inflight_bytes(), range.unwritten_bytes());
-        Load { inflight_bytes, unwritten_bytes, led_unwritten_bytes: if range.leads() { unwritten_bytes } else { 0 } }
-    }
-
     fn replace(&mut self, old: Load, new: Load) {
         self.inflight_bytes = self.inflight_bytes + new.inflight_bytes - old.inflight_bytes;
         self.unwritten_bytes = self.unwritten_bytes + new.unwritten_bytes - old.unwritten_bytes;
@@ -164,6 +181,11 @@ impl<E: Engine> Ranges<E> {
             writing: Vec::new(),
             group_commit: GroupCommit::new(limits.group_commit_max),
             resources,
+            key_space: KeySpace::default(),
+            described: Described::default(),
+            described_at: None,
+            atlas: Atlas::default(),
+            failure: None,
             lifecycle: Lifecycle::default(),
             residence: Residence::default(),
             leftovers: Leftovers::default(),
@@ -179,7 +201,7 @@ impl<E: Engine> Ranges<E> {
             planted: None,
         };
         ranges.open_all(now, founders, cuts)?;
-        ranges.replay_splits();
+        ranges.replay_splits(now);
         Ok(ranges)
     }
 
@@ -196,9 +218,11 @@ impl<E: Engine> Ranges<E> {
         let seed = seed.wrapping_add(id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15));
         let parts = RangeParts { range: id, me: identity.node, founders, span, engine, log, limits, pool, seed };
         let mut range = Range::open(parts, now)?;
-        self.residence.note_cut(range.shape().is_some());
-        range.tell_changes(self.reports_changes);
-        self.leases.iter().for_each(|leases| range.publish_to(leases));
+        self.key_space.note_shape(range.shape());
+        range.handle_command(now, RangeCommand::ReportChanges(self.reports_changes))?;
+        if let Some(leases) = &self.leases {
+            range.handle_command(now, RangeCommand::PublishLease(leases.clone()))?;
+        }
         #[cfg(feature = "planted")]
         self.planted.into_iter().for_each(|bug| range.plant(bug));
         self.all.insert(
@@ -228,9 +252,17 @@ impl<E: Engine> Ranges<E> {
         Some(range)
     }
 
-    /// Every range that this node knows of, with or without a replica. Some come twice.
-    pub(crate) fn known(&self) -> impl Iterator<Item = &RangeId> {
-        self.all.keys().chain(self.described().ranges.keys()).filter(|id| !self.is_gone(**id))
+    /// Gives a command to a replica. True if the replica gets a turn for it.
+    fn command(&mut self, now: Now, id: RangeId, command: RangeCommand) -> bool {
+        let Some(resident) = self.all.get_mut(id) else { return false };
+        let needs_turn = resident.range.handle_command(now, command).unwrap_or_else(|error| {
+            self.failure.get_or_insert(error);
+            true
+        });
+        if needs_turn {
+            self.get_mut(id);
+        }
+        needs_turn
     }
 
     /// Calls a range, and visits it at the end of the turn if the call says that it has work.
@@ -253,10 +285,6 @@ impl<E: Engine> Ranges<E> {
         &self.resources.engine
     }
 
-    pub(crate) fn me(&self) -> NodeId {
-        self.resources.identity.node
-    }
-
     pub(crate) fn get(&self, id: RangeId) -> Option<&Range<E>> {
         self.all.get(id).map(|resident| &resident.range)
     }
@@ -270,40 +298,13 @@ impl<E: Engine> Ranges<E> {
         Some(&mut resident.range)
     }
 
-    /// A range to write to, if it is served here.
-    pub(crate) fn served_mut(&mut self, id: RangeId) -> Option<&mut Range<E>> {
-        self.get_mut(id).filter(|range| range.serving().is_some())
-    }
-
-    /// All ranges, to give input to.
-    pub(crate) fn touch_all(&mut self) -> impl Iterator<Item = &mut Range<E>> {
-        for id in self.ids() {
-            self.get_mut(id);
-        }
-        self.iter_mut()
-    }
-
-    pub(crate) fn ids(&self) -> Vec<RangeId> {
-        self.all.keys().copied().collect()
-    }
-
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.all.values().map(|resident| &resident.range)
     }
 
-    /// All ranges, for calls that give them no work: they are not visited for it.
-    pub(crate) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Range<E>> {
-        self.all.values_mut().map(|resident| &mut resident.range)
-    }
-
     /// The range with scripts, functions, users and settings.
     pub(crate) fn library(&self) -> Option<&Range<E>> {
-        if self.is_cut()
-            && let Some(library) = self.get(LIBRARY_RANGE)
-        {
-            return Some(library);
-        }
-        self.get(USER_RANGE).filter(|first| first.span().is_none())
+        self.key_space.library(|id| self.get(id))
     }
 
     /// The ranges with the data of clients, the library included.
@@ -311,57 +312,30 @@ impl<E: Engine> Ranges<E> {
         self.iter().filter(|range| range.id() != SYSTEM_RANGE)
     }
 
-    /// The ranges that this node leads or is still handing over.
-    pub(crate) fn led(&self) -> Vec<RangeId> {
-        self.iter().filter(|range| range.leads()).map(Range::id).collect()
-    }
-
-    /// The ranges that this node leads and serves.
-    pub(crate) fn served(&self) -> Vec<RangeId> {
-        self.iter().filter(|range| range.serving().is_some()).map(Range::id).collect()
-    }
-
-    /// Whether a range has a node as a member, also by entries that are not applied yet.
-    pub(crate) fn has_member(&self, id: RangeId, node: u64) -> bool {
-        self.get(id).is_some_and(|range| range.members().is_member(NodeId(node)))
-    }
-
-    /// The members and leaders of all ranges.
-    pub(crate) fn nodes(&self) -> BTreeSet<u64> {
-        let leaders = self.iter().filter_map(|range| Some(range.leader()?.0));
-        self.iter().flat_map(|range| range.members().members()).chain(leaders).map(|node| node.0).collect()
-    }
-
-    /// Starts to transfer the leadership of a range to `to`, or to the best voter. Returns the successor.
-    pub(crate) fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<u64, HandOverError> {
-        let begun = self.get_mut(id).ok_or(HandOverError::NobodyElse)?.hand_over(now.mono, to);
-        begun.map(|to| to.0).inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
-    }
-
     /// Creates the reader for an I/O thread.
-    pub(crate) fn lease_reader(&mut self) -> LeaseReader<E> {
+    pub(crate) fn lease_reader(&mut self, now: Now) -> LeaseReader<E> {
         let leases = self.leases.get_or_insert_default().clone();
-        self.iter_mut().for_each(|range| range.publish_to(&leases));
+        self.send_all(now, &RangeCommand::PublishLease(leases.clone()));
         LeaseReader::new(self.resources.engine.clone(), self.resources.pool.clone(), leases)
     }
 
     /// Turns reports of changed keys on or off, as clients need them.
-    pub(crate) fn report_changes(&mut self, wanted: bool) {
+    pub(crate) fn report_changes(&mut self, now: Now, wanted: bool) {
         if std::mem::replace(&mut self.reports_changes, wanted) != wanted {
-            self.iter_mut().for_each(|range| range.tell_changes(wanted));
+            self.send_all(now, &RangeCommand::ReportChanges(wanted));
         }
     }
 
-    pub(crate) fn set_command_limits(&mut self, limits: &dstore_kv::Limits) {
+    pub(crate) fn set_command_limits(&mut self, now: Now, limits: &dstore_kv::Limits) {
         self.resources.limits.commands = limits.clone();
-        self.iter_mut().for_each(|range| range.set_command_limits(limits));
+        self.send_all(now, &RangeCommand::SetLimits(Box::new(limits.clone())));
     }
 
     #[cfg(feature = "planted")]
     pub(crate) fn plant(&mut self, bug: dstore_wire::Planted) {
         self.planted = Some(bug);
         self.resources.engine.plant(bug);
-        self.iter_mut().for_each(|range| range.plant(bug));
+        self.all.values_mut().for_each(|resident| resident.range.plant(bug));
     }
 
     #[cfg(feature = "planted")]
@@ -422,6 +396,11 @@ impl<E: Engine> Ranges<E> {
     /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped
     /// or have news.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<Vec<RangeId>, NodeError> {
+        if self.failure.is_some()
+            && let Some(error) = self.failure.take()
+        {
+            return Err(error);
+        }
         let seals = self.decide_to_seal(now.mono);
         let mut visited = std::mem::take(&mut self.touched);
         visited.sort_unstable();
@@ -462,7 +441,7 @@ impl<E: Engine> Ranges<E> {
             sum += load;
             load != Uncommitted::default()
         });
-        if sum.open_entries > 0 && self.is_cut() {
+        if sum.open_entries > 0 && self.key_space().has_split() {
             // The least, so that a range with a slow follower delays no other.
             let queueing = self.writing.iter().filter_map(|id| self.get(*id)).map(Range::queueing).min();
             self.group_commit.set_queueing(queueing.unwrap_or_default());
@@ -497,11 +476,6 @@ impl<E: Engine> Ranges<E> {
         }
         let slack = (SLACK_PER_RANGE * self.all.keys().len() as u32).min(self.resources.limits.heartbeat_interval);
         deadline.as_nanos().checked_next_multiple_of(slack.as_nanos() as u64).map_or(deadline, Time::from_nanos)
-    }
-
-    /// The number of replicas.
-    pub(crate) fn len(&self) -> usize {
-        self.all.keys().len()
     }
 
     /// The ranges whose deadline has passed.

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use dstore_kv::{DatabaseSet, PerDatabase, Quota, Shared};
 use dstore_raft::Time;
-use dstore_range::{DataSize, NEAR_SHARE, NodeError, Range, divide};
+use dstore_range::{DataSize, NEAR_SHARE, NodeError, Range, RangeCommand, divide};
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::eviction::{ScoreStep, Scores};
 use dstore_wire::{DATABASES, Now};
 
 use super::Ranges;
 use crate::atlas::Sighting;
+use crate::cluster::store::Store;
 
 /// The time between two looks at the shares; and what each range of the cluster adds to it, since a look visits them all.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
@@ -98,14 +99,16 @@ impl<E: Engine> Ranges<E> {
             None => self.resources.pool.size.update(&Shared::default(), change),
         };
         if has_changed {
-            _ = self.touch_all();
+            for id in Vec::from_iter(self.ids()) {
+                self.get_mut(id);
+            }
         }
     }
 
     /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose news cannot wait.
     #[inline]
     pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
-        if now.mono < self.quotas.next_look || !self.is_cut() { Vec::new() } else { self.look_at_quotas(now) }
+        if now.mono < self.quotas.next_look { Vec::new() } else { self.look_at_quotas(now) }
     }
 
     #[inline(never)]
@@ -153,11 +156,7 @@ impl<E: Engine> Ranges<E> {
         for (Led { range, scores, .. }, allowance) in led.iter().zip(allowances) {
             let told = self.atlas().get(*range).and_then(|told| scores_for(quota, &told.news.scores));
             urgent.extend(is_misleading(told, scores_for(quota, scores), allowance.ceiling).then_some(*range));
-            let replica = match allowance.bytes > 0 {
-                true => self.get_mut(*range),
-                false => self.all.get_mut(*range).map(|resident| &mut resident.range),
-            };
-            replica.into_iter().for_each(|replica| replica.allow_eviction(quota, allowance));
+            self.send(now, *range, RangeCommand::AllowEviction(*quota, allowance));
         }
         has_candidates
     }

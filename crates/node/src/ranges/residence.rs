@@ -1,5 +1,5 @@
 //! Which ranges this node holds: it makes room for those that are assigned to it, and drops those that have moved away. For all others it
-//! relies on the [`Atlas`]. `docs/internals/placement.md` gives the reasons.
+//! relies on their leaders' reports. `docs/internals/placement.md` gives the reasons.
 //!
 //! ```text
 //!  assigned ──> empty ──Vacancy──> learner ──snapshot──> voter ──news without this node──> marker ──flush──> log deleted
@@ -9,21 +9,20 @@ use std::collections::BTreeMap;
 
 use dstore_kv::PerDatabase;
 use dstore_raft::{EntryId, NodeId};
-use dstore_range::{DataSize, LIBRARY_RANGE, Marker, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, spans_of};
+use dstore_range::{DataSize, Marker, NodeError, Range, departed_at, spans_of};
 use dstore_storage::layout::key;
 use dstore_storage::{Engine, EngineError, RangeId, Term, WriteOp};
 use dstore_wire::placement::Vacancy;
 use dstore_wire::{Now, planted};
 
 use super::Ranges;
-use crate::atlas::{Atlas, Sighting};
-use crate::metadata::USER_RANGE;
+use crate::atlas::Sighting;
+use crate::cluster::store::Store;
+use crate::single_range;
 
 /// What a node keeps because ranges come and go.
 #[derive(Debug, Default)]
 pub(super) struct Residence {
-    atlas: Atlas,
-    is_cut: bool,
     /// The size of the ranges that have no data here.
     remote_size: PerDatabase,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
@@ -31,45 +30,19 @@ pub(super) struct Residence {
 }
 
 impl Residence {
-    /// Takes in a sign of whether the key space is cut. Once it is, it stays so.
-    pub(super) fn note_cut(&mut self, is_cut: bool) {
-        self.is_cut |= is_cut;
-    }
-
     pub(super) fn has_jobs(&self, id: RangeId) -> bool {
         self.jobs.contains_key(&id)
     }
 }
 
 impl<E: Engine> Ranges<E> {
-    pub(crate) fn atlas(&self) -> &Atlas {
-        &self.residence.atlas
-    }
-
-    /// Changes take effect at the end of the turn.
-    pub(crate) fn atlas_mut(&mut self) -> &mut Atlas {
-        &mut self.residence.atlas
-    }
-
-    /// Whether the key space is cut, as far as this node knows.
-    #[inline]
-    pub(crate) fn is_cut(&self) -> bool {
-        self.residence.is_cut
-    }
-
-    /// Whether every node holds a range.
-    #[inline]
-    pub(crate) fn is_everywhere(&self, id: RangeId) -> bool {
-        id == SYSTEM_RANGE || id == LIBRARY_RANGE || (id == USER_RANGE && !self.residence.is_cut)
-    }
-
     /// A range's replica, if that is expected to follow its leader closely. Any other may be empty, or lag for ever.
     #[inline]
     pub(crate) fn local(&self, id: RangeId) -> Option<&Range<E>> {
         self.get(id).filter(|replica| self.is_local(replica))
     }
 
-    /// Those with the data of clients, the library included.
+    /// The local replicas of the user ranges and the library.
     pub(crate) fn locals(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.user_ranges().filter(|replica| self.is_local(replica))
     }
@@ -81,7 +54,7 @@ impl<E: Engine> Ranges<E> {
             || replica.leads()
             || (replica.has_data()
                 && !replica.is_being_replaced()
-                && self.residence.atlas.get(id).map_or_else(|| !self.is_gone(id), votes))
+                && self.atlas.get(id).map_or_else(|| !self.is_gone(id), votes))
     }
 
     /// A range's leader and its term, if known.
@@ -89,24 +62,10 @@ impl<E: Engine> Ranges<E> {
         match self.local(id) {
             Some(replica) => replica.leader(),
             None => self
-                .residence
                 .atlas
                 .get(id)
                 .filter(|it| it.is_current && it.leader != self.me())
                 .map(|it| (it.leader, Term(it.news.term))),
-        }
-    }
-
-    pub(crate) fn leader(&self, id: RangeId) -> Option<NodeId> {
-        Some(self.leadership(id)?.0)
-    }
-
-    /// The newest known shape that a range has applied.
-    pub(crate) fn shape(&self, id: RangeId) -> Option<&Shape> {
-        let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
-        match self.residence.atlas.get(id).filter(|sighting| sighting.news.index > applied) {
-            Some(sighting) => sighting.shape.as_ref(),
-            None => self.get(id)?.shape(),
         }
     }
 
@@ -116,8 +75,9 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Acts on the news of a range that lacks this node: drops an old replica, or offers an empty one to the leader.
-    pub(crate) fn follow_news(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError> {
-        let Some(sighting) = self.residence.atlas.get(id).filter(|it| it.shape.is_some() && id != LIBRARY_RANGE) else {
+    pub(super) fn follow_news(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError> {
+        let Some(sighting) = self.atlas.get(id).filter(|it| single_range::follows_assignment(id, it.shape.as_ref()))
+        else {
             return Ok(None);
         };
         let (leader, entry) = (sighting.leader, sighting.entry());
@@ -169,11 +129,11 @@ impl<E: Engine> Ranges<E> {
     /// Adds the ranges that were reshaped or have news.
     #[cold]
     pub(super) fn take_changed(&mut self, changed: &mut Vec<RangeId>) {
-        changed.extend(self.reshaped.drain(..).chain(self.residence.atlas.take_changed()));
-        self.residence.is_cut |= changed.iter().any(|id| self.shape(*id).is_some());
-        if self.residence.is_cut {
-            self.count_remote_size();
+        changed.extend(self.reshaped.drain(..).chain(self.atlas.take_changed()));
+        if changed.iter().any(|id| self.shape(*id).is_some()) {
+            self.key_space.note_split();
         }
+        self.count_remote_size();
     }
 
     /// A job of a range goes to another thread.
@@ -192,7 +152,7 @@ impl<E: Engine> Ranges<E> {
     /// Adds the ranges without data here to the size of the cluster.
     fn count_remote_size(&mut self) {
         let mut size = DataSize::default();
-        for sighting in self.residence.atlas.iter() {
+        for sighting in self.atlas.iter() {
             // A parent that has yet to split here counts the keys of its child.
             let id = RangeId(sighting.news.range);
             let is_unborn = self.described().plan_of(id).is_some_and(|plan| plan.right == id.0) && self.is_covered(id);

@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind, NodeId};
-use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, Range, SYSTEM_RANGE, Shape, departed_at, spans_of};
+use dstore_range::{
+    Applied, Entry, LIBRARY_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, spans_of,
+};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, local, system};
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, Reader, Term, WriteOp};
@@ -15,6 +17,7 @@ use dstore_wire::plan::Plan;
 use dstore_wire::{Now, kind_number};
 
 use super::Ranges;
+use crate::cluster::store::Store;
 use crate::metadata;
 use crate::offline::NewRange;
 
@@ -41,7 +44,7 @@ impl Revivals {
 
 impl<E: Engine> Ranges<E> {
     /// Reports this node's replicas, and what it has heard of all ranges.
-    pub(crate) fn report_replicas(&mut self) -> Result<Inspected, NodeError> {
+    pub(super) fn report_replicas(&mut self) -> Result<Inspected, NodeError> {
         let mut reports = BTreeMap::new();
         for replica in self.iter() {
             if departed_at(self.engine(), replica.id())?.is_none() {
@@ -60,7 +63,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     fn report(&self, replica: &Range<E>) -> Result<ReplicaReport, NodeError> {
-        let (id, status, applied) = (replica.id(), replica.status(), replica.applied());
+        let (id, status, applied) = (replica.id(), replica.raft_status(), replica.applied());
         let leads = replica.leads() && applied.position.term == status.term;
         let (last_term, last_index) = (status.last.term.0, status.last.index.0);
         if let Some((index, known)) = self.revivals.reports.get(&id)
@@ -73,7 +76,7 @@ impl<E: Engine> Ranges<E> {
             of: RangeShape { range: id.0, shape: replica.shape().map(Shape::encode), term: status.term.0 },
             last_term,
             last_index,
-            members: replica.members().encode(),
+            members: replica.status().members.encode(),
             leads,
             stamp: applied.stamp.as_u64(),
             children: Vec::new(),
@@ -89,9 +92,9 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Carries out an order, unless it is outdated or this is a bad moment. The order is repeated then.
-    pub(crate) fn revive(&mut self, now: Now, order: &Revival) -> Result<(), NodeError> {
+    pub(super) fn revive(&mut self, now: Now, order: &Revival) -> Result<(), NodeError> {
         let id = RangeId(order.range);
-        let last = self.get(id).map(|replica| replica.status().last).unwrap_or_default();
+        let last = self.status(id).map(|replica| replica.last).unwrap_or_default();
         let is_current = last == EntryId::new(Term(order.last_term), LogIndex(order.last_index));
         if !is_current || !(last.term.0 + 2..TERM_MAX).contains(&order.term) {
             return Ok(());
@@ -102,8 +105,8 @@ impl<E: Engine> Ranges<E> {
     fn reopen_alone(&mut self, now: Now, order: &Revival) -> Result<(), NodeError> {
         let (id, log) = (RangeId(order.range), self.resources.log.clone());
         let Some(replica) = self.get(id).filter(|replica| replica.has_data()) else { return Ok(()) };
-        let (last, verdict) = (replica.status().last, replica.verdict().clone());
-        let is_busy = replica.is_writing() || replica.is_being_replaced() || self.residence.has_jobs(id);
+        let (last, verdict) = (replica.status().last, replica.status().verdict.clone());
+        let is_busy = replica.status().is_writing || replica.is_being_replaced() || self.residence.has_jobs(id);
         let is_logged = log.status(id).is_some_and(|status| dstore_range::entry_id(status.last) == last);
         if is_busy || !is_logged || replica.leads() || replica.contact(now.mono).is_some() {
             return Ok(());
@@ -133,9 +136,7 @@ impl<E: Engine> Ranges<E> {
         let append = LogOp::Append { range: id, entries: entries.collect() };
         log.submit(vec![append], Box::new(|_| {})).map_err(NodeError::Log)?;
         self.add(now, id, &[], None)?;
-        if let Some(replica) = self.get_mut(id) {
-            replica.set_verdict(verdict);
-        }
+        self.send(now, id, RangeCommand::SetVerdict(verdict));
         Ok(())
     }
 
@@ -202,12 +203,12 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Raises the library to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
-    pub(crate) fn raise_library_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
-        let Some(leader) = self.served_mut(LIBRARY_RANGE) else { return Ok(()) };
+    pub(super) fn raise_library_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
+        let Some(leader) = self.get(LIBRARY_RANGE).filter(|it| it.serving().is_some()) else { return Ok(()) };
         let key = local::library_version_key(LIBRARY_RANGE);
         let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
         if logged < version && !leader.prepared().any(|prepared| prepared.part.basis.changes_library) {
-            leader.put(now, WriteOp::Put { key, value: local::encode_count(version) });
+            self.send(now, LIBRARY_RANGE, RangeCommand::Put(WriteOp::Put { key, value: local::encode_count(version) }));
         }
         Ok(())
     }

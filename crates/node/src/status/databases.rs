@@ -10,6 +10,7 @@ use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
 use super::totals::Totals;
 use super::view::NodeView;
 use crate::cluster::database_reports::own_counts;
+use crate::cluster::store::Store;
 
 /// The databases of a cluster, as one node knows them.
 #[derive(Clone, Debug, Default)]
@@ -33,7 +34,7 @@ impl Databases {
                 is_full: !(quota.evicts() && has_candidates) && sizes.is_some_and(|sizes| quota.excess(&sizes, 0) > 0),
             }
         };
-        let (own, shared) = (own_counts(lookups, node.ranges), settings.common_quota());
+        let (own, shared) = (own_counts(lookups, &node.ranges.resources().pool.removals()), settings.common_quota());
         let mut used = Vec::new();
         for db in 0..DATABASES {
             let (at, is_shared) = (usize::from(db), shared.databases.has(db));

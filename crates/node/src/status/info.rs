@@ -18,6 +18,7 @@ use super::placement_text::{self, node_list};
 use super::totals::Totals;
 use super::view::NodeView;
 use super::{NodeStatus, RangeStatus, expires, transactions};
+use crate::cluster::store::Store;
 use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
@@ -112,7 +113,7 @@ fn collect<'a>(
     clients: &'a ClientStats<'a>,
 ) -> Result<Info<'a>, NodeError> {
     let mut totals = Totals::of(node.ranges)?;
-    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.is_cut()) {
+    if let Some(told) = clients.told.get(&USER_RANGE) {
         totals.take_sizes(told);
     }
     let mut status = node.status(clients.dispatcher, now, &clients.counts.lookups, &totals)?;

@@ -11,6 +11,7 @@ use dstore_wire::plan::ReshapeKind;
 use super::ranges::{RangeState, share};
 use super::view::NodeView;
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::directory::cut;
 use crate::ranges::Ranges;
 
@@ -72,7 +73,7 @@ fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result
         (None, None) => (descriptor.replicas.clone(), Vec::new()),
     };
     let (shape, figures) = match ranges.local(id) {
-        Some(replica) => (replica.shape(), share(replica, true)?),
+        Some(replica) => (replica.shape(), share(replica, ranges)?),
         None => {
             let figures =
                 news.map(|news| Share { keys: news.keys.iter().sum(), bytes: Some(news.bytes), ..Share::default() });

@@ -6,8 +6,9 @@ use dstore_wire::DATABASES;
 use dstore_wire::overview::Share;
 
 use crate::NodeError;
+use crate::cluster::store::Store;
 use crate::directory::cut;
-use crate::metadata::USER_RANGE;
+use crate::ranges::Ranges;
 
 /// What a range is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,13 +51,13 @@ impl RangeState {
 }
 
 /// The keys of clients that a replica owns, if any.
-pub(super) fn share(replica: &Range<impl Engine>, is_cut: bool) -> Result<Option<Share>, NodeError> {
+pub(super) fn share<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> Result<Option<Share>, NodeError> {
     let (start, end) = match replica.span() {
         _ if [SYSTEM_RANGE, LIBRARY_RANGE].contains(&replica.id()) => return Ok(None),
         Some(span) => (cut(&span.start), cut(&span.end)),
-        None if replica.id() == USER_RANGE && !is_cut => (None, None),
+        None if ranges.is_everywhere(replica.id()) => (None, None),
         None => return Ok(None),
     };
     let keys = (0..DATABASES).map(|db| replica.key_count(db)).sum::<Result<_, _>>()?;
-    Ok(Some(Share { start, end, keys, bytes: replica.data_bytes() }))
+    Ok(Some(Share { start, end, keys, bytes: replica.status().data_bytes() }))
 }

@@ -8,6 +8,7 @@ use dstore_wire::channels::RangeTold;
 
 use crate::NodeError;
 use crate::atlas::Sighting;
+use crate::cluster::store::Store;
 use crate::ranges::Ranges;
 
 /// See the [module](self).
@@ -66,8 +67,8 @@ impl Totals {
         Ok(Totals {
             keys: per_database(&keys),
             expiring_keys: replica.expiring_counts()?.unwrap_or_default(),
-            bytes: replica.data_bytes().unwrap_or(0),
-            database_bytes: replica.database_bytes(),
+            bytes: replica.status().data_bytes().unwrap_or(0),
+            database_bytes: replica.status().database_bytes,
             applied: replica.applied().position.index.0,
         })
     }
@@ -78,7 +79,7 @@ impl Totals {
             keys: per_database(&news.keys),
             expiring_keys: per_database(&news.expiring_keys),
             bytes: news.bytes,
-            database_bytes: sighting.shape.is_some().then(|| sighting.database_bytes()),
+            database_bytes: sighting.database_bytes(),
             applied: news.index,
         }
     }

@@ -6,6 +6,7 @@ use dstore_storage::Engine;
 use dstore_transaction::PreparedPart;
 
 use super::view::NodeView;
+use crate::cluster::store::Store;
 
 /// INFO lists so many open transactions, and so many parts in doubt.
 const LISTED_MAX: usize = 32;
@@ -26,7 +27,7 @@ pub struct TransactionStatus {
 /// None if the key space is not cut.
 pub(super) fn status(node: &NodeView<'_, impl Engine>, dispatcher: &Dispatcher) -> Option<TransactionStatus> {
     let open = dispatcher.open_transactions();
-    node.ranges.is_cut().then(|| TransactionStatus {
+    node.ranges.key_space().has_split().then(|| TransactionStatus {
         counts: dispatcher.counts(),
         open: open.len() as u64,
         waiting: open.iter().filter(|open| open.awaits_hold).count() as u64,

@@ -21,6 +21,7 @@ use super::totals::Totals;
 use super::{MemberStatus, NodeStatus, Part, RangeStatus, Stats, expires, info, transactions};
 use crate::cluster::Controller;
 use crate::cluster::membership::reachable;
+use crate::cluster::store::Store;
 use crate::host::Process;
 use crate::metadata::USER_RANGE;
 use crate::ranges::Ranges;
@@ -101,12 +102,12 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let served = self.ranges.get(range).filter(|replica| replica.serving().is_some());
         let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.atlas().get(range)) {
             (Some(replica), _) => {
-                (replica.members().voters().iter().map(|node| node.0).collect(), replica.last_index().0)
+                (replica.status().members.voters().iter().map(|node| node.0).collect(), replica.status().last.index.0)
             }
             (None, Some(sighting)) => (sighting.news.voters.clone(), sighting.news.index),
             (None, None) => (Vec::new(), 0),
         };
-        let matched = served.map(|replica| replica.status().peers.iter().map(|peer| peer.matched.0).collect());
+        let matched = served.map(|replica| replica.raft_status().peers.iter().map(|peer| peer.matched.0).collect());
         Replication { majority: voters.len() as u64 / 2, voters, last, matched }
     }
 
@@ -114,9 +115,9 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let known = self.ranges.atlas().iter().map(|sighting| RangeId(sighting.news.range));
         let remote = known.filter(|range| self.ranges.local(*range).is_none());
         // Without cuts only the leader measures the data.
-        let is_measured = !self.ranges.is_cut() && self.ranges.library().is_some_and(|it| it.shared().has_limit());
+        let has_limit = self.ranges.library().is_some_and(|it| it.shared().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
-        remote.chain(is_measured.then_some(USER_RANGE)).filter_map(with_leader).collect()
+        remote.chain(self.ranges.key_space().only_range().filter(|_| has_limit)).filter_map(with_leader).collect()
     }
 
     fn figures(&self, now: Now, ranges: &[u64], with_expires: bool) -> Vec<RangeTold> {
@@ -126,8 +127,8 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
             let Replication { last, matched, .. } = self.replication(replica.id());
             let expires = with_expires.then(|| expires::count(now, self.ranges.engine(), replica, &mut budget));
             let expires = expires.transpose().map_err(|error| self.process.fail(error)).ok()?.unwrap_or_default();
-            let bytes = replica.data_bytes().unwrap_or(0);
-            let database_bytes = replica.database_bytes().map(Vec::from).unwrap_or_default();
+            let bytes = replica.status().data_bytes().unwrap_or(0);
+            let database_bytes = replica.status().database_bytes.map(Vec::from).unwrap_or_default();
             Some(RangeTold { range: replica.id().0, last, matched: matched?, bytes, expires, database_bytes })
         };
         served.filter_map(tell).collect()
@@ -180,14 +181,14 @@ impl<E: Engine> NodeView<'_, E> {
         let registry = self.cluster.registry();
         let belongs = |record: &&NodeRecord| {
             let id = NodeId(record.node);
-            !record.is_removed() || self.current_replicas().any(|replica| replica.members().is_member(id))
+            !record.is_removed() || self.current_replicas().any(|replica| replica.status().members.is_member(id))
         };
         let members = registry.all().filter(belongs).map(|record| self.member_status(record)).collect();
         let removed = registry.all().filter(|record| !belongs(record)).map(|record| record.node).collect();
         let (mut stats, mut commit_us) = (Stats::default(), PowerHistogram::default());
         for replica in self.ranges.iter() {
-            let RangeCounts { entries, entry_bytes, prefetches, checks, checks_failed } = replica.counts();
-            commit_us.add(replica.commit_times());
+            let RangeCounts { entries, entry_bytes, prefetches, checks, checks_failed } = replica.status().counts;
+            commit_us.add(replica.status().commit_us);
             stats.entries += entries;
             stats.entry_bytes += entry_bytes;
             stats.rehearsals += prefetches;
@@ -233,7 +234,8 @@ impl<E: Engine> NodeView<'_, E> {
         // A range that was moved by hand gets no further copy for a while. It needs none if it survives as many failures without.
         let does_without = |replica: &Range<E>| {
             self.ranges.described().assignment(replica.id()).is_some_and(|it| {
-                let settled = it.voters.iter().filter(|voter| replica.members().is_settled_voter(NodeId(**voter)));
+                let settled =
+                    it.voters.iter().filter(|voter| replica.status().members.is_settled_voter(NodeId(**voter)));
                 it.reason() == Reason::Operator && !it.has(id.0) && settled.count().div_ceil(2) >= nodes.div_ceil(2)
             })
         };
@@ -241,12 +243,12 @@ impl<E: Engine> NodeView<'_, E> {
             .current_replicas()
             .filter(|replica| (holds_all && !does_without(replica)) || self.ranges.is_everywhere(replica.id()));
         // Only then can the others do without the voters that there were before.
-        let votes = shared.all(|replica| replica.members().is_settled_voter(id));
+        let votes = shared.all(|replica| replica.status().members.is_settled_voter(id));
         // The target of a move is not behind.
         let is_behind = |range| {
-            self.ranges.is_everywhere(range) || self.ranges.get(range).is_some_and(|it| it.members().is_voter(id))
+            self.ranges.is_everywhere(range) || self.ranges.status(range).is_some_and(|it| it.members.is_voter(id))
         };
-        let part = match self.ranges.library().map(|replica| replica.members().is_member(id)) {
+        let part = match self.ranges.library().map(|replica| replica.status().members.is_member(id)) {
             Some(true) if votes => Part::Voter,
             Some(true) => Part::Learner,
             _ => Part::None,
@@ -264,7 +266,7 @@ impl<E: Engine> NodeView<'_, E> {
     }
 
     fn range_status(&self, replica: &Range<E>) -> Result<RangeStatus, NodeError> {
-        let status = replica.status();
+        let status = replica.raft_status();
         Ok(RangeStatus {
             range: replica.id(),
             role: match status.role {
@@ -282,11 +284,11 @@ impl<E: Engine> NodeView<'_, E> {
             durable: status.durable.0,
             begin: status.base.index.0,
             matched: status.peers.iter().map(|peer| (peer.id.0, peer.matched.0)).collect(),
-            check: replica.check_status().cloned(),
+            check: replica.status().check.cloned(),
             suspects: replica.suspects()?.into_iter().collect(),
-            share: share(replica, self.ranges.is_cut())?,
-            replicas: replica.members().members().into_iter().map(|node| node.0).collect(),
-            voters: replica.members().voters().iter().map(|node| node.0).collect(),
+            share: share(replica, self.ranges)?,
+            replicas: replica.status().members.members().into_iter().map(|node| node.0).collect(),
+            voters: replica.status().members.voters().iter().map(|node| node.0).collect(),
             state: RangeState::of(replica.shape(), replica.leader().is_some()),
         })
     }

@@ -3,17 +3,16 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_kv::{Growth, Limits, Shared, View};
+use dstore_kv::{Limits, Shared, View};
 use dstore_raft::{
     Change, Configuration, Message, NodeId, ProposalDropped, Restored, Role, SnapshotMeta, Status, Time,
 };
 use dstore_resp::CommandSpec;
 use dstore_storage::layout::local;
 use dstore_storage::snapshot::{Install, SpanSum, Spans};
-use dstore_storage::{Engine, EngineError, LogIndex, Position, PowerHistogram, RangeId, Reader, Term, WriteOp};
+use dstore_storage::{Engine, EngineError, LogIndex, Position, RangeId, Reader, Term, WriteOp};
 use dstore_transaction::PreparedPart;
 use dstore_wire::Now;
-use dstore_wire::Origin;
 use dstore_wire::Told;
 use dstore_wire::messages::Sum;
 use dstore_wire::overview::KeyFigure;
@@ -28,8 +27,7 @@ use crate::format::shape::Shape;
 use crate::leader::Leader;
 use crate::leader::check::CheckStatus;
 use crate::replica::applied::Applied;
-use crate::replica::date::Verdict;
-use crate::replica::{RangeCounts, validator};
+use crate::replica::validator;
 
 impl<E: Engine> Range<E> {
     /// The range's id.
@@ -52,14 +50,9 @@ impl<E: Engine> Range<E> {
         self.replica.raft().role() == Role::Leader
     }
 
-    /// The state of consensus.
-    pub fn status(&self) -> Status {
+    /// The state of consensus, with the progress of each follower. It allocates.
+    pub fn raft_status(&self) -> Status {
         self.replica.raft().status()
-    }
-
-    /// The members according to this node's log.
-    pub fn members(&self) -> &Configuration {
-        self.replica.raft().configuration()
     }
 
     /// Whether a node is, was or will be a member, as far as the log tells.
@@ -67,18 +60,8 @@ impl<E: Engine> Range<E> {
         self.replica.raft().may_belong(node)
     }
 
-    /// The index of the last entry that is known to be committed.
-    pub fn commit_index(&self) -> LogIndex {
-        self.replica.raft().commit()
-    }
-
-    /// The index of the last entry of the log.
-    pub fn last_index(&self) -> LogIndex {
-        self.replica.raft().last_index()
-    }
-
     /// The members before and after, if they have changed since the last call.
-    pub fn take_members_news(&mut self) -> Option<(Configuration, Configuration)> {
+    pub fn take_member_changes(&mut self) -> Option<(Configuration, Configuration)> {
         self.replica.take_member_changes()
     }
 
@@ -99,19 +82,8 @@ impl<E: Engine> Range<E> {
         self.replica.handle_durable(now, ticket);
     }
 
-    /// This node may have been paused with its clock: reads need a quorum until the lease is renewed.
-    pub fn drop_lease(&mut self) {
-        self.replica.drop_lease();
-    }
-
-    /// Keeps this node from starting elections while its disk is stalled, and makes it start them later than others while its clock strays.
-    pub fn hold_back(&mut self, stalled: bool, strays: bool) {
-        self.replica.raft_mut().abstain(stalled);
-        self.replica.raft_mut().hesitate(strays);
-    }
-
     /// Starts an election, if this range has never had a leader.
-    pub fn stand_first(&mut self, now: Time) {
+    pub(super) fn stand_first(&mut self, now: Time) {
         let founded = Restored::bootstrap(Configuration::default()).applied;
         if self.replica.raft().last() == founded && self.replica.raft().leader().is_none() {
             self.replica.raft_mut().campaign(now);
@@ -161,23 +133,9 @@ impl<E: Engine> Range<E> {
         self.replica.raft_mut().snapshot_produced(to, meta)
     }
 
-    /// A follower has received a snapshot, or the transfer failed.
-    pub fn snapshot_sent(&mut self, to: NodeId, has_it: bool) {
-        if has_it {
-            self.replica.raft_mut().snapshot_sent(to);
-        } else {
-            self.replica.raft_mut().snapshot_failed(to);
-        }
-    }
-
     /// Whether a snapshot is being received into this range.
     pub fn is_being_replaced(&self) -> bool {
         self.replica.is_being_replaced()
-    }
-
-    /// Whether consensus has accepted that snapshot.
-    pub fn is_installing(&self) -> bool {
-        self.replica.is_installing()
     }
 
     /// Another replica wants to send the snapshot `id` of these keys. Its chunks go into the returned `Install`, off the loop.
@@ -213,47 +171,12 @@ impl<E: Engine> Range<E> {
 
     /// On the leader: the index up to which no member needs the log, or may still need it.
     pub fn unneeded(&self, now: Time, has_room: bool) -> LogIndex {
-        self.replica.retention().unneeded(now, &self.status(), has_room)
-    }
-
-    /// The data on disk includes everything up to `persisted`. More log is kept if a backup archives it.
-    pub fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
-        self.replica.handle_flushed(now, persisted, is_archived);
-    }
-
-    /// The leader reports that no member needs the log up to `index`. True if the log is cut.
-    pub fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
-        self.replica.note_unneeded(now, index)
+        self.replica.retention().unneeded(now, &self.raft_status(), has_room)
     }
 
     /// How far the data is applied.
     pub fn applied(&self) -> Applied {
         self.replica.state().applied()
-    }
-
-    /// Bytes of changes that are not applied yet.
-    pub fn inflight_bytes(&self) -> usize {
-        self.replica.state().logged_bytes() + self.leader.as_ref().map_or(0, |leader| leader.proposals().open_bytes())
-    }
-
-    /// Whether committed entries wait because the engine is busy.
-    pub fn is_behind(&self) -> bool {
-        self.replica.state().is_behind()
-    }
-
-    /// Bytes submitted to the log and not durable yet.
-    pub fn unwritten_bytes(&self) -> usize {
-        self.replica.writes().bytes()
-    }
-
-    /// Bytes of the largest log write that is not durable.
-    pub fn largest_write_bytes(&self) -> usize {
-        self.replica.writes().largest_bytes()
-    }
-
-    /// Submission time of the oldest log write that is not durable.
-    pub fn oldest_write(&self) -> Option<Time> {
-        self.replica.writes().oldest()
     }
 
     /// The number of keys in a database, including expired keys that are not removed yet.
@@ -280,10 +203,19 @@ impl<E: Engine> Range<E> {
     }
 
     /// Writes one of the range's own records, if this node leads it.
-    pub fn put(&mut self, now: Now, op: WriteOp) {
+    pub(super) fn put(&mut self, now: Now, op: WriteOp) {
         if let Some(leader) = &mut self.leader {
             leader.proposals_mut().put(now, op, &mut self.replica);
         }
+    }
+
+    /// Records that a node was removed from the cluster, unless that is logged already.
+    pub(super) fn record_removal(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
+        let key = local::removed_key(self.id(), node.0);
+        if self.get(&key)?.is_none() {
+            self.put(now, WriteOp::Put { key, value: Bytes::new() });
+        }
+        Ok(())
     }
 
     /// Deletes the request records of gateways' earlier starts, if this node leads.
@@ -291,7 +223,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn forget_earlier_starts(&mut self, now: Now) -> Result<(), NodeError> {
+    pub(super) fn forget_earlier_starts(&mut self, now: Now) -> Result<(), NodeError> {
         let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
             return Ok(());
         };
@@ -303,26 +235,11 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn forget_node(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
+    pub(super) fn forget_node(&mut self, now: Now, node: NodeId) -> Result<(), NodeError> {
         let Some((gateways, proposals)) = serving(&mut self.leader, &self.replica).map(Leader::gateways) else {
             return Ok(());
         };
         gateways.forget_node(now, node, proposals, &mut self.replica)
-    }
-
-    /// What the other voters' clocks say about this node's clock.
-    pub fn verdict(&self) -> &Verdict {
-        self.replica.verdict()
-    }
-
-    /// Updates the verdict on this node's clock.
-    pub fn set_verdict(&mut self, verdict: Verdict) {
-        self.replica.set_verdict(verdict);
-    }
-
-    /// Sets which writes are refused because disks are full.
-    pub fn set_growth(&mut self, growth: Option<Growth>) {
-        self.executor.settings_mut().state.growth = growth;
     }
 
     /// The error reply for a command that must not run for lack of space. Only the node's `library` has the newest `maxmemory`.
@@ -340,13 +257,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// The leader tells which connections of this node change keys in an entry.
-    pub fn hear_writers(&mut self, entry: Position, writers: impl Iterator<Item = (Bytes, Origin)>) {
-        self.replica.state_mut().tracking().hear_writers(entry, writers.collect());
-    }
-
     /// Turns reports of changed keys on or off: [`Told::Applied`](dstore_wire::Told::Applied).
-    pub fn tell_changes(&mut self, wanted: bool) {
+    pub(super) fn tell_changes(&mut self, wanted: bool) {
         if !self.replica.is_system() {
             self.replica.state_mut().tracking().tell_changes(wanted);
         }
@@ -358,7 +270,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Updates the limits of single commands. The settings of the cluster take precedence.
-    pub fn set_command_limits(&mut self, limits: &Limits) {
+    pub(super) fn set_command_limits(&mut self, limits: &Limits) {
         let settings = self.executor.settings_mut();
         settings.limits.commands = limits.clone();
         settings.state.shared.tuning.apply(&mut settings.limits.commands);
@@ -370,7 +282,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn follow_level(&mut self, now: Now, cluster: u32) -> Result<(), NodeError> {
+    pub(super) fn follow_level(&mut self, now: Now, cluster: u32) -> Result<(), NodeError> {
         if self.replica.is_system() || self.serving().is_none() {
             return Ok(());
         }
@@ -385,12 +297,12 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader: the last comparison of replicas.
-    pub fn check_status(&self) -> Option<&CheckStatus> {
+    pub(super) fn check_status(&self) -> Option<&CheckStatus> {
         self.leader.as_ref()?.check()
     }
 
     /// Starts a comparison, if this node leads. Returns the id of the running check.
-    pub fn begin_check(&mut self, now: Now) -> Option<u64> {
+    pub(super) fn begin_check(&mut self, now: Now) -> Option<u64> {
         self.leader.as_mut()?.begin_check(now, &mut self.replica)
     }
 
@@ -399,7 +311,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn maybe_check(&mut self, now: Now) -> Result<(), NodeError> {
+    pub(super) fn maybe_check(&mut self, now: Now) -> Result<(), NodeError> {
         let Some(leader) = serving(&mut self.leader, &self.replica) else { return Ok(()) };
         if let Some(check) = leader.running_check() {
             check.end_if_overdue(now.mono, &mut self.replica);
@@ -424,7 +336,7 @@ impl<E: Engine> Range<E> {
         if let Some(check) = self.check_status() {
             suspects = check.suspects(suspects);
         }
-        suspects.retain(|node| self.members().is_member(dstore_raft::NodeId(*node)));
+        suspects.retain(|node| self.replica.raft().configuration().is_member(dstore_raft::NodeId(*node)));
         Ok(suspects)
     }
 
@@ -433,7 +345,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn store_suspects(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
+    pub(super) fn store_suspects(&mut self, now: Now, cluster_level: u32) -> Result<(), NodeError> {
         if cluster_level < level::SUSPECTS || self.check_status().is_none() || self.serving().is_none() {
             return Ok(());
         }
@@ -450,11 +362,6 @@ impl<E: Engine> Range<E> {
         Ok(stored.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect())
     }
 
-    /// Whether the checksum of frozen data is being computed.
-    pub fn is_summing(&self) -> bool {
-        self.replica.is_summing()
-    }
-
     /// The checksum that [`Output::Checksum`](crate::Output::Checksum) asked for has finished.
     ///
     /// # Errors
@@ -468,25 +375,10 @@ impl<E: Engine> Range<E> {
     }
 
     /// Takes in a replica's checksum.
-    pub fn note_sum(&mut self, node: NodeId, sum: &Sum) {
+    pub(super) fn note_sum(&mut self, node: NodeId, sum: &Sum) {
         if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
             check.note_sum(node, sum, &mut self.replica);
         }
-    }
-
-    /// The counters.
-    pub fn counts(&self) -> RangeCounts {
-        self.replica.counts()
-    }
-
-    /// Resets the counters.
-    pub fn count_anew(&mut self) {
-        *self.replica.counts_mut() = RangeCounts::default();
-    }
-
-    /// Microseconds from the proposal of entries to their commit, while this node led.
-    pub fn commit_times(&self) -> &PowerHistogram {
-        &self.replica.commits().took_us
     }
 
     /// How much longer its recent commits have taken than its fastest.
@@ -494,18 +386,14 @@ impl<E: Engine> Range<E> {
         self.replica.commits().queueing()
     }
 
+    /// The most used keys with their commands per second, and the largest used keys with their sizes in bytes. Both in no order.
+    pub fn hot_keys(&self, now: Now) -> (Vec<KeyFigure>, Vec<KeyFigure>) {
+        let keys = self.executor.hot_keys();
+        (keys.busy(now.mono).map(key_figure).collect(), keys.large().map(key_figure).collect())
+    }
+
     /// The parts of transactions that are prepared in this range, if this node leads it.
     pub fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
         self.leader.iter().flat_map(|leader| leader.prepared())
-    }
-
-    /// The most used keys with their commands per second, in no order.
-    pub fn busy_keys(&self, now: Now) -> impl Iterator<Item = KeyFigure> {
-        self.executor.hot_keys().busy(now.mono).map(key_figure)
-    }
-
-    /// The largest keys that were used, with their sizes in bytes.
-    pub fn large_keys(&self) -> impl Iterator<Item = KeyFigure> {
-        self.executor.hot_keys().large().map(key_figure)
     }
 }

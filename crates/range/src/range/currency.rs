@@ -1,6 +1,6 @@
 //! What a replica can tell about how current its state is. The node judges by it whether its users may be stale.
 
-use dstore_raft::{EntryId, Time};
+use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex};
 
 use super::Range;
@@ -24,16 +24,6 @@ impl<E: Engine> Range<E> {
     pub fn has_caught_up(&self, index: LogIndex) -> bool {
         let (applied, raft) = (self.applied().position, self.replica.raft());
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
-    }
-
-    /// The version of the library in its applied state; 0 if the key space is not cut.
-    pub fn applied_library_version(&self) -> u64 {
-        self.replica.state().ownership().map_or(0, |ownership| ownership.library_version())
-    }
-
-    /// Another replica has applied this entry. So it is committed, and so are the earlier ones of its term. True if that is news.
-    pub fn learn_applied(&mut self, entry: EntryId) -> bool {
-        self.learn_commit(EntryId::new(entry.term, entry.index.min(self.replica.raft().last_index())))
     }
 
     /// Whether a replica of the library has every change of users that this range has taken part in. Such a change is a

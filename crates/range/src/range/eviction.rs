@@ -1,16 +1,15 @@
 //! What a node asks of a range and tells it about sizes and eviction.
 
-use dstore_kv::{PerDatabase, Quota};
+use dstore_kv::PerDatabase;
 use dstore_storage::Engine;
 use dstore_wire::Now;
-use dstore_wire::eviction::{Scores, Uses};
+use dstore_wire::eviction::Scores;
 
 use super::Range;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::leader::eviction::WAIT_MAX;
 use crate::scheduler::Reason;
-use crate::shares::Allowance;
 
 impl<E: Engine> Range<E> {
     /// The applied sizes that the range stores; none if the key space is not cut.
@@ -20,13 +19,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// The size of each database as `maxmemory` counts it. If the key space is not cut, only a leader with a limit knows it.
-    pub fn database_bytes(&self) -> Option<PerDatabase> {
+    pub(super) fn database_bytes(&self) -> Option<PerDatabase> {
         self.stored_size().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
-    }
-
-    /// Their sum.
-    pub fn data_bytes(&self) -> Option<u64> {
-        self.database_bytes().map(|sizes| dstore_kv::DatabaseSet::ALL.sum(&sizes))
     }
 
     /// The number of keys with an expiry in each database; none until the range has counted them.
@@ -42,16 +36,6 @@ impl<E: Engine> Range<E> {
     pub fn scores(&self, now: Now) -> Vec<Scores> {
         let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.date_ms(now));
         self.leader.as_ref().map(|leader| leader.eviction().scores(applied, now_ms, &self.executor)).unwrap_or_default()
-    }
-
-    /// On the leader: sets its share of what the cluster must evict for a quota.
-    pub fn allow_eviction(&mut self, quota: &Quota, allowance: Allowance) {
-        self.leader.iter_mut().for_each(|leader| leader.eviction_mut().allow(quota, allowance));
-    }
-
-    /// Takes in the uses of keys that another node has seen. All ranges of a node share what it knows, so any of them will do.
-    pub fn hear_uses(&self, now: Now, uses: &Uses) {
-        self.executor.hear_uses(now, uses, &self.replica);
     }
 
     /// Whether the first batch that waits for eviction may go on: eviction has caught up, or it has waited long enough.

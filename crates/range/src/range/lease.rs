@@ -11,7 +11,7 @@ use crate::replica::leases::{Leases, Listing};
 
 impl<E: Engine> Range<E> {
     /// From now on, a range with keys of clients publishes its lease here while it leads.
-    pub fn publish_to(&mut self, leases: &Arc<Leases>) {
+    pub(super) fn publish_to(&mut self, leases: &Arc<Leases>) {
         *self.replica.listing() = (!self.replica.is_system()).then(|| Listing::new(leases.clone()));
     }
 

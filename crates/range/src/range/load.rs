@@ -38,7 +38,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// On the leader: begins to search a cut that halves the bytes or the requests, unless a search runs or has a fresh result.
-    pub fn find_cut(&mut self, now: Now, by_load: bool, policy: Policy) {
+    pub(super) fn find_cut(&mut self, now: Now, by_load: bool, policy: Policy) {
         if self.serving().is_none() || self.current_search(now).is_some() {
             return;
         }

@@ -4,6 +4,7 @@
 //! `eviction.rs` sizes and scores, `load.rs` what the planner asks, `lease.rs` what I/O threads get, `home.rs` what batches get, `currency.rs` how current the state is, and `control.rs` what the
 //! node asks and sets besides.
 
+pub(crate) mod command;
 mod control;
 mod currency;
 pub(crate) mod cut;
@@ -13,6 +14,7 @@ mod lease;
 mod load;
 mod requests;
 mod reshape;
+pub(crate) mod status;
 
 use dstore_raft::{Leadership, Ready, Role, Time};
 use dstore_storage::{Engine, Term};

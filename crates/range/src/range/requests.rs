@@ -392,7 +392,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// The connection to another node is lost.
-    pub fn peer_lost(&mut self, now: Time, peer: NodeId) {
+    pub(super) fn peer_lost(&mut self, now: Time, peer: NodeId) {
         self.replica.raft_mut().peer_lost(now, peer);
         self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
         // Nobody would get the elements that its blocked clients take. If it lives, it sends them again, with their times of arrival.

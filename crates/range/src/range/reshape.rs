@@ -1,6 +1,6 @@
 //! What a node asks of a range when it splits or merges. The leader's steps are in `leader/reshape`.
 
-use dstore_raft::{EntryId, Time};
+use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex};
 use dstore_wire::Now;
 use dstore_wire::plan::Plan;
@@ -28,18 +28,13 @@ impl<E: Engine> Range<E> {
         self.applied().position.index > LogIndex(0)
     }
 
-    /// Whether log writes are in progress.
-    pub fn is_writing(&self) -> bool {
-        !self.replica.writes().is_empty()
-    }
-
     /// On the leader of one of a plan's ranges: takes the next step that depends on the plan or on the other range. True if there was one.
     /// `left` is the newest known shape of the plan's left range.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
-    pub fn follow_plan(&mut self, now: Now, plan: &Plan, left: Option<&Shape>) -> Result<bool, NodeError> {
+    pub(super) fn follow_plan(&mut self, now: Now, plan: &Plan, left: Option<&Shape>) -> Result<bool, NodeError> {
         let Range { replica, leader: Some(leader), executor, scheduler, .. } = self else { return Ok(false) };
         leader.follow_plan(plan, left, &mut Around { now, replica, executor, scheduler })
     }
@@ -48,11 +43,6 @@ impl<E: Engine> Range<E> {
     #[inline]
     pub fn boundary(&self) -> Option<&Shape> {
         self.replica.state().boundary()
-    }
-
-    /// Whether that entry is in this node's log for good.
-    pub fn is_boundary_durable(&self) -> bool {
-        self.replica.raft().durable_index() > self.applied().position.index
     }
 
     /// Applies that entry, together with the first records of a child or the removal of an absorbed range. False if the engine is busy.
@@ -68,14 +58,9 @@ impl<E: Engine> Range<E> {
         Ok(self.applied().position.index > before)
     }
 
-    /// Another range's log proves that this entry is committed. True if that is news.
-    pub fn learn_commit(&mut self, entry: EntryId) -> bool {
-        self.replica.raft_mut().learn_commit(entry)
-    }
-
     /// A new child takes over what its parent knows in memory. If the parent leads here, so will the child.
     pub fn succeed(&mut self, now: Time, parent: &Range<E>) {
-        self.set_verdict(parent.verdict().clone());
+        self.replica.set_verdict(parent.replica.verdict().clone());
         if let Some((own, known)) = self.replica.state().creations().zip(parent.replica.state().creations()) {
             own.copy(known);
         }

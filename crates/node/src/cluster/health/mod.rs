@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use dstore_kv::Growth;
 use dstore_raft::{NodeId, PeerStatus, Time};
-use dstore_range::{Range, SYSTEM_RANGE, Verdict};
-use dstore_storage::{Engine, RangeId};
+use dstore_range::{RangeCommand, ReplicaStatus, SYSTEM_RANGE, Verdict};
+use dstore_storage::RangeId;
 use dstore_wire::Now;
 use dstore_wire::messages::{REPORT, Report};
 
@@ -31,8 +31,8 @@ use self::clocks::Clocks;
 pub(crate) use self::disks::Disks;
 pub use self::disks::{DiskStatus, Space};
 use super::membership::Registry;
+use crate::cluster::store::Store;
 use crate::output::{Outbox, Output};
-use crate::ranges::{Ranges, libraries};
 
 /// A large write may take so much longer for each MiB. A healthy disk is faster than that, and another leader would need as long.
 const TIME_PER_MEBIBYTE: Duration = Duration::from_millis(25);
@@ -80,14 +80,7 @@ impl Health {
         self.disks.status(served.find_map(|(_, (_, refusal))| Some(refusal.as_ref()?.why.clone())))
     }
 
-    pub(crate) fn set_space(
-        &mut self,
-        now: Now,
-        space: Space,
-        free_bytes: u64,
-        ranges: &Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) {
+    pub(crate) fn set_space(&mut self, now: Now, space: Space, free_bytes: u64, ranges: &impl Store, out: &mut Outbox) {
         if self.disks.set_space(now.mono, space, free_bytes) {
             self.report_to_all(now, ranges, out);
         }
@@ -99,10 +92,10 @@ impl Health {
         now: Now,
         from: NodeId,
         report: &Report,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) -> Option<Output> {
         if self.clocks.suggests_pause(now, from.0, report) {
-            ranges.iter_mut().for_each(Range::drop_lease);
+            ranges.send_all(now, &RangeCommand::DropLease);
         }
         let wants_report = self.clocks.handle_report(now, from.0, report);
         self.disks.handle_report(now.mono, from, report);
@@ -118,23 +111,23 @@ impl Health {
         now: Now,
         is_on_probation: bool,
         registry: &Registry,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) {
         if now.mono < self.next_check {
             return;
         }
-        self.next_check = now.mono + CHECK_INTERVAL * (1 + ranges.len() as u32 / 100).min(10);
+        self.next_check = now.mono + CHECK_INTERVAL * (1 + ranges.ids().count() as u32 / 100).min(10);
         let overdue = overdue_write(now.mono, ranges).filter(|_| !is_on_probation);
         if self.disks.detect_stall(now.mono, overdue) || now.mono >= self.next_report {
             self.report_to_all(now, ranges, out);
         }
         self.update_verdicts(now, ranges);
-        let stray_ms = ranges.iter().map(|replica| replica.verdict().stray_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
+        let stray_ms = ranges.statuses().map(|replica| replica.verdict.stray_ms(now)).find(|ms| *ms != 0).unwrap_or(0);
         self.clocks.log_deviation(stray_ms);
-        ranges.iter_mut().for_each(|replica| replica.hold_back(self.disks.is_stalled(), stray_ms != 0));
+        ranges.send_all(now, &RangeCommand::HoldBack { is_stalled: self.disks.is_stalled(), strays: stray_ms != 0 });
         self.handed_over_at.retain(|_, at| now.mono.since(*at) < HAND_OVER_INTERVAL);
-        self.served.retain(|range, _| ranges.get(*range).is_some());
+        self.served.retain(|range, _| ranges.status(*range).is_some());
         let served = ranges.served();
         for range in &served {
             self.maybe_hand_over(now, *range, ranges);
@@ -145,13 +138,13 @@ impl Health {
     }
 
     /// An operator has moved this node's leaders: no node moves any for balance for a while.
-    pub(super) fn pause_balance(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+    pub(super) fn pause_balance(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
         self.balance.pause(now.mono);
         self.report_to_all(now, ranges, out);
     }
 
     /// This node stops, and wants no leadership.
-    pub(crate) fn retire(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+    pub(crate) fn retire(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
         if self.balance.retire() {
             self.report_to_all(now, ranges, out);
         }
@@ -167,13 +160,9 @@ impl Health {
     }
 
     /// Notes whether this node is fit to lead more.
-    fn update_fitness<E: Engine>(&mut self, now: Time, strays: bool, ranges: &Ranges<E>) {
-        let lags = |replica: &Range<E>| {
-            replica.commit_index().0.saturating_sub(replica.applied().position.index.0) > BALANCE_LAG_MAX
-        };
+    fn update_fitness(&mut self, now: Time, strays: bool, ranges: &impl Store) {
         let is_healthy = !strays && !self.disks.is_stalled() && self.disks.space() == Space::Ample;
-        let has_library = ranges.library().is_some_and(Range::has_data) && !libraries::lags(now, ranges);
-        self.balance.set_fit(now, is_healthy && has_library && !ranges.locals().any(lags));
+        self.balance.set_fit(now, is_healthy && ranges.is_caught_up(now, BALANCE_LAG_MAX));
     }
 
     /// Hands over a range as the planner says, if the successor can take it now.
@@ -183,12 +172,12 @@ impl Health {
         range: RangeId,
         to: NodeId,
         registry: &Registry,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) {
-        let Some((replica, term)) = ranges.get(range).and_then(|replica| Some((replica, replica.serving()?))) else {
+        let Some((replica, term)) = ranges.status(range).and_then(|replica| Some((replica, replica.serving?))) else {
             return;
         };
-        if self.successors(now.mono, replica, registry, ranges.resources().limits.lease).contains(&to)
+        if self.successors(now.mono, &replica, registry, ranges).contains(&to)
             && self.balance.try_handover(now.mono, range, term)
             && let Ok(to) = ranges.hand_over(now, range, Some(to))
         {
@@ -197,30 +186,37 @@ impl Health {
     }
 
     /// The voters that can take a range for the sake of balance.
-    fn successors(&self, now: Time, replica: &Range<impl Engine>, registry: &Registry, lease: Duration) -> Vec<NodeId> {
-        let is_compared = replica.check_status().is_some_and(|check| !check.finished);
-        let is_reshaped = replica.shape().is_some_and(|shape| shape.phase.is_some());
-        if replica.serving().is_none() || is_compared || is_reshaped {
+    fn successors(
+        &self,
+        now: Time,
+        replica: &ReplicaStatus<'_>,
+        registry: &Registry,
+        ranges: &impl Store,
+    ) -> Vec<NodeId> {
+        let is_compared = replica.check.is_some_and(|check| !check.finished);
+        let is_reshaped = replica.shape.is_some_and(|shape| shape.phase.is_some());
+        if replica.serving.is_none() || is_compared || is_reshaped {
             return Vec::new();
         }
-        let status = replica.status();
+        let Some(status) = ranges.raft_status(replica.id) else { return Vec::new() };
         let is_fit = |peer: &&PeerStatus| {
-            let follows = now.since(peer.heard_at) <= lease && peer.matched.0 + BALANCE_LAG_MAX >= status.last.index.0;
-            let stays = replica.members().is_settled_voter(peer.id) && !registry.is_removed(peer.id.0);
+            let follows = now.since(peer.heard_at) <= ranges.limits().lease
+                && peer.matched.0 + BALANCE_LAG_MAX >= status.last.index.0;
+            let stays = replica.members.is_settled_voter(peer.id) && !registry.is_removed(peer.id.0);
             follows && stays && self.balance.has_offer(now, peer.id)
         };
         status.peers.iter().filter(is_fit).map(|peer| peer.id).collect()
     }
 
     /// Gives each range the verdict of its voters' clocks. Fewer than three cannot outvote a clock, so other nodes judge for them.
-    pub(crate) fn update_verdicts(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
-        let (me, mut verdicts, mut released) = (ranges.me().0, BTreeMap::new(), Vec::new());
+    pub(crate) fn update_verdicts(&mut self, now: Now, ranges: &mut impl Store) {
+        let (me, mut verdicts, mut changed) = (ranges.me().0, BTreeMap::new(), Vec::new());
         let for_few = self.verdict_for_few(now.mono, ranges);
-        for replica in ranges.iter_mut() {
-            let voters = replica.members().voters();
+        for replica in ranges.statuses() {
+            let voters = replica.members.voters();
             let verdict = match &for_few {
                 // The stamps of the system range reach no key.
-                Some(few) if voters.len() < 3 && !(few.is_pending() && replica.id() == SYSTEM_RANGE) => few.clone(),
+                Some(few) if voters.len() < 3 && !(few.is_pending() && replica.id == SYSTEM_RANGE) => few.clone(),
                 _ => {
                     if !verdicts.contains_key(voters) {
                         verdicts.insert(voters.to_vec(), self.clocks.verdict(now.mono, voters, me));
@@ -228,29 +224,28 @@ impl Health {
                     verdicts[voters].clone()
                 }
             };
-            released.extend((replica.verdict().is_pending() && !verdict.is_pending()).then_some(replica.id()));
-            replica.set_verdict(verdict);
+            changed.extend((verdict != *replica.verdict).then_some((replica.id, verdict)));
         }
-        for range in released {
-            ranges.get_mut(range);
+        for (range, verdict) in changed {
+            ranges.send(now, range, RangeCommand::SetVerdict(verdict));
         }
     }
 
     /// The verdict of the system range's voters, or of all nodes if those are fewer than three. None if no other node can judge.
-    fn verdict_for_few(&mut self, now: Time, ranges: &Ranges<impl Engine>) -> Option<Verdict> {
+    fn verdict_for_few(&mut self, now: Time, ranges: &impl Store) -> Option<Verdict> {
         let waited = now.since(*self.started_at.get_or_insert(now));
-        let (me, core) = (ranges.me(), ranges.get(SYSTEM_RANGE)?.members());
+        let (me, core) = (ranges.me(), ranges.status(SYSTEM_RANGE)?.members);
         let judges = if core.voters().len() >= 3 { core.voters().to_vec() } else { Vec::from_iter(core.members()) };
-        // With one range, a second node has no keys of its own to protect.
-        if judges.len() < if ranges.is_cut() { 2 } else { 3 } {
+
+        if judges.len() < ranges.key_space().clock_judges_min() {
             return None;
         }
         // A node that decides alone on the members must come up in the end, so that the others can be removed if they are lost.
         let may_wait = core.voters() != [me] || waited < CLOCK_WAIT_MAX;
         let verdict = self.clocks.verdict_for_few(now, &judges, me.0, may_wait);
         let waits =
-            |replica: &Range<_>| replica.verdict().is_pending() && replica.leads() && replica.serving().is_none();
-        if verdict.is_pending() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.iter().any(waits) {
+            |replica: ReplicaStatus<'_>| replica.verdict.is_pending() && replica.leads && replica.serving.is_none();
+        if verdict.is_pending() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.statuses().any(waits) {
             self.has_told_of_wait = true;
             tracing::warn!(
                 "ranges with fewer than three voters wait until this node has compared its clock with another node's"
@@ -260,13 +255,13 @@ impl Health {
     }
 
     /// A range has another leader, which needs a report. Those that change at the same moment share one.
-    pub(super) fn report_to_new_leader(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
-        if self.next_report != now.mono + REPORT_INTERVAL || !ranges.is_cut() {
+    pub(super) fn report_to_new_leader(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
+        if self.next_report != now.mono + REPORT_INTERVAL {
             self.report_to_all(now, ranges, out);
         }
     }
 
-    pub(super) fn report_to_all(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+    pub(super) fn report_to_all(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
         self.next_report = now.mono + REPORT_INTERVAL;
         let others = ranges.nodes().into_iter().map(NodeId).filter(|node| *node != ranges.me());
         out.extend(others.map(|node| self.report_to(now, node)));
@@ -282,20 +277,23 @@ impl Health {
     }
 
     /// Hands over a range if this node's disk or clock is bad and another voter's are good.
-    fn maybe_hand_over(&mut self, now: Now, range: RangeId, ranges: &mut Ranges<impl Engine>) {
-        let Some(replica) = ranges.get(range) else { return };
+    fn maybe_hand_over(&mut self, now: Now, range: RangeId, ranges: &mut impl Store) {
+        let Some(replica) = ranges.status(range) else { return };
         let stalled = self.disks.is_stalled();
         let for_disk = stalled || self.disks.space() > Space::Ample;
         let tried = self.handed_over_at.contains_key(&range);
-        if tried || !(for_disk || replica.verdict().stray_ms(now) != 0) {
+        if tried || !(for_disk || replica.verdict.stray_ms(now) != 0) {
             return;
         }
         let eligible = |peer: &PeerStatus| {
-            let answers = now.mono.since(peer.heard_at) <= ranges.resources().limits.lease;
+            let answers = now.mono.since(peer.heard_at) <= ranges.limits().lease;
             // If the clock is the only reason, the successor's clock must be right.
-            answers && (for_disk || self.clocks.agrees(now, peer.id.0, replica.verdict()))
+            answers && (for_disk || self.clocks.agrees(now, peer.id.0, replica.verdict))
         };
-        let Some(to) = self.disks.successor(now.mono, &replica.status(), eligible) else { return };
+        let Some(to) = ranges.raft_status(range).and_then(|status| self.disks.successor(now.mono, &status, eligible))
+        else {
+            return;
+        };
         let Ok(to) = ranges.hand_over(now, range, Some(to)) else { return };
         let why = if for_disk {
             mark!(GivenAwayForDisk);
@@ -314,15 +312,15 @@ impl Health {
         now: Now,
         ids: impl IntoIterator<Item = RangeId>,
         registry: &Registry,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
     ) {
         for range in ids {
             let before = self.served.remove(&range);
-            let growth = match ranges.get(range).filter(|replica| replica.serving().is_some()) {
-                Some(replica) => {
+            let growth = match ranges.raft_status(range).filter(|_| ranges.serves(range)) {
+                Some(status) => {
                     let (since, before) = before.unwrap_or((now.mono, None));
                     let name = |node| registry.name_for_clients(node);
-                    let refusal = self.disks.refusal(now.mono, &replica.status(), since, name);
+                    let refusal = self.disks.refusal(now.mono, &status, since, name);
                     self.served.insert(range, (since, refusal.clone()));
                     match (&before, &refusal) {
                         _ if before == refusal => continue,
@@ -337,18 +335,15 @@ impl Health {
                 None if before.is_some() => None,
                 None => continue,
             };
-            if let Some(replica) = ranges.get_mut(range) {
-                replica.set_growth(growth);
-            }
+            ranges.send(now, range, RangeCommand::SetGrowth(growth));
         }
     }
 }
 
 /// The start of the oldest write to the log, if it has taken too long.
-fn overdue_write(now: Time, ranges: &Ranges<impl Engine>) -> Option<Time> {
+fn overdue_write(now: Time, ranges: &impl Store) -> Option<Time> {
     // A small write may share its sync with a large one, also of another range.
-    let mebibytes = ranges.iter().map(|replica| replica.largest_write_bytes() >> 20).max().unwrap_or(0);
-    let allowed =
-        ranges.resources().limits.disk_stall + TIME_PER_MEBIBYTE * u32::try_from(mebibytes).unwrap_or(u32::MAX);
-    ranges.iter().filter_map(Range::oldest_write).min().filter(|since| now.since(*since) > allowed)
+    let mebibytes = ranges.statuses().map(|replica| replica.largest_write_bytes >> 20).max().unwrap_or(0);
+    let allowed = ranges.limits().disk_stall + TIME_PER_MEBIBYTE * u32::try_from(mebibytes).unwrap_or(u32::MAX);
+    ranges.statuses().filter_map(|replica| replica.oldest_write).min().filter(|since| now.since(*since) > allowed)
 }

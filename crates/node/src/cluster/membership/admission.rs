@@ -25,7 +25,7 @@ use dstore_storage::{Engine, Position, WriteOp};
 use dstore_wire::planted;
 
 use super::Registry;
-use crate::ranges::Ranges;
+use crate::cluster::store::Store;
 use crate::{NodeError, metadata};
 
 /// The pass shared by members: from the system range, or else the one this node was started with.
@@ -62,17 +62,17 @@ impl Pass {
 }
 
 /// Whether a node is or was a member. Messages from a removed node are accepted, since ranges may need them until it has left.
-pub(super) fn is_known(node: NodeId, registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
-    registry.get(node.0).is_some() || ranges.iter().any(|replica| replica.may_belong(node))
+pub(super) fn is_known(node: NodeId, registry: &Registry, ranges: &impl Store) -> bool {
+    registry.get(node.0).is_some() || ranges.may_belong(node)
 }
 
 /// Whether this node accepts messages from another. A node that was declared lost may have entries that its ranges have given up.
-pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &Ranges<impl Engine>) -> bool {
+pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &impl Store) -> bool {
     let known = is_known(node, registry, ranges);
     if !known {
         mark!(StrangerNotHeard);
     }
-    (known && !registry.is_lost(node.0)) || planted!(ranges, HearStrangers)
+    (known && !registry.is_lost(node.0)) || planted!(ranges.bug(), HearStrangers)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{Identity, NodeId, Status};
 use dstore_storage::layout::{local, system};
-use dstore_storage::{Engine, RangeId, Reader};
+use dstore_storage::{Engine, Log, RangeId, Reader};
 use dstore_wire::messages::{ANNOUNCE, GREET, Greeted, NodeRecord};
 use dstore_wire::{Now, planted};
 use prost::Message as _;
@@ -23,8 +23,8 @@ pub(crate) use self::admission::admits;
 pub use self::registry::{Announced, Member};
 pub(crate) use self::registry::{Registry, reachable};
 use super::SILENT_AFTER;
+use crate::cluster::store::Store;
 use crate::output::{Caller, Outbox, Output};
-use crate::ranges::Ranges;
 use crate::{NodeError, metadata};
 
 /// See the [module](self).
@@ -54,10 +54,10 @@ impl Membership {
         founders: &[Member],
         contacts: &[Member],
         pass: Bytes,
-        ranges: &Ranges<impl Engine>,
+        engine: &impl Engine,
+        log: &dyn Log,
         out: &mut Outbox,
     ) -> Result<Membership, NodeError> {
-        let (engine, log) = (ranges.engine(), &*ranges.resources().log);
         let pass = Pass::open(engine, pass, !contacts.is_empty())?;
         let mut records = metadata::nodes(engine)?;
         records.extend(metadata::logged_nodes(log, metadata::applied(engine, SYSTEM_RANGE)?.position.index)?);
@@ -89,27 +89,27 @@ impl Membership {
     }
 
     /// Reads the nodes and the pass from this node's copy of the system range.
-    pub(super) fn refresh(&mut self, ranges: &Ranges<impl Engine>, out: &mut Outbox) -> Result<(), NodeError> {
-        for record in metadata::nodes(ranges.engine())? {
+    pub(super) fn refresh(&mut self, ranges: &impl Store, out: &mut Outbox) -> Result<(), NodeError> {
+        for record in metadata::nodes(ranges.data())? {
             self.registry.update(&record);
-            out.extend(pin_key(&mut self.registry, &record).filter(|_| !planted!(ranges, TrustAnyKey)));
+            out.extend(pin_key(&mut self.registry, &record).filter(|_| !planted!(ranges.bug(), TrustAnyKey)));
         }
-        if let Some(pass) = ranges.engine().get(&system::pass_key())? {
+        if let Some(pass) = ranges.data().get(&system::pass_key())? {
             self.pass = Pass(pass);
         }
         Ok(())
     }
 
     /// Tells the driver which peers were added, moved or removed, and notices this node's own removal.
-    pub(super) fn sync_peers(&mut self, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+    pub(super) fn sync_peers(&mut self, ranges: &impl Store, out: &mut Outbox) {
         if self.registry.is_removed(ranges.me().0) && !std::mem::replace(&mut self.is_leaving, true) {
             tracing::warn!("this node is being removed from its cluster and accepts no more clients");
         }
-        let has_left = |range: &RangeId| self.left.contains(range) || ranges.is_stalled_without(*range, ranges.me().0);
+        let has_left = |range: RangeId| self.left.contains(&range) || ranges.is_stalled_without(range, ranges.me().0);
         self.has_left_all |= ranges.known().all(has_left) || self.registry.is_lost(ranges.me().0);
-        self.has_left_all |= planted!(ranges, LeaveAtOnce) && self.is_leaving;
+        self.has_left_all |= planted!(ranges.bug(), LeaveAtOnce) && self.is_leaving;
         let mut needed = ranges.nodes();
-        if ranges.iter().any(|replica| ranges.is_everywhere(replica.id()) && !replica.members().is_member(ranges.me()))
+        if ranges.statuses().any(|replica| ranges.is_everywhere(replica.id) && !replica.members.is_member(ranges.me()))
         {
             // This copy predates this node's membership, so it does not tell which nodes the range needs.
             needed.extend(self.registry.all().map(|record| record.node));
@@ -123,7 +123,7 @@ impl Membership {
         &mut self,
         now: Now,
         lost: &[u64],
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         for &node in lost {
@@ -137,30 +137,27 @@ impl Membership {
     }
 
     /// Writes the records of the nodes that were declared lost, if this node leads the system range.
-    pub(super) fn store_lost(&self, now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    pub(super) fn store_lost(&self, now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
         for record in self.registry.all().filter(|record| record.is_lost) {
-            let Some(leader) = ranges.served_mut(SYSTEM_RANGE) else { break };
+            if !ranges.serves(SYSTEM_RANGE) {
+                break;
+            }
             let key = system::node_key(record.node);
-            if metadata::decode(leader.get(&key)?).is_none_or(|logged: NodeRecord| !logged.is_lost) {
-                leader.put(now, metadata::put(key, record));
+            if metadata::decode(ranges.read_system(&key)?).is_none_or(|logged: NodeRecord| !logged.is_lost) {
+                ranges.write_system(now, metadata::put(key, record));
             }
         }
         Ok(())
     }
 
     /// Whether this node's copy of the system range has its current record.
-    pub(crate) fn is_recorded(&self, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+    pub(crate) fn is_recorded(&self, ranges: &impl Store) -> Result<bool, NodeError> {
         let own = self.registry.own();
-        Ok(ranges.engine().get(&system::node_key(own.node))?.is_some_and(|stored| stored == own.encode_to_vec()))
+        Ok(ranges.data().get(&system::node_key(own.node))?.is_some_and(|stored| stored == own.encode_to_vec()))
     }
 
     /// Announces this node's record, unless the system range has it.
-    pub(super) fn announce(
-        &self,
-        now: Now,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Result<(), NodeError> {
+    pub(super) fn announce(&self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
         let own = self.registry.own();
         if own.client_address.is_empty() || self.is_recorded(ranges)? {
             return Ok(());
@@ -175,17 +172,14 @@ impl Membership {
 
     /// Writes a member's record, if this node leads the system range. A record from an earlier start never replaces a later one, and a
     /// member's key never changes.
-    pub(crate) fn record_node(
-        &self,
-        now: Now,
-        record: &NodeRecord,
-        ranges: &mut Ranges<impl Engine>,
-    ) -> Result<(), NodeError> {
+    pub(crate) fn record_node(&self, now: Now, record: &NodeRecord, ranges: &mut impl Store) -> Result<(), NodeError> {
         // Unapplied entries count: after a crash the data may predate the change that added the node, which may need its vote.
-        let in_a_range = ranges.iter().any(|replica| replica.members().is_member(NodeId(record.node)));
-        let Some(replica) = ranges.served_mut(SYSTEM_RANGE) else { return Ok(()) };
+        let in_a_range = ranges.statuses().any(|replica| replica.members.is_member(NodeId(record.node)));
+        if !ranges.serves(SYSTEM_RANGE) {
+            return Ok(());
+        }
         let key = system::node_key(record.node);
-        let known: Option<NodeRecord> = metadata::decode(replica.get(&key)?);
+        let known: Option<NodeRecord> = metadata::decode(ranges.read_system(&key)?);
         let mut record = record.clone();
         if let Some(known) = known.as_ref().filter(|known| !known.key.is_empty()) {
             record.key.clone_from(&known.key);
@@ -193,7 +187,7 @@ impl Membership {
         let is_newer =
             |known: NodeRecord| known != record && known.incarnation <= record.incarnation && !known.is_removed();
         if known.map_or(in_a_range && !self.registry.is_removed(record.node), is_newer) {
-            replica.put(now, metadata::put(key, &record));
+            ranges.write_system(now, metadata::put(key, &record));
         }
         Ok(())
     }
@@ -201,12 +195,12 @@ impl Membership {
     /// Whether a removed node has left a range for good: the range has recorded the removal, so no leader adds the node
     /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
     /// copy of the range may report it, however old.
-    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
-        let planted = planted!(ranges, LetGoUnwritten) && self.registry.is_removed(node);
-        if !planted && ranges.engine().get(&local::removed_key(range, node))?.is_none() {
+    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &impl Store) -> Result<bool, NodeError> {
+        let planted = planted!(ranges.bug(), LetGoUnwritten) && self.registry.is_removed(node);
+        if !planted && ranges.data().get(&local::removed_key(range, node))?.is_none() {
             return Ok(false);
         }
-        match metadata::members(ranges.engine(), range)? {
+        match metadata::members(ranges.data(), range)? {
             Some(members) => Ok(!members.is_member(NodeId(node))),
             None if planted => Ok(true),
             None => Err(NodeError::Members { range }),
@@ -218,7 +212,7 @@ impl Membership {
         &mut self,
         node: u64,
         among: impl IntoIterator<Item = RangeId>,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<usize, NodeError> {
         if self.registry.is_lost(node) {
@@ -244,28 +238,28 @@ impl Membership {
     }
 
     /// The call that gives a peer this node's record and asks for the others.
-    pub(super) fn greet(&mut self, peer: NodeId, ranges: &Ranges<impl Engine>) -> Output {
+    pub(super) fn greet(&mut self, peer: NodeId, ranges: &impl Store) -> Output {
         self.greet_about(peer, self.registry.own().clone(), ranges)
     }
 
-    fn greet_about(&mut self, to: NodeId, record: NodeRecord, ranges: &Ranges<impl Engine>) -> Output {
+    fn greet_about(&mut self, to: NodeId, record: NodeRecord, ranges: &impl Store) -> Output {
         self.last_call += 1;
         self.greetings.insert(self.last_call, record.node);
         let body = GREET.encode(&NodeRecord { proof: self.pass.proof(ranges.me(), to), ..record });
-        let (token, timeout) = (Caller::Membership(self.last_call).token(), ranges.resources().limits.request_timeout);
+        let (token, timeout) = (Caller::Membership(self.last_call).token(), ranges.limits().request_timeout);
         Output::Call { to, token, method: GREET.number, body, timeout }
     }
 
     /// Greets peers that may help. A node without a leader may have been removed, or its peers may not know its
     /// address. A removed node asks all peers whether every range has let it go.
-    pub(super) fn probe_peers(&mut self, now: Now, ranges: &Ranges<impl Engine>, out: &mut Outbox) {
+    pub(super) fn probe_peers(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
         let peers = self.registry.peers();
         if self.is_leaving {
             return out.extend(peers.into_iter().map(|peer| self.greet(peer, ranges)));
         }
         // A member that does not answer its leader may not know the leader's address.
-        let served = ranges.iter().filter(|replica| replica.serving().is_some());
-        let followers = served.flat_map(|replica| replica.status().peers);
+        let served = ranges.served().into_iter().filter_map(|range| ranges.raft_status(range));
+        let followers = served.flat_map(|status| status.peers);
         let silent = followers.filter(|peer| now.mono.since(peer.heard_at) > SILENT_AFTER).map(|peer| peer.id);
         out.extend(BTreeSet::from_iter(silent).into_iter().map(|peer| self.greet(peer, ranges)));
         let next = peers.iter().find(|peer| **peer > self.last_greeted).or(peers.first());
@@ -283,7 +277,7 @@ impl Membership {
         now: Now,
         from: Identity,
         mut record: NodeRecord,
-        ranges: &mut Ranges<impl Engine>,
+        ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(Greeted, bool), NodeError> {
         let proof = std::mem::take(&mut record.proof);
@@ -291,14 +285,14 @@ impl Membership {
             && !self.registry.is_lost(from.node.0)
             && (admission::is_known(from.node, &self.registry, ranges)
                 || self.pass.verify(from.node, ranges.me(), &proof)
-                || planted!(ranges, BelieveGreetings));
+                || planted!(ranges.bug(), BelieveGreetings));
         if is_admitted {
             self.registry.update(&record);
             self.record_node(now, &record, ranges)?;
             self.sync_peers(ranges, out);
         }
         let mut left = Vec::new();
-        for range in ranges.iter().filter(|replica| !replica.is_being_replaced()).map(|replica| replica.id()) {
+        for range in ranges.statuses().filter(|replica| !replica.is_being_replaced).map(|replica| replica.id) {
             left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
         }
         let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.described().horizon());
@@ -314,7 +308,7 @@ impl Membership {
         &mut self,
         call: u64,
         result: Result<Bytes, Status>,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) {
         let (Some(about), Ok(greeted)) = (self.greetings.remove(&call), GREET.decode_reply(result)) else { return };

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use dstore_raft::Time;
 use dstore_range::{ISOLATION, SYSTEM_RANGE};
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::RangeId;
 use dstore_wire::Now;
 use dstore_wire::operations::{Inspect, Recover, Revival};
 
@@ -19,9 +19,9 @@ use self::diagnosis::{Diagnosis, Finding};
 use super::Controller;
 use super::admin::{Answer, Failure, done, pending, refuse};
 use super::inspections::{CONTACT_AGE_MAX, Inspection};
+use crate::cluster::store::Store;
 use crate::metadata;
 use crate::output::Outbox;
-use crate::ranges::Ranges;
 
 /// The time between two rounds. The reports of a round are not of one moment, so an order needs two rounds that agree on it.
 const ROUND_INTERVAL: Duration = Duration::from_millis(300);
@@ -46,13 +46,7 @@ pub(super) struct OnlineRecovery {
 
 impl Controller {
     /// Takes the next step of a recovery.
-    pub(super) fn recover(
-        &mut self,
-        now: Now,
-        wanted: &Recover,
-        ranges: &mut Ranges<impl Engine>,
-        out: &mut Outbox,
-    ) -> Answer {
+    pub(super) fn recover(&mut self, now: Now, wanted: &Recover, ranges: &mut impl Store, out: &mut Outbox) -> Answer {
         let lost = self.find_lost(wanted)?;
         if self.inspections.is_running(wanted.id) || now.mono < self.recovery.next_round {
             return Ok(pending(""));
@@ -80,7 +74,7 @@ impl Controller {
         }
         let mut progress = String::new();
         if round.request.lost == lost && wanted.is_confirmed {
-            let stored = metadata::nodes(ranges.engine())?;
+            let stored = metadata::nodes(ranges.data())?;
             let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == *node && it.is_lost));
             let waiting = findings.iter().find(|(_, finding)| !matches!(finding, Finding::Led));
             self.recovery.loses_library_change |= diagnosis.loses_library_change();

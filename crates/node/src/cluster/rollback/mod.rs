@@ -21,16 +21,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_rpc::{Code, Identity, NodeId, Status};
-use dstore_storage::{Engine, Log, RangeId};
-use dstore_wire::Now;
+use dstore_storage::{Log, RangeId};
 use dstore_wire::rollback::{DiskPoint, Starts, TESTIFY, Testimony};
 
 pub use self::history::{History, has_passed, next_incarnation, start_count};
 use self::probation::Probation;
 use self::witness::Witness;
 use super::membership::Registry;
+use crate::cluster::store::Store;
 use crate::output::{Caller, Outbox, Output, RolledBack};
-use crate::ranges::Ranges;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -79,23 +78,18 @@ impl RollbackGuard {
         }
     }
 
-    /// Tells a range that its writes are durable: now, or after the probation.
+    /// Whether a range must not hear yet that its writes are durable. The guard then keeps the ticket until the probation ends.
     #[inline]
-    pub(crate) fn pass_durable(&mut self, now: Now, range: RangeId, ticket: u64, ranges: &mut Ranges<impl Engine>) {
-        match &mut self.probation {
-            Some(probation) => probation.withhold(range, ticket),
-            None => ranges.handle_durable(now, range, ticket),
-        }
+    pub(crate) fn withholds(&mut self, range: RangeId, ticket: u64) -> bool {
+        let Some(probation) = &mut self.probation else { return false };
+        probation.withhold(range, ticket);
+        true
     }
 
-    /// Ends the probation if nobody is left to wait for.
+    /// Ends the probation if nobody is left to wait for. Returns the withheld tickets then.
     #[inline]
-    pub(crate) fn maybe_end_probation(&mut self, now: Now, ranges: &mut Ranges<impl Engine>) {
-        if let Some(probation) = self.probation.take_if(|probation| probation.is_over(now.mono)) {
-            for (range, ticket) in probation.into_durable() {
-                ranges.handle_durable(now, range, ticket);
-            }
-        }
+    pub(crate) fn maybe_end_probation(&mut self, now: Time) -> Option<Vec<(RangeId, u64)>> {
+        self.probation.take_if(|probation| probation.is_over(now)).map(Probation::into_durable)
     }
 
     /// When the guard needs a turn.
@@ -104,8 +98,8 @@ impl RollbackGuard {
     }
 
     /// The call that asks a connected peer what it has seen of this node.
-    pub(crate) fn ask(&mut self, now: Time, to: NodeId, ranges: &Ranges<impl Engine>) -> Output {
-        let timeout = ranges.resources().limits.request_timeout;
+    pub(crate) fn ask(&mut self, now: Time, to: NodeId, ranges: &impl Store) -> Output {
+        let timeout = ranges.limits().request_timeout;
         if let Some(probation) = self.probation.as_mut().filter(|_| !self.unanswered.contains(&to)) {
             probation.note_call(to, now + timeout);
         }
@@ -136,7 +130,7 @@ impl RollbackGuard {
         now: Time,
         connected: &BTreeSet<u64>,
         registry: &Registry,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) {
         for peer in Vec::from_iter(self.unanswered.iter().copied().filter(|peer| connected.contains(&peer.0))) {
@@ -173,7 +167,7 @@ impl RollbackGuard {
         call: u64,
         result: Result<Bytes, Status>,
         registry: &Registry,
-        ranges: &Ranges<impl Engine>,
+        ranges: &impl Store,
         out: &mut Outbox,
     ) {
         let Some(peer) = self.calls.remove(&call) else { return };
@@ -186,7 +180,7 @@ impl RollbackGuard {
                 return;
             }
         };
-        let log_offset = ranges.resources().log.durable_offset();
+        let log_offset = ranges.log().durable_offset();
         if testimony.seen.is_some_and(|seen| !has_passed(&self.starts, log_offset, seen)) {
             out.push_back(Output::RolledBack(Box::new(finding(peer, testimony, registry, ranges))));
         } else if let Some(probation) = &mut self.probation {
@@ -195,15 +189,15 @@ impl RollbackGuard {
     }
 }
 
-fn finding(witness: NodeId, testimony: Testimony, registry: &Registry, ranges: &Ranges<impl Engine>) -> RolledBack {
+fn finding(witness: NodeId, testimony: Testimony, registry: &Registry, ranges: &impl Store) -> RolledBack {
     let mut others = Vec::from_iter(registry.members().filter(|record| record.node != ranges.me().0));
     others.sort_by_key(|record| record.node != witness.0);
-    let mut voted = ranges.iter().filter(|replica| replica.members().is_voter(ranges.me()));
+    let mut voted = ranges.statuses().filter(|replica| replica.members.is_voter(ranges.me()));
     RolledBack {
         witness: registry.name(witness.0),
         known_at: testimony.peer_address,
         peer_address: registry.own().peer_address.clone(),
         contacts: others.iter().map(|record| record.peer_address.clone()).collect(),
-        needed_by: voted.find(|replica| replica.members().voters().len() < 3).map(|replica| replica.id()),
+        needed_by: voted.find(|replica| replica.members.voters().len() < 3).map(|replica| replica.id),
     }
 }

@@ -10,10 +10,10 @@ use dstore_transaction::Locks;
 use dstore_wire::operations::{Inspected, PartInDoubt};
 use dstore_wire::overview::Cut;
 
-use crate::ranges::Ranges;
+use super::Ranges;
+use crate::cluster::operations::PARTS_MAX;
 
-/// An operator's list has so many parts in doubt, so many keys of each, and so many bytes of each key. That is 256 KiB.
-pub(super) const PARTS_MAX: usize = 64;
+/// An operator's list has so many keys of each part, and so many bytes of each key. That is 256 KiB for all parts.
 const KEYS_MAX: usize = 16;
 const KEY_BYTES_MAX: usize = 256;
 

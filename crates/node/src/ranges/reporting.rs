@@ -1,0 +1,101 @@
+//! What a leader tells other nodes about its range: the range report, and how much of the log they may delete.
+
+use std::collections::BTreeSet;
+
+use dstore_kv::Quota;
+use dstore_raft::NodeId;
+use dstore_range::{NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape};
+use dstore_storage::Engine;
+use dstore_wire::messages::{RETAIN, Retain};
+use dstore_wire::placement::RangeNews;
+use dstore_wire::{DATABASES, Now};
+
+use super::Ranges;
+use crate::cluster::health::Space;
+use crate::cluster::store::Store;
+use crate::output::{Outbox, Output};
+use crate::{metadata, single_range};
+
+/// A range tells its size at once when its part of a quota has changed by this share, and by this share of an average range's limit.
+const SIZE_SHARE: u64 = 100;
+
+/// Whether a range that is led here has changed so much that its report cannot wait for the next round.
+pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> bool {
+    let Some(size) = replica.stored_size().filter(|_| replica.leads()) else { return false };
+    let is_told = ranges.atlas().get(replica.id()).is_some_and(|told| {
+        let is_near = |quota: Quota| {
+            let (before, now) = (quota.databases.sum(&told.size()), quota.databases.sum(size));
+            let average = quota.bytes_max / ranges.described().ranges.len().max(1) as u64;
+            quota.bytes_max == 0 || before.abs_diff(now) <= now.max(average) / SIZE_SHARE
+        };
+        let shared = ranges.library().map(Range::shared).filter(|shared| shared.has_limit());
+        told.shape.as_ref() == replica.shape() && shared.is_none_or(|shared| shared.quotas().all(is_near))
+    });
+    !is_told
+}
+
+/// The news of a range, if this node leads it and has applied an entry of its own term.
+pub(super) fn news_of<E: Engine>(
+    now: Now,
+    replica: &Range<E>,
+    ranges: &Ranges<E>,
+) -> Result<Option<RangeNews>, NodeError> {
+    let (id, at) = (replica.id(), replica.applied().position);
+    if id == SYSTEM_RANGE || !replica.leads() || replica.leader() != Some((ranges.me(), at.term)) {
+        return Ok(None);
+    }
+    // A node counts from the proposal that adds it until the commit that removes it.
+    let members = [&metadata::members(ranges.engine(), id)?.unwrap_or_default(), replica.status().members];
+    let nodes = BTreeSet::from_iter(members.iter().flat_map(|members| members.members()).map(|node| node.0));
+    let (voters, learners) = nodes.into_iter().partition(|node| members.iter().any(|it| it.is_voter(NodeId(*node))));
+    let (mut keys, mut expiring_keys) = match ranges.atlas().get(id).filter(|told| told.news.index == at.index.0) {
+        Some(told) => (told.news.keys.clone(), told.news.expiring_keys.clone()),
+        None => (
+            (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
+            replica.expiring_counts()?.map(Vec::from).unwrap_or_default(),
+        ),
+    };
+    let mut database_bytes = replica.status().database_bytes.map(Vec::from).unwrap_or_default();
+    for numbers in [&mut keys, &mut expiring_keys, &mut database_bytes] {
+        while numbers.pop_if(|number| *number == 0).is_some() {}
+    }
+    let (scores, (reads, writes)) = (replica.scores(now), replica.request_rates(now));
+    Ok(Some(RangeNews {
+        range: id.0,
+        term: at.term.0,
+        index: at.index.0,
+        shape: replica.shape().map(Shape::encode),
+        voters,
+        learners,
+        bytes: replica.status().data_bytes().unwrap_or_else(|| {
+            single_range::reported_bytes(
+                &replica.status(),
+                &ranges.engine().stats(),
+                ranges.described().policy.as_ref(),
+            )
+        }),
+        is_exhausted: scores.iter().any(|scores| scores.is_exhausted),
+        keys,
+        reads,
+        writes,
+        cut: replica.cut(now),
+        database_bytes,
+        scores,
+        expiring_keys,
+    }))
+}
+
+/// For ranges served here, tells the members up to which entry the log may be cut.
+pub(crate) fn announce_log_retention(now: Now, space: Space, ranges: &mut Ranges<impl Engine>, out: &mut Outbox) {
+    let me = ranges.me();
+    for range in ranges.served() {
+        let Some(replica) = ranges.get_mut(range) else { continue };
+        let Some(term) = replica.serving() else { continue };
+        let index = replica.unneeded(now.mono, space == Space::Ample);
+
+        let body = RETAIN.encode(&Retain { range: replica.id().0, term: term.0, index: index.0 });
+        let others = replica.status().members.members().into_iter().filter(|node| *node != me);
+        out.extend(others.map(|to| Output::Send { to, method: RETAIN.number, body: body.clone() }));
+        ranges.send(now, range, RangeCommand::ReleaseLog(index));
+    }
+}

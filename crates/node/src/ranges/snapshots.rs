@@ -1,0 +1,134 @@
+//! Freezes replicas for outgoing snapshots, and passes incoming ones to their replicas. `cluster/snapshots.rs` has the queue and the invariants.
+
+use bytes::Bytes;
+use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
+use dstore_range::{Applied, NodeError, RangeCommand, SYSTEM_RANGE, Shape, entry_id, spans_of};
+use dstore_rpc::{Code, Execution, Status};
+use dstore_storage::layout::local;
+use dstore_storage::snapshot::{Export, Install, Spans};
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::messages::SnapshotOpening;
+use dstore_wire::{Now, RaftBody, planted};
+use prost::Message as _;
+
+use super::Ranges;
+use crate::cluster::health::Space;
+use crate::cluster::store::Store;
+use crate::metadata;
+
+/// Freezes a range for a follower, if that still needs a snapshot.
+pub(super) fn produce(
+    now: Now,
+    range: RangeId,
+    to: NodeId,
+    id: u64,
+    ranges: &mut Ranges<impl Engine>,
+) -> Result<Option<(Export, SnapshotOpening)>, NodeError> {
+    // Applied entries are committed, so a leader that does not serve yet may send them too. A follower ignores a
+    // snapshot from a node that no longer leads.
+    if planted!(ranges, DropSnapshotWish) && !ranges.serves(range) {
+        return Ok(None);
+    }
+    // While the follower has waited, the range may have moved away, and may be coming back as an empty replica.
+    let Some(leader) = ranges.get(range).filter(|replica| replica.leads()) else { return Ok(None) };
+    let shape = leader.shape().cloned();
+
+    let export = Export::begin(ranges.engine(), id, spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind)));
+    let mut applied = metadata::applied(export.reader(), range)?;
+    if planted!(ranges, SnapshotAtFlushed) {
+        applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
+    }
+    let configuration = metadata::members(export.reader(), range)?.ok_or(NodeError::Members { range })?;
+    if range != SYSTEM_RANGE && !configuration.is_member(to) {
+        ranges.send(now, range, RangeCommand::SnapshotFailed(to));
+        return Ok(None);
+    }
+    // The size ignores compression. A move can go elsewhere, but a voter must get its chance to catch up.
+    let is_move = shape.is_some() && !configuration.is_voter(to);
+    let room_bytes =
+        ranges.get(range).filter(|_| is_move).and_then(|replica| replica.status().data_bytes()).unwrap_or(0);
+    let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
+    if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
+        tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
+        let span = shape.as_ref().map(Shape::encode);
+        let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes };
+        return Ok(Some((export, opening)));
+    }
+    Ok(None)
+}
+
+/// The opening of a snapshot that a peer sends.
+pub(crate) struct IncomingSnapshot {
+    id: u64,
+    range: RangeId,
+    shape: Option<Shape>,
+    meta: SnapshotMeta,
+    message: Message,
+}
+
+impl IncomingSnapshot {
+    pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
+        let SnapshotOpening { raft, id, span, .. } = SnapshotOpening::decode(body.clone()).ok()?;
+        let shape = match span {
+            Some(stored) => Some(Shape::decode(&stored)?),
+            None => None,
+        };
+        let raft = RaftBody::decode(raft).ok()?;
+        let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
+        let Body::Snapshot(meta) = &message.body else { return None };
+        Some(IncomingSnapshot { id, range, shape, meta: SnapshotMeta::clone(meta), message })
+    }
+
+    /// Prepares to store the chunks, or refuses them.
+    pub(crate) fn accept(self, space: Space, ranges: &mut Ranges<impl Engine>) -> Result<(RangeId, Install), Status> {
+        let refuse = |code, message: String| Status::new(code, Execution::NotExecuted, message);
+        let (range, spans) = (self.range, spans(self.range, self.shape.as_ref(), planted!(ranges, RequestsStayBehind)));
+        if let Some(why) = ranges.objection_to_snapshot(range, self.shape.as_ref()) {
+            return Err(refuse(Code::Overloaded, why));
+        }
+        let Some(replica) = ranges.get_mut(range) else {
+            return Err(refuse(Code::InvalidRequest, format!("there is no range {range} here")));
+        };
+
+        if replica.is_being_replaced() {
+            mark!(SnapshotRefusedBusy);
+            return Err(refuse(Code::Overloaded, format!("range {range} is being replaced by a snapshot already")));
+        }
+        // With low space, a second copy of the data may still fit. The engine ends a snapshot that does not.
+        if space == Space::Critical {
+            mark!(SnapshotRefusedFull);
+            return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
+        }
+        let install = replica.offer_snapshot(self.id, spans);
+        Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
+    }
+
+    pub(crate) fn fits(&self, ranges: &Ranges<impl Engine>) -> bool {
+        ranges.objection_to_snapshot(self.range, self.shape.as_ref()).is_none()
+    }
+
+    /// Gives the complete snapshot to its range, unless the replicas have changed meanwhile so that it no longer fits.
+    pub(crate) fn deliver(self, now: Time, install: Install, ranges: &mut Ranges<impl Engine>) {
+        if self.fits(ranges)
+            && let Some(replica) = ranges.get_mut(self.range).filter(|replica| !replica.is_being_replaced())
+        {
+            replica.handle_snapshot(now, (&self.meta, self.shape.as_ref()), self.message, install);
+            ranges.expect_install(self.range, self.shape);
+        }
+    }
+}
+
+/// The spans in a range's snapshot. Only a planted bug omits the request records.
+fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
+    if omits_requests {
+        let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));
+        let spans = spans_of(range, shape);
+        let [before, behind] = requests;
+        let around = spans.iter().flat_map(|span| {
+            let halves = [span.start.clone()..before.clone(), behind.clone()..span.end.clone()];
+            if span.contains(&before) { halves.to_vec() } else { vec![span.clone()] }
+        });
+        return Spans::new(around.collect()).expect("they ascend");
+    }
+    spans_of(range, shape)
+}

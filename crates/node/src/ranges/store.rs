@@ -1,0 +1,160 @@
+//! Implements [`Store`], the controller's access to the ranges.
+
+use bytes::Bytes;
+use dstore_raft::{Change, EntryId, NodeId, ProposalDropped, Time};
+use dstore_range::{HandOverError, NodeError, Range, RangeCommand, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_storage::snapshot::Export;
+use dstore_storage::{Engine, Log, RangeId, Reader};
+use dstore_wire::messages::SnapshotOpening;
+use dstore_wire::operations::{Inspect, Inspected};
+use dstore_wire::placement::{LibraryNews, RangeNews, Vacancy};
+use dstore_wire::{NodeLimits, Now};
+
+use super::{Ranges, in_doubt, libraries, reporting, snapshots};
+use crate::atlas::Atlas;
+use crate::cluster::store::Store;
+use crate::directory::Described;
+use crate::single_range::KeySpace;
+
+impl<E: Engine> Store for Ranges<E> {
+    fn me(&self) -> NodeId {
+        self.resources.identity.node
+    }
+
+    fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, HandOverError> {
+        let begun = self.get_mut(id).ok_or(HandOverError::NobodyElse)?.hand_over(now.mono, to);
+        begun.inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
+    }
+
+    fn atlas(&self) -> &Atlas {
+        &self.atlas
+    }
+
+    fn atlas_mut(&mut self) -> &mut Atlas {
+        &mut self.atlas
+    }
+
+    fn leader(&self, id: RangeId) -> Option<NodeId> {
+        Some(self.leadership(id)?.0)
+    }
+
+    fn shape(&self, id: RangeId) -> Option<&Shape> {
+        let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
+        match self.atlas.get(id).filter(|sighting| sighting.news.index > applied) {
+            Some(sighting) => sighting.shape.as_ref(),
+            None => self.get(id)?.shape(),
+        }
+    }
+
+    fn described(&self) -> &Described {
+        &self.described
+    }
+
+    fn limits(&self) -> &NodeLimits {
+        &self.resources.limits
+    }
+
+    fn data(&self) -> &dyn Reader {
+        &self.resources.engine
+    }
+
+    fn log(&self) -> &dyn Log {
+        &*self.resources.log
+    }
+
+    #[cfg(feature = "planted")]
+    fn bug(&self) -> crate::cluster::store::Bug {
+        crate::cluster::store::Bug { planted: self.planted }
+    }
+
+    #[inline]
+    fn key_space(&self) -> KeySpace {
+        self.key_space
+    }
+
+    fn leaderless_s(&self, id: RangeId) -> u64 {
+        self.stalls.seconds(id).filter(|_| self.leader(id).is_none()).unwrap_or(0)
+    }
+
+    fn ids(&self) -> impl Iterator<Item = RangeId> {
+        self.all.keys().copied()
+    }
+
+    #[inline]
+    fn status(&self, id: RangeId) -> Option<ReplicaStatus<'_>> {
+        self.get(id).map(Range::status)
+    }
+
+    fn raft_status(&self, id: RangeId) -> Option<dstore_raft::Status> {
+        self.get(id).map(Range::raft_status)
+    }
+
+    fn library_status(&self) -> Option<ReplicaStatus<'_>> {
+        self.library().map(Range::status)
+    }
+
+    fn is_in_use(&self, id: RangeId) -> bool {
+        self.local(id).is_some()
+    }
+
+    fn may_belong(&self, node: NodeId) -> bool {
+        self.iter().any(|replica| replica.may_belong(node))
+    }
+
+    fn is_caught_up(&self, now: Time, lag_max: u64) -> bool {
+        let lags = |it: ReplicaStatus<'_>| it.commit > it.applied.position.index + lag_max;
+        self.library().is_some_and(Range::has_data)
+            && !libraries::lags(now, self)
+            && !self.locals().map(Range::status).any(lags)
+    }
+
+    fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeNews>, NodeError> {
+        self.get(id).map_or(Ok(None), |replica| reporting::news_of(now, replica, self))
+    }
+
+    fn library_report(&self, now: Time) -> Option<LibraryNews> {
+        libraries::own_news(now, self)
+    }
+
+    fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError> {
+        self.get(SYSTEM_RANGE).map_or(Ok(None), |system| system.get(key))
+    }
+
+    fn send(&mut self, now: Now, id: RangeId, command: RangeCommand) {
+        self.command(now, id, command);
+    }
+
+    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryNews) {
+        libraries::hear(now, from, report, self);
+    }
+
+    fn change_members(&mut self, id: RangeId, changes: &[Change]) -> Option<Result<EntryId, ProposalDropped>> {
+        let replica = self.get_mut(id)?;
+        Some(replica.change_members(changes).map(|()| replica.status().last))
+    }
+
+    fn begin_snapshot(
+        &mut self,
+        now: Now,
+        id: RangeId,
+        to: NodeId,
+        transfer: u64,
+    ) -> Result<Option<(Export, SnapshotOpening)>, NodeError> {
+        snapshots::produce(now, id, to, transfer, self)
+    }
+
+    fn reconcile(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError> {
+        self.follow_news(now, id)
+    }
+
+    fn inspect(&mut self, now: Now, request: &Inspect, obeys: bool) -> Result<Inspected, NodeError> {
+        if obeys {
+            let me = self.me();
+            for order in request.revivals.iter().filter(|order| order.node == me.0) {
+                self.revive(now, order)?;
+            }
+            self.raise_library_version(now, request.library_version)?;
+        }
+        if request.wants_replicas { self.report_replicas() } else { Ok(in_doubt::parts_in_doubt(now.mono, self)) }
+    }
+}

@@ -1,0 +1,126 @@
+//! What is special about a cluster that has never split.
+//!
+//! Its only range has the format of the releases before sharding, which old data and mixed clusters need. That range stores no shape and no
+//! size, contains the library, and has a replica on every node. Elsewhere it is a range like any other, with the [`extent`] of all keys.
+//!
+//! The remaining differences are the callers of [`KeySpace::only_range`] and [`KeySpace::has_split`]:
+//!
+//! | reason | difference before the first split |
+//! |---|---|
+//! | older peers | no range reports without consent to sharding; no streams of changed keys; the leader tells the sizes |
+//! | operators and their tools | backups without points; the texts of a handover; fewer fields in INFO and in the list of ranges |
+//! | the cost of a request | no stamps pass between ranges; a route has no span; group commit and backpressure ignore other leaders |
+//! | safety | no keys count as garbage; no split begins while a node is being removed |
+
+use bytes::Bytes;
+use dstore_kv::{has_size, size_of_record};
+use dstore_range::{LIBRARY_RANGE, Range, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_storage::layout::{key, tag};
+use dstore_storage::{Direction, Engine, EngineError, EngineStats, RangeId};
+use dstore_wire::placement::Policy;
+
+use crate::metadata::USER_RANGE;
+
+/// At most so many records and bytes are read to find the size of a cluster without cuts. Bounds how long that blocks the loop.
+const MEASURED_RECORDS_MAX: usize = 10_000;
+const MEASURED_BYTES_MAX: u64 = 16 << 20;
+
+/// Whether the cluster has had its first split, as far as this node knows. No merge undoes that split.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct KeySpace {
+    has_split: bool,
+}
+
+impl KeySpace {
+    pub(crate) fn note_split(&mut self) {
+        self.has_split = true;
+    }
+
+    /// Takes in a replica's shape. Any shape proves the first split.
+    pub(crate) fn note_shape(&mut self, shape: Option<&Shape>) {
+        self.has_split |= shape.is_some();
+    }
+
+    #[inline]
+    pub(crate) fn has_split(self) -> bool {
+        self.has_split
+    }
+
+    /// The range with all keys, before the first split.
+    pub(crate) fn only_range(self) -> Option<RangeId> {
+        (!self.has_split).then_some(USER_RANGE)
+    }
+
+    /// Whether a replica with this shape has all keys of the cluster. A new node may have one of several ranges before it knows of the others.
+    pub(crate) fn is_whole(self, shape: Option<&Shape>) -> bool {
+        !self.has_split && shape.is_none()
+    }
+
+    /// Whether every node holds a range.
+    #[inline]
+    pub(crate) fn is_everywhere(self, id: RangeId) -> bool {
+        id == SYSTEM_RANGE || id == LIBRARY_RANGE || (id == USER_RANGE && !self.has_split)
+    }
+
+    /// Finds the replica with the library. The first range has the library until it applies the first split.
+    #[inline]
+    pub(crate) fn library<'a, E: Engine>(self, get: impl Fn(RangeId) -> Option<&'a Range<E>>) -> Option<&'a Range<E>> {
+        if self.has_split
+            && let Some(library) = get(LIBRARY_RANGE)
+        {
+            return Some(library);
+        }
+        get(USER_RANGE).filter(|first| first.span().is_none())
+    }
+
+    /// How many nodes it takes to judge a clock. With one range, a second node has no keys of its own to protect.
+    pub(crate) fn clock_judges_min(self) -> usize {
+        if self.has_split { 2 } else { 3 }
+    }
+}
+
+/// The shape of a replica with data. The only range of a cluster without cuts has all keys.
+pub(crate) fn extent(shape: Option<&Shape>) -> Shape {
+    let all = || Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::FEED + 1]);
+    shape.cloned().unwrap_or_else(|| Shape { span: all(), ..Shape::default() })
+}
+
+/// Whether a range with this shape is only on its assigned nodes.
+pub(crate) fn follows_assignment(id: RangeId, shape: Option<&Shape>) -> bool {
+    shape.is_some() && id != LIBRARY_RANGE
+}
+
+/// Whether the data of a user range can have this shape. Only the first range can have none.
+pub(crate) fn may_have(id: RangeId, shape: Option<&Shape>) -> bool {
+    shape.is_some() || id == USER_RANGE
+}
+
+/// Whether a split of `parent` can create this child. The first split creates the library, and no other split does.
+pub(crate) fn may_create(parent: Option<&Shape>, child: RangeId, shape: &Shape) -> bool {
+    match parent {
+        None => child == LIBRARY_RANGE,
+        Some(parent) => child != LIBRARY_RANGE && shape.span.end == parent.span.end,
+    }
+}
+
+/// The size of the only range for the planner. The engine's size is compressed, so logged bytes count too, up to a few times `range_bytes_min`.
+pub(crate) fn reported_bytes(replica: &ReplicaStatus<'_>, stats: &EngineStats, policy: Option<&Policy>) -> u64 {
+    let logged_max = policy.map_or(0, |policy| policy.range_bytes_min.saturating_mul(4).min(policy.range_bytes_max));
+    (stats.disk_bytes + stats.unflushed_bytes).max(replica.counts.entry_bytes.min(logged_max))
+}
+
+/// The size of a cluster without cuts, which stores none. Exact for little data; otherwise the engine's, which is compressed and has old versions.
+pub(crate) fn estimate_bytes(engine: &impl Engine) -> Result<u64, EngineError> {
+    let (span, mut bytes) = (key::user_span(), 0);
+    let mut cursor = engine.scan(&span.start..&span.end, Direction::Forward)?;
+    for _ in 0..MEASURED_RECORDS_MAX {
+        let Some((key, stored)) = cursor.entry() else { return Ok(bytes) };
+        bytes += if has_size(key) { size_of_record(key, stored) } else { 0 };
+        if bytes > MEASURED_BYTES_MAX {
+            break;
+        }
+        cursor.advance()?;
+    }
+    let stats = engine.stats();
+    Ok(bytes.max(stats.disk_bytes + stats.unflushed_bytes))
+}

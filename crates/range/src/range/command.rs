@@ -1,0 +1,177 @@
+//! [`RangeCommand`]: what the cluster controller and the node tell a replica to do.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_kv::{Growth, Limits, Quota};
+use dstore_raft::{EntryId, NodeId};
+use dstore_storage::{Engine, LogIndex, Position, WriteOp};
+use dstore_wire::eviction::Uses;
+use dstore_wire::messages::Sum;
+use dstore_wire::placement::Policy;
+use dstore_wire::plan::Plan;
+use dstore_wire::{Now, Origin};
+
+use super::Range;
+use crate::error::NodeError;
+use crate::format::shape::Shape;
+use crate::replica::RangeCounts;
+use crate::replica::date::Verdict;
+use crate::replica::leases::Leases;
+use crate::shares::Allowance;
+
+/// A command owns its data and has no reply, so it can be queued for another thread. A follower ignores the commands for a leader.
+#[derive(Clone)]
+pub enum RangeCommand {
+    /// Leader: write one of the range's own records.
+    Put(WriteOp),
+    /// Leader: record that a node was removed from the cluster, so that no later leader adds the node again.
+    RecordRemoval(NodeId),
+    /// Leader: delete the request records of a node that was removed long ago.
+    ForgetNode(NodeId),
+    /// Leader: raise the range to this feature level of the cluster.
+    FollowLevel(u32),
+    /// Leader, once a second: compare the replicas if that is due, store the suspects, and delete outdated request records.
+    Maintain {
+        /// The cluster's feature level.
+        level: u32,
+    },
+    /// Leader: start a comparison of replicas, unless one is running.
+    BeginCheck,
+    /// Leader: take in a replica's checksum.
+    NoteSum(NodeId, Sum),
+    /// Leader: search a key at which to split. The result appears in the range's report.
+    FindCut {
+        /// Whether to halve the requests instead of the bytes.
+        by_load: bool,
+        /// Names the keys that must stay together.
+        policy: Box<Policy>,
+    },
+    /// Leader: take the next step of a split or a merge.
+    FollowPlan {
+        /// The split or the merge.
+        plan: Box<Plan>,
+        /// The newest known shape of the plan's left range.
+        left: Option<Shape>,
+    },
+    /// Leader: evict this share of the cluster's excess over a quota.
+    AllowEviction(Quota, Allowance),
+    /// Leader: a follower has received its snapshot.
+    SnapshotSent(NodeId),
+    /// Leader: a follower has not received its snapshot.
+    SnapshotFailed(NodeId),
+    /// Start an election, if the range has never had a leader.
+    StandFirst,
+    /// Set whether this node avoids elections.
+    HoldBack {
+        /// Start no election, because the disk is stalled.
+        is_stalled: bool,
+        /// Start elections later than others, because the clock strays.
+        strays: bool,
+    },
+    /// Give up the lease, because this node may have been paused with its clock.
+    DropLease,
+    /// The connection to a node is lost.
+    PeerLost(NodeId),
+    /// Another range's log proves that this entry is committed.
+    LearnCommit(EntryId),
+    /// The leader reports that no member needs the log up to this entry.
+    ReleaseLog(LogIndex),
+    /// The engine was flushed.
+    Flushed {
+        /// The data on disk includes this entry.
+        persisted: LogIndex,
+        /// Whether a backup archives the log, so that more of it is kept.
+        is_archived: bool,
+    },
+    /// Update the verdict on this node's clock.
+    SetVerdict(Verdict),
+    /// Set which writes are refused because disks are full.
+    SetGrowth(Option<Growth>),
+    /// Set the limits of single commands. The settings of the cluster take precedence.
+    SetLimits(Box<Limits>),
+    /// Turn reports of changed keys on or off.
+    ReportChanges(bool),
+    /// The leader tells which connections of this node change keys in an entry.
+    HearWriters(Position, Vec<(Bytes, Origin)>),
+    /// Take in the uses of keys that another node has seen. All ranges of a node share the table of uses, so any range will do.
+    HearUses(Uses),
+    /// From now on, publish the lease here for the I/O threads.
+    PublishLease(Arc<Leases>),
+    /// Reset the counters.
+    ResetCounts,
+}
+
+const _: () = {
+    const fn crosses_threads<T: Send + 'static>() {}
+    crosses_threads::<RangeCommand>();
+};
+
+impl<E: Engine> Range<E> {
+    /// Carries out a command. True if the range needs a turn for it.
+    ///
+    /// # Errors
+    ///
+    /// The engine failed: the node must stop.
+    pub fn handle_command(&mut self, now: Now, command: RangeCommand) -> Result<bool, NodeError> {
+        use RangeCommand as C;
+        // These go to all replicas or come often, and must not wake idle ranges.
+        let mut needs_turn = !matches!(
+            command,
+            C::HoldBack { .. }
+                | C::DropLease
+                | C::SetLimits(_)
+                | C::ReportChanges(_)
+                | C::HearUses(_)
+                | C::PublishLease(_)
+                | C::ResetCounts
+        );
+        match command {
+            C::Put(op) => self.put(now, op),
+            C::RecordRemoval(node) => self.record_removal(now, node)?,
+            C::ForgetNode(node) => self.forget_node(now, node)?,
+            C::FollowLevel(level) => self.follow_level(now, level)?,
+            C::Maintain { level } => {
+                self.store_suspects(now, level)?;
+                self.maybe_check(now)?;
+                self.forget_earlier_starts(now)?;
+            }
+            C::BeginCheck => _ = self.begin_check(now),
+            C::NoteSum(node, sum) => self.note_sum(node, &sum),
+            C::FindCut { by_load, policy } => self.find_cut(now, by_load, *policy),
+            C::FollowPlan { plan, left } => needs_turn = self.follow_plan(now, &plan, left.as_ref())?,
+            C::AllowEviction(quota, allowance) => {
+                needs_turn = allowance.bytes > 0;
+                if let Some(leader) = &mut self.leader {
+                    leader.eviction_mut().allow(&quota, allowance);
+                }
+            }
+            C::SnapshotSent(to) => self.replica.raft_mut().snapshot_sent(to),
+            C::SnapshotFailed(to) => self.replica.raft_mut().snapshot_failed(to),
+            C::StandFirst => self.stand_first(now.mono),
+            C::HoldBack { is_stalled, strays } => {
+                self.replica.raft_mut().abstain(is_stalled);
+                self.replica.raft_mut().hesitate(strays);
+            }
+            C::DropLease => self.replica.drop_lease(),
+            C::PeerLost(peer) => self.peer_lost(now.mono, peer),
+            C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
+            C::ReleaseLog(index) => needs_turn = self.replica.note_unneeded(now.mono, index),
+            C::Flushed { persisted, is_archived } => self.replica.handle_flushed(now.mono, persisted, is_archived),
+            C::SetVerdict(verdict) => {
+                needs_turn = self.replica.verdict().is_pending() && !verdict.is_pending();
+                self.replica.set_verdict(verdict);
+            }
+            C::SetGrowth(growth) => self.executor.settings_mut().state.growth = growth,
+            C::SetLimits(limits) => self.set_command_limits(&limits),
+            C::ReportChanges(wanted) => self.tell_changes(wanted),
+            C::HearWriters(entry, writers) => {
+                self.replica.state_mut().tracking().hear_writers(entry, writers.into_iter().collect())
+            }
+            C::HearUses(uses) => self.executor.hear_uses(now, &uses, &self.replica),
+            C::PublishLease(leases) => self.publish_to(&leases),
+            C::ResetCounts => *self.replica.counts_mut() = RangeCounts::default(),
+        }
+        Ok(needs_turn)
+    }
+}

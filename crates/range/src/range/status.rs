@@ -1,0 +1,128 @@
+//! [`ReplicaStatus`]: the state of a replica as plain data, for the cluster controller and for operators.
+
+use dstore_kv::{DatabaseSet, PerDatabase, Shared};
+use dstore_raft::{Configuration, EntryId, NodeId, Time};
+use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Term};
+
+use super::Range;
+use crate::format::shape::Shape;
+use crate::leader::check::CheckStatus;
+use crate::replica::RangeCounts;
+use crate::replica::applied::Applied;
+use crate::replica::date::Verdict;
+
+/// A replica at one moment. The larger fields are borrowed, so a status costs no allocation.
+#[derive(Clone, Copy)]
+pub struct ReplicaStatus<'a> {
+    /// The range's id.
+    pub id: RangeId,
+    /// The leader and its term, if known.
+    pub leader: Option<(NodeId, Term)>,
+    /// Whether this node leads, even if it is transferring leadership.
+    pub leads: bool,
+    /// The term that this node leads, if it serves.
+    pub serving: Option<Term>,
+    /// The members according to this node's log.
+    pub members: &'a Configuration,
+    /// The last entry of the log.
+    pub last: EntryId,
+    /// The last entry that is durable on this node.
+    pub durable: LogIndex,
+    /// The last entry that is known to be committed.
+    pub commit: LogIndex,
+    /// How far the data is applied.
+    pub applied: Applied,
+    /// The applied shape. The system range, an empty replica and a cluster's only range have none.
+    pub shape: Option<&'a Shape>,
+    /// The size of each database as `maxmemory` counts it. Of a cluster's only range, only a leader with a limit knows the sizes.
+    pub database_bytes: Option<PerDatabase>,
+    /// The version of the library in the applied state; 0 without a shape.
+    pub library_version: u64,
+    /// The cluster-wide settings, as this replica has them.
+    pub shared: &'a Shared,
+    /// The data on its way to the log and the engine.
+    pub backlog: Backlog,
+    /// Whether log writes are in progress.
+    pub is_writing: bool,
+    /// Submission time of the oldest log write that is not durable.
+    pub oldest_write: Option<Time>,
+    /// Bytes of the largest log write that is not durable.
+    pub largest_write_bytes: usize,
+    /// Whether a snapshot is being received into this replica.
+    pub is_being_replaced: bool,
+    /// Whether consensus has accepted a snapshot that is not installed yet.
+    pub is_installing: bool,
+    /// What the other voters' clocks say about this node's clock.
+    pub verdict: &'a Verdict,
+    /// On the leader: the last comparison of replicas.
+    pub check: Option<&'a CheckStatus>,
+    /// Whether the checksum of frozen data is being computed.
+    pub is_summing: bool,
+    /// The counters.
+    pub counts: RangeCounts,
+    /// Microseconds from the proposal of entries to their commit, while this node led.
+    pub commit_us: &'a PowerHistogram,
+}
+
+impl ReplicaStatus<'_> {
+    /// The size of all databases together, if it is known.
+    pub fn data_bytes(&self) -> Option<u64> {
+        self.database_bytes.map(|sizes| DatabaseSet::ALL.sum(&sizes))
+    }
+}
+
+/// A replica's data on its way to the log and the engine.
+#[derive(Clone, Copy, Debug)]
+pub struct Backlog {
+    /// Bytes of changes that are not applied yet.
+    pub inflight_bytes: usize,
+    /// Bytes that were submitted to the log and are not durable yet.
+    pub unwritten_bytes: usize,
+    /// Whether committed entries wait because the engine is busy.
+    pub is_behind: bool,
+}
+
+impl<E: Engine> Range<E> {
+    /// The replica's status. Meant for timers and events: neither a request nor an ordinary turn builds one.
+    #[inline]
+    pub fn status(&self) -> ReplicaStatus<'_> {
+        let (replica, raft) = (&self.replica, self.replica.raft());
+        ReplicaStatus {
+            id: self.id(),
+            leader: self.leader(),
+            leads: self.leads(),
+            serving: self.serving(),
+            members: raft.configuration(),
+            last: raft.last(),
+            durable: raft.durable_index(),
+            commit: raft.commit(),
+            applied: self.applied(),
+            shape: self.shape(),
+            database_bytes: self.database_bytes(),
+            library_version: replica.state().ownership().map_or(0, |ownership| ownership.library_version()),
+            shared: self.shared(),
+            backlog: self.backlog(),
+            is_writing: !replica.writes().is_empty(),
+            oldest_write: replica.writes().oldest(),
+            largest_write_bytes: replica.writes().largest_bytes(),
+            is_being_replaced: replica.is_being_replaced(),
+            is_installing: replica.is_installing(),
+            verdict: replica.verdict(),
+            check: self.check_status(),
+            is_summing: replica.is_summing(),
+            counts: replica.counts(),
+            commit_us: &replica.commits().took_us,
+        }
+    }
+
+    /// The part of the status that the node needs after each turn, for backpressure.
+    #[inline]
+    pub fn backlog(&self) -> Backlog {
+        let open_bytes = self.leader.as_ref().map_or(0, |leader| leader.proposals().open_bytes());
+        Backlog {
+            inflight_bytes: self.replica.state().logged_bytes() + open_bytes,
+            unwritten_bytes: self.replica.writes().bytes(),
+            is_behind: self.replica.state().is_behind(),
+        }
+    }
+}
