@@ -86,7 +86,7 @@ impl Answers {
     }
 
     /// Gives out the next part of an answer.
-    pub(crate) fn fetch(&mut self, now: Time, from: u64, fetch: &Fetch) -> Fetched {
+    pub(crate) fn fetch(&mut self, now: Time, from: NodeId, fetch: &Fetch) -> Fetched {
         let part_bytes = self.part_bytes;
         let Some(kept) = self.find(from, fetch.answer).filter(|kept| kept.offset == fetch.offset) else {
             return Fetched::default();
@@ -100,18 +100,15 @@ impl Answers {
     }
 
     /// Drops an answer that its gateway no longer needs.
-    pub(crate) fn discard(&mut self, from: u64, answer: KeptAnswer) {
+    pub(crate) fn discard(&mut self, from: NodeId, answer: KeptAnswer) {
         if self.find(from, answer).is_some() {
             self.kept.remove(&answer.number);
         }
     }
 
     /// Keeps the answers that a gateway still waits for.
-    pub(crate) fn renew(&mut self, now: Time, from: u64, awaited: &Awaited) {
-        self.kept
-            .values_mut()
-            .filter(|kept| awaited.has(NodeId(from), kept.origin))
-            .for_each(|kept| kept.awaited_at = now);
+    pub(crate) fn renew(&mut self, now: Time, from: NodeId, awaited: &Awaited) {
+        self.kept.values_mut().filter(|kept| awaited.has(from, kept.origin)).for_each(|kept| kept.awaited_at = now);
     }
 
     /// Drops the answers of gateways that have fallen silent.
@@ -122,8 +119,8 @@ impl Answers {
         });
     }
 
-    fn find(&mut self, from: u64, answer: KeptAnswer) -> Option<&mut Kept> {
+    fn find(&mut self, from: NodeId, answer: KeptAnswer) -> Option<&mut Kept> {
         let is_of_this_start = answer.incarnation == self.last.incarnation;
-        self.kept.get_mut(&answer.number).filter(|kept| is_of_this_start && kept.origin.node == NodeId(from))
+        self.kept.get_mut(&answer.number).filter(|kept| is_of_this_start && kept.origin.node == from)
     }
 }

@@ -18,11 +18,11 @@
 //! | `cluster::store` | nothing: it is the controller's only access to the ranges, by statuses and commands |
 //! | `single_range` | what is special about a cluster that has never split |
 //! | `cluster::membership` | the nodes and their addresses, admission of peers, this node's removal |
-//! | `cluster::gossip`, `atlas` | what leaders tell all nodes about their ranges |
-//! | `cluster::steering` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
+//! | `cluster::gossip`, `range_reports` | what leaders tell all nodes about their ranges |
+//! | `cluster::rebalancer` | where ranges should be: runs the [planner](dstore_placement), and takes an operator's moves |
 //! | `invalidations` | changed keys between nodes, for clients that cache keys |
 //! | `cluster::placement`, `cluster::member_changes` | whom a range adds, promotes or removes |
-//! | `cluster::plans`, `directory` | splits and merges; which range has which keys |
+//! | `cluster::plans`, `descriptors` | splits and merges; the ranges as the system range describes them |
 //! | `cluster::operations` | the deadlines of splits, merges and moves; lists and cancels them |
 //! | `cluster::recovery`, `cluster::inspections` | ranges that have lost their majority for good; what all nodes report of their replicas |
 //! | `cluster::health` | disks and clocks: which writes are refused, when leadership moves away |
@@ -43,11 +43,10 @@ macro_rules! mark {
 }
 
 mod answers;
-mod atlas;
 mod backup_pieces;
 mod backups;
 mod cluster;
-mod directory;
+mod descriptors;
 mod group_commit;
 mod host;
 mod invalidations;
@@ -59,6 +58,7 @@ mod node;
 pub mod offline;
 mod operator_calls;
 mod output;
+mod range_reports;
 mod ranges;
 mod single_range;
 mod status;
@@ -74,8 +74,8 @@ pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
 pub use dstore_range::{
-    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, Marker,
-    MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, decode_level, departed_at,
+    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, MemoryScratch,
+    NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level, departed_at,
     is_prepared, library_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind};
-use dstore_range::{Applied, Entry, LIBRARY_RANGE, Marker, NodeError, SYSTEM_RANGE, Shape, library_span};
+use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, SYSTEM_RANGE, Shape, Tombstone, library_span};
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -46,7 +46,7 @@ pub fn ranges_in(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
     Ok(ranges)
 }
 
-/// The ranges with any local record: also those that are only an annex, or have left a marker.
+/// The ranges with any local record: also those that are only an annex, or have left a tombstone.
 pub(crate) fn ranges_with_records(data: &dyn Reader) -> Result<BTreeSet<RangeId>, EngineError> {
     let mut ranges = BTreeSet::new();
     let mut next = vec![tag::RANGE_LOCAL];
@@ -116,7 +116,7 @@ pub(crate) fn unborn(data: &dyn Reader, log: &dyn Log) -> Result<BTreeMap<RangeI
     let (mut missing, mut unborn) = (BTreeSet::new(), BTreeMap::new());
     for range in log.ranges().into_iter().filter(|range| !BOOTSTRAP_RANGES.contains(range)) {
         let has_begun = log.status(range).is_some_and(|status| status.begin.index > LogIndex(0));
-        if has_begun && data.get(&Applied::key(range))?.is_none() && Marker::read(data, range)?.is_none() {
+        if has_begun && data.get(&Applied::key(range))?.is_none() && Tombstone::read(data, range)?.is_none() {
             missing.insert(range);
         }
     }

@@ -8,7 +8,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_gateway::{LibraryContact, Witness};
 use dstore_kv::{Shared, View, ViewError, Visitor};
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_range::{LIBRARY_RANGE, NodeError};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
@@ -44,10 +44,10 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
     let others = ranges.known().filter(|range| !ranges.is_everywhere(*range));
     let led = others.filter_map(|range| Some((ranges.leader(range).filter(|leader| *leader != me)?, range)));
     // By node, so that one silent leader of many ranges costs one attempt.
-    let mut by_leader = BTreeMap::<u64, Vec<RangeId>>::new();
-    led.for_each(|(leader, range)| by_leader.entry(leader.0).or_default().push(range));
+    let mut by_leader = BTreeMap::<NodeId, Vec<RangeId>>::new();
+    led.for_each(|(leader, range)| by_leader.entry(leader).or_default().push(range));
     let (node, its) = by_leader.iter().nth(attempt.checked_rem(by_leader.len())?)?;
-    Some(Witness::Peer { node: *node, range: its[attempt / by_leader.len() % its.len()], is_library: false })
+    Some(Witness::Peer { node: node.0, range: its[attempt / by_leader.len() % its.len()], is_library: false })
 }
 
 /// How often users were changed, if this node's lease of the range proves that no later change is confirmed.

@@ -16,6 +16,7 @@ mod state;
 
 use std::collections::BTreeMap;
 
+use dstore_ids::NodeId;
 pub use members::move_ms_max;
 pub use reshape::CROSSING_MIN;
 use round::Round;
@@ -53,7 +54,7 @@ pub struct Holding {
 }
 
 /// The holding of each node, by id.
-pub fn holdings(cluster: &Cluster) -> BTreeMap<u64, Holding> {
+pub fn holdings(cluster: &Cluster) -> BTreeMap<NodeId, Holding> {
     let round = Round::new(cluster);
     let uncut_bytes = if cluster.ranges.is_empty() { cluster.core.bytes } else { 0 };
     let shares = round::ROLES.map(|role| round.mean(role, |node| node.bytes) + uncut_bytes);

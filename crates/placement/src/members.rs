@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use dstore_ids::NodeId;
 use dstore_wire::placement::{Policy, Reason};
 
 use crate::round::{LEARNER, MOVES_MAX, Members, ROLES, Round, VOTER};
@@ -136,11 +137,11 @@ fn withdraw(round: &Round<'_>, at: usize, role: usize, members: &mut Members) ->
     let has_failed = |node: &usize| {
         let node = round.node(*node);
         let is_unfit = node.is_dead || node.is_full || node.silent_ms >= WITHDRAW_AFTER_MS || is_overdue(round, at);
-        !present.contains(&node.id) && (node.is_leaving || (is_active && is_unfit))
+        !present.contains(&node.id.0) && (node.is_leaving || (is_active && is_unfit))
     };
     let nodes = &members[role];
     nodes.iter().find(|node| has_failed(node))?;
-    let sources = present.iter().filter_map(|id| round.index_of(*id)).filter(|node| !nodes.contains(node));
+    let sources = present.iter().filter_map(|id| round.index_of(NodeId(*id))).filter(|node| !nodes.contains(node));
     // A recovered range has lost voters that no source replaces. They stay assigned until the drain finds other nodes.
     let lost = nodes.iter().copied().filter(|node| role == VOTER && has_failed(node) && round.node(*node).is_leaving);
     let kept: Vec<usize> =

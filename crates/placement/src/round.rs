@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use dstore_ids::NodeId;
 use dstore_wire::placement::{Assignment, Reason};
 
 use crate::places::Places;
@@ -40,7 +41,7 @@ pub(crate) const MERGE_PIN_MS: u64 = 60_000;
 /// A node, and what is assigned to it.
 #[derive(Default)]
 pub(crate) struct Node {
-    pub(crate) id: u64,
+    pub(crate) id: NodeId,
     pub(crate) role: usize,
     pub(crate) silent_ms: u64,
     pub(crate) is_dead: bool,
@@ -118,7 +119,7 @@ pub(crate) struct Range<'a> {
 
 impl Range<'_> {
     pub(crate) fn has_copy(&self, node: &Node) -> bool {
-        self.state.voters.contains(&node.id) || self.state.learners.contains(&node.id)
+        self.state.voters.contains(&node.id.0) || self.state.learners.contains(&node.id.0)
     }
 
     pub(crate) fn has_reason(&self, reason: Reason) -> bool {
@@ -152,7 +153,7 @@ pub(crate) struct Round<'a> {
     pub(crate) places: Places,
     /// Those of the cluster, then those that are gone.
     nodes: Vec<Node>,
-    indexes: BTreeMap<u64, usize>,
+    indexes: BTreeMap<NodeId, usize>,
     /// Those of the cluster, then the core. That counts in no sum.
     ranges: Vec<Range<'a>>,
     may_reshape: bool,
@@ -162,8 +163,8 @@ pub(crate) struct Round<'a> {
 impl<'a> Round<'a> {
     pub(crate) fn new(cluster: &'a Cluster) -> Round<'a> {
         let mut nodes = nodes_of(cluster);
-        let mut indexes: BTreeMap<u64, usize> = cluster.nodes.keys().copied().zip(0..).collect();
-        let mut index = |id: u64| {
+        let mut indexes: BTreeMap<NodeId, usize> = cluster.nodes.keys().copied().zip(0..).collect();
+        let mut index = |id: NodeId| {
             *indexes.entry(id).or_insert_with(|| {
                 nodes.push(Node { id, is_dead: true, is_leaving: true, ..Node::default() });
                 nodes.len() - 1
@@ -192,7 +193,7 @@ impl<'a> Round<'a> {
         &self.nodes[at]
     }
 
-    pub(crate) fn index_of(&self, id: u64) -> Option<usize> {
+    pub(crate) fn index_of(&self, id: NodeId) -> Option<usize> {
         self.indexes.get(&id).copied()
     }
 
@@ -264,7 +265,7 @@ impl<'a> Round<'a> {
 
     pub(crate) fn assign(&mut self, at: usize, members: Members, reason: Reason) {
         let [voters, learners] = members.each_ref().map(|nodes| {
-            let mut ids: Vec<u64> = nodes.iter().map(|node| self.nodes[*node].id).collect();
+            let mut ids: Vec<u64> = nodes.iter().map(|node| self.nodes[*node].id.0).collect();
             ids.sort_unstable();
             ids
         });
@@ -329,12 +330,12 @@ impl<'a> Round<'a> {
                 add(&mut node.bytes, range.state.bytes);
                 add(&mut node.weight, range.weight);
                 add(&mut node.heat, range.heat);
-                if is_moving && !present.contains(&node.id) {
+                if is_moving && !present.contains(&node.id.0) {
                     add_one(&mut node.receives);
                     add(&mut node.incoming_bytes, range.state.bytes);
                 }
             }
-            let present = present.iter().filter(|_| is_moving).filter_map(|id| self.indexes.get(id));
+            let present = present.iter().filter(|_| is_moving).filter_map(|id| self.indexes.get(&NodeId(*id)));
             present.filter(|node| !members.contains(node)).for_each(|node| add_one(&mut self.nodes[*node].sheds));
         }
         if let Some(leader) = range.leader.map(|leader| &mut self.nodes[leader]) {
@@ -351,7 +352,7 @@ fn nodes_of(cluster: &Cluster) -> Vec<Node> {
     let is_far = |state: &NodeState| cluster.policy.is_far(&state.place);
     // Some node must vote.
     let has_near = cluster.nodes.values().any(|state| !is_far(state) && !state.is_leaving);
-    let node = |(id, state): (&u64, &NodeState)| Node {
+    let node = |(id, state): (&NodeId, &NodeState)| Node {
         id: *id,
         role: if has_near && is_far(state) { LEARNER } else { VOTER },
         silent_ms: state.silent_ms,
@@ -370,7 +371,7 @@ fn range_of<'a>(
     cluster: &Cluster,
     state: &'a RangeState,
     is_core: bool,
-    mut index: impl FnMut(u64) -> usize,
+    mut index: impl FnMut(NodeId) -> usize,
 ) -> Range<'a> {
     let (voters, learners, since_ms) = match &state.assignment {
         Some(assignment) => (&assignment.voters, &assignment.learners, assignment.since_ms),
@@ -379,7 +380,7 @@ fn range_of<'a>(
     let members = [&voters[..], if is_core { &[] } else { learners }];
     Range {
         state,
-        members: members.map(|ids| ids.iter().map(|id| index(*id)).collect()),
+        members: members.map(|ids| ids.iter().map(|id| index(NodeId(*id))).collect()),
         leader: state.leader.map(index),
         weight: state.bytes.max(cluster.policy.range_bytes_min / 4).max(1),
         load: state.reads + WRITE_COST * state.writes,

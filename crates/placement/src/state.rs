@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dstore_ids::{NodeId, RangeId};
 use dstore_wire::placement::{Assignment, Policy, Reason};
 
 /// A cluster at one moment, as the leader of the system range sees it.
@@ -12,7 +13,7 @@ pub struct Cluster {
     /// The operator's settings.
     pub policy: Policy,
     /// By id. A node that is missing here was removed, and is gone.
-    pub nodes: BTreeMap<u64, NodeState>,
+    pub nodes: BTreeMap<NodeId, NodeState>,
     /// The size of a node's cache. All are taken to have that of the node that plans.
     pub cache_bytes: u64,
     /// The range that every node holds: the library, or the only range. The system range follows its voters.
@@ -32,7 +33,7 @@ pub struct Cluster {
 pub struct NodeState {
     /// Its labels, from the widest place to the narrowest: `zone=a`, `host=m1`.
     pub place: Vec<String>,
-    /// The time since its last news.
+    /// The time since its last report.
     pub silent_ms: u64,
     /// Whether it is being removed.
     pub is_leaving: bool,
@@ -50,7 +51,7 @@ pub struct NodeState {
 #[derive(Clone, Debug, Default)]
 pub struct RangeState {
     /// Its id.
-    pub id: u64,
+    pub id: RangeId,
     /// Where it should be; none until the planner first says so.
     pub assignment: Option<Assignment>,
     /// Its voters, ascending. During a change: before or after it. Empty if no leader has told them.
@@ -58,7 +59,7 @@ pub struct RangeState {
     /// Its other members, ascending.
     pub learners: Vec<u64>,
     /// Its leader, if one was heard lately.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// Its size.
     pub bytes: u64,
     /// Commands a second that only read.
@@ -86,11 +87,11 @@ pub struct RangeState {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// Store a range's new assignment.
-    Assign(u64, Assignment),
+    Assign(RangeId, Assignment),
     /// Have a range led by this voter.
-    Lead(u64, u64, Reason),
+    Lead(RangeId, NodeId, Reason),
     /// Split a range. If it is the only one, it first gives the library a range of its own.
-    Split(u64, Reason),
+    Split(RangeId, Reason),
     /// Merge a range into its left neighbour. Both have the same members.
-    Merge(u64),
+    Merge(RangeId),
 }

@@ -1,6 +1,6 @@
 //! [`divide`]: which ranges evict how much, so that the keys with the lowest scores in the cluster go first.
 //!
-//! Every node computes this from the news, for the ranges that it leads. No message assigns a share.
+//! Every node computes this from the range reports, for the ranges that it leads. No message assigns a share.
 
 use dstore_wire::eviction::ScoreStep;
 

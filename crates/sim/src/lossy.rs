@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_rpc::NodeId;
-use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
+use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, SUBSCRIPTION};
 
 use crate::random::Random;
 use crate::time::{Moment, SECOND};
@@ -33,7 +33,8 @@ impl LossyPost {
     /// Whether a message is one of placement, and is lost.
     pub(crate) fn loses(&mut self, now: Moment, to: NodeId, method: u32) -> bool {
         if now >= self.until
-            || ![NEWS.number, ORDER.number, VACANCY.number, INVALIDATION.number, SUBSCRIPTION.number].contains(&method)
+            || ![NODE_REPORT.number, ORDER.number, RESERVE_REPLICA.number, INVALIDATION.number, SUBSCRIPTION.number]
+                .contains(&method)
         {
             return false;
         }

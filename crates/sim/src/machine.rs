@@ -599,10 +599,10 @@ impl Machine {
         Replica { applied: self.applied(range), shape, records }
     }
 
-    /// The entry as of which it has dropped its replica of a range, if it has the marker of that.
+    /// The entry as of which it has dropped its replica of a range, if it has the tombstone of that.
     pub fn dropped_at(&self, range: RangeId) -> Option<LogIndex> {
-        let marker = self.record(&local::retired_key(range))?;
-        Some(dstore_node::Marker::decode(&marker).departed_at()?.index)
+        let tombstone = self.record(&local::retired_key(range))?;
+        Some(dstore_node::Tombstone::decode(&tombstone).departed_at()?.index)
     }
 
     /// Has its node write what the engine lacks, since an idle node keeps that in memory.

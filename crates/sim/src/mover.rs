@@ -1,6 +1,7 @@
 //! [`Mover`]: an operator who moves replicas and changes the policy at any moment. Also draws the first policy and the places.
 
 use dstore_node::Administer;
+use dstore_raft::NodeId;
 use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange};
 
 use crate::random::Random;
@@ -126,7 +127,7 @@ impl Mover {
             self.last = Some(trip);
         } else if !ranges.is_empty() && !random.one_in(20) {
             let (range, assignment) = random.pick(ranges);
-            let (with, without): (Vec<u64>, Vec<u64>) = nodes.iter().partition(|node| assignment.has(**node));
+            let (with, without): (Vec<u64>, Vec<u64>) = nodes.iter().partition(|node| assignment.has(NodeId(**node)));
             if !with.is_empty() && !without.is_empty() {
                 trip = Trip { range: *range, from: *random.pick(&with), to: *random.pick(&without) };
                 self.last = Some(trip);

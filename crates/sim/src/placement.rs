@@ -162,7 +162,7 @@ pub(crate) fn is_redundant(members: &[&Machine]) -> bool {
 }
 
 /// Describes a node that has dropped its replica, although it votes at that entry or a later one, which `witness` has applied.
-/// The marker of a range that is gone names no entry.
+/// The tombstone of a range that is gone names no entry.
 pub(crate) fn dropped_voter(
     machines: &[Machine],
     witness: &Machine,

@@ -43,7 +43,7 @@ pub(crate) fn gap(shapes: &Shapes) -> Option<String> {
     (!is_whole).then(|| format!("the ranges do not cover all keys: {shapes:?}"))
 }
 
-/// Describes a record or a log that belongs to no replica. A removed replica leaves a marker. Only a merge may leave the log too.
+/// Describes a record or a log that belongs to no replica. A removed replica leaves a tombstone. Only a merge may leave the log too.
 fn leftover(machine: &Machine, shapes: &Shapes) -> Option<String> {
     let mut records = machine.records(&[tag::RANGE_LOCAL]..&[tag::RANGE_LOCAL + 1]);
     records.retain(|(key, _)| {

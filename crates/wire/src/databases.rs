@@ -13,7 +13,7 @@ pub struct DatabaseReport {
     /// The sender's counters by database, without empty ones at the end.
     #[prost(message, repeated, tag = "1")]
     pub counts: Vec<DatabaseCounts>,
-    /// The size of every database, if the sender leads the only range and measures it. With several ranges, their news has the sizes.
+    /// The size of every database, if the sender leads the only range and measures it. With several ranges, their reports have the sizes.
     #[prost(uint64, repeated, tag = "2")]
     pub bytes: Vec<u64>,
 }

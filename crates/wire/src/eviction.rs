@@ -5,7 +5,7 @@ use dstore_rpc::service::MessageMethod;
 /// See [`Uses`].
 pub const USES: MessageMethod<Uses> = MessageMethod::new(30, "uses");
 
-/// How the keys of one range rank for eviction under one quota. It is part of the range's news.
+/// How the keys of one range rank for eviction under one quota. It is part of the range's report.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Scores {
     /// The quota's databases, one bit for each.

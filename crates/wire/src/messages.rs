@@ -24,9 +24,9 @@
 //! | 20 | call | [`OVERVIEW`](crate::overview::OVERVIEW): the web console of a node asks how another is |
 //! | 21 | call | [`FETCH`](crate::large_answer::FETCH): a gateway takes the next part of a large answer |
 //! | 22 | message | [`TRANSACT`]: steps of transactions across ranges, and their answers |
-//! | 23 | message | [`NEWS`](crate::placement::NEWS): the ranges that a node leads |
+//! | 23 | message | [`NODE_REPORT`](crate::placement::NODE_REPORT): the ranges that a node leads |
 //! | 24 | message | [`ORDER`](crate::placement::ORDER): the planner has a leader hand over, or find a cut |
-//! | 25 | message | [`VACANCY`](crate::placement::VACANCY): a node is ready for a replica |
+//! | 25 | message | [`RESERVE_REPLICA`](crate::placement::RESERVE_REPLICA): a node is ready for a replica |
 //! | 26 | message | [`INVALIDATION`](crate::placement::INVALIDATION): changed keys, for a node without a replica |
 //! | 27 | message | a node says that it serves a backup |
 //! | 28 | call | it asks for a piece of a range's data or log |
@@ -41,6 +41,7 @@
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
 
+use dstore_raft::NodeId;
 use dstore_rpc::service::{CallMethod, MessageMethod};
 use dstore_rpc::{Identity, PublicKey};
 
@@ -483,6 +484,11 @@ pub struct NodeRecord {
 }
 
 impl NodeRecord {
+    /// The node's id.
+    pub fn id(&self) -> NodeId {
+        NodeId(self.node)
+    }
+
     /// The address that a client is told. `on_tls_port`: it has come to a port with TLS beside a plain one.
     pub fn address_for_client(&self, on_tls_port: bool) -> &str {
         match (&*self.announced, &*self.announced_tls) {

@@ -127,7 +127,7 @@ pub struct PlacedNode {
     /// Its equal part of all replicas; 0 if it is dead or leaving.
     #[prost(uint64, tag = "4")]
     pub share_bytes: u64,
-    /// The time since its last news, if it seems to be down.
+    /// The time since its last report, if it seems to be down.
     #[prost(uint64, optional, tag = "5")]
     pub silent_ms: Option<u64>,
 }

@@ -1,20 +1,21 @@
-//! Which nodes hold which ranges: the operator's [`Policy`], each range's [`Assignment`], and the [`News`] by which nodes learn of the
+//! Which nodes hold which ranges: the operator's [`Policy`], each range's [`Assignment`], and the [`NodeReport`] by which nodes learn of the
 //! ranges that they lack. See `docs/internals/placement.md`.
 
 use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_rpc::service::MessageMethod;
 use dstore_storage::layout::key;
 
 use crate::eviction::Scores;
 
 /// What a node tells all others about itself and the ranges that it leads.
-pub const NEWS: MessageMethod<News> = MessageMethod::new(23, "news");
+pub const NODE_REPORT: MessageMethod<NodeReport> = MessageMethod::new(23, "news");
 /// See [`Order`].
 pub const ORDER: MessageMethod<Order> = MessageMethod::new(24, "order");
-/// See [`Vacancy`].
-pub const VACANCY: MessageMethod<Vacancy> = MessageMethod::new(25, "vacancy");
+/// See [`ReplicaReservation`].
+pub const RESERVE_REPLICA: MessageMethod<ReplicaReservation> = MessageMethod::new(25, "vacancy");
 /// See [`Subscription`].
 pub const SUBSCRIPTION: MessageMethod<Subscription> = MessageMethod::new(29, "subscription");
 /// See [`Invalidation`].
@@ -240,8 +241,8 @@ impl Assignment {
     }
 
     /// Whether a node should have a replica.
-    pub fn has(&self, node: u64) -> bool {
-        self.voters.contains(&node) || self.learners.contains(&node)
+    pub fn has(&self, node: NodeId) -> bool {
+        self.voters.contains(&node.0) || self.learners.contains(&node.0)
     }
 }
 
@@ -269,12 +270,12 @@ pub enum Reason {
     Operator = 8,
 }
 
-/// The body of [`NEWS`]. None of it is logged.
+/// The body of [`NODE_REPORT`]. None of it is logged.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct News {
+pub struct NodeReport {
     /// Ranges that the sender leads.
     #[prost(message, repeated, tag = "1")]
-    pub ranges: Vec<RangeNews>,
+    pub ranges: Vec<RangeReport>,
     /// Whether these are all of them.
     #[prost(bool, tag = "2")]
     pub is_complete: bool,
@@ -286,12 +287,12 @@ pub struct News {
     pub free_bytes: Option<u64>,
     /// Its replica of the library. A node below feature level 11 tells none.
     #[prost(message, optional, tag = "5")]
-    pub library: Option<LibraryNews>,
+    pub library: Option<LibraryReport>,
 }
 
 /// The applied state of a node's replica of the library.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct LibraryNews {
+pub struct LibraryReport {
     /// The term of its last entry.
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -308,7 +309,7 @@ pub struct LibraryNews {
 
 /// The applied state of a range, as its leader tells it.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct RangeNews {
+pub struct RangeReport {
     /// The range.
     #[prost(uint64, tag = "1")]
     pub range: u64,
@@ -356,10 +357,10 @@ pub struct RangeNews {
     pub expiring_keys: Vec<u64>,
 }
 
-impl RangeNews {
+impl RangeReport {
     /// Whether a node is a member.
-    pub fn has(&self, node: u64) -> bool {
-        self.voters.contains(&node) || self.learners.contains(&node)
+    pub fn has(&self, node: NodeId) -> bool {
+        self.voters.contains(&node.0) || self.learners.contains(&node.0)
     }
 
     /// Whether the members are as assigned.
@@ -392,11 +393,11 @@ pub enum Directive {
 
 /// A node that a range is assigned to tells its leader that it has an empty replica, and room. Only then is it added.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-pub struct Vacancy {
+pub struct ReplicaReservation {
     /// The range.
     #[prost(uint64, tag = "1")]
     pub range: u64,
-    /// That of the last [`RangeNews`] at the sender.
+    /// That of the last [`RangeReport`] at the sender.
     #[prost(uint64, tag = "2")]
     pub term: u64,
     /// The same.
@@ -407,7 +408,7 @@ pub struct Vacancy {
 /// A node asks for [`Invalidation`]s, since its clients cache keys of ranges that it lacks. It repeats this each second.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Subscription {
-    /// Whether this is a repetition. If it is news to the receiver, changes were missed.
+    /// Whether this is a repetition. If it is new to the receiver, changes were missed.
     #[prost(bool, tag = "1")]
     pub renews: bool,
     /// Whether the sender wants the changes of the ranges in which it votes too. One below feature level 10 would tell its clients twice.

@@ -272,11 +272,11 @@ planted_bugs! {
     /// A merged range goes on from the left range's stamp.
     KeepLeftStamp,
     // The simulator moves replicas for the bugs from here on.
-    /// A node drops a replica although its log is ahead of the news that lacks it.
+    /// A node drops a replica although its log is ahead of the report that lacks it.
     DropOnStaleNews,
     /// A node drops a replica that is assigned elsewhere, before the range has removed it.
     DropWhenUnassigned,
-    /// The log of a dropped replica is deleted before its marker is durable.
+    /// The log of a dropped replica is deleted before its tombstone is durable.
     DeleteLogBeforeMarker,
     /// The keys of a dropped replica stay.
     KeepDroppedKeys,

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_range::{Applied, backup_spans_of};
 use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, RangeId};
@@ -42,7 +42,7 @@ impl FrozenRange {
 #[derive(Debug, Default)]
 pub(super) struct FrozenRanges {
     /// By the node and the connection that opened them.
-    backups: BTreeMap<(u64, u64), Backup>,
+    backups: BTreeMap<(NodeId, u64), Backup>,
 }
 
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ struct Backup {
 
 impl FrozenRanges {
     /// These connections of a node have a backup open, and no others.
-    pub(super) fn renew(&mut self, now: Time, node: u64, connections: &[u64]) {
+    pub(super) fn renew(&mut self, now: Time, node: NodeId, connections: &[u64]) {
         let connections = &connections[..connections.len().min(BACKUPS_MAX)];
         self.backups.retain(|(at, connection), _| *at != node || connections.contains(connection));
         for connection in connections {
@@ -62,7 +62,7 @@ impl FrozenRanges {
     }
 
     /// Keeps ranges if their backup is open.
-    pub(super) fn keep(&mut self, backup: (u64, u64), frozen: impl IntoIterator<Item = FrozenRange>) {
+    pub(super) fn keep(&mut self, backup: (NodeId, u64), frozen: impl IntoIterator<Item = FrozenRange>) {
         let Some(backup) = self.backups.get_mut(&backup) else { return };
         for frozen in frozen {
             let drafts = backup.ranges.entry(frozen.range).or_default();
@@ -72,7 +72,8 @@ impl FrozenRanges {
     }
 
     fn get(&mut self, wanted: &Wanted) -> Option<&mut FrozenRange> {
-        let frozen = self.backups.get_mut(&(wanted.node, wanted.connection))?.ranges.get_mut(&RangeId(wanted.range));
+        let frozen =
+            self.backups.get_mut(&(NodeId(wanted.node), wanted.connection))?.ranges.get_mut(&RangeId(wanted.range));
         frozen?.iter_mut().find(|frozen| frozen.applied.position.index.0 == wanted.index)
     }
 
@@ -115,14 +116,14 @@ mod tests {
             [FrozenRange { range: RangeId(3), applied, export: None }]
         };
         let mut all = FrozenRanges::default();
-        all.renew(at(0), 7, &[1, 2, 3, 4, 5]);
-        (0..9).for_each(|connection| all.keep((7, connection), frozen(10)));
+        all.renew(at(0), NodeId(7), &[1, 2, 3, 4, 5]);
+        (0..9).for_each(|connection| all.keep((NodeId(7), connection), frozen(10)));
         assert_eq!(all.count(), BACKUPS_MAX);
-        (11..=12).for_each(|index| all.keep((7, 1), frozen(index)));
+        (11..=12).for_each(|index| all.keep((NodeId(7), 1), frozen(index)));
         let wanted = |index| Wanted { node: 7, connection: 1, range: 3, index, ..Wanted::default() };
         assert!(all.applied(&wanted(10)).is_none() && all.applied(&wanted(11)).is_some());
-        all.renew(at(20), 7, &[1]);
-        all.renew(at(40), 8, &[]);
+        all.renew(at(20), NodeId(7), &[1]);
+        all.renew(at(40), NodeId(8), &[]);
         all.end_silent(at(40));
         assert_eq!(all.count(), 1);
         all.end_silent(at(50));

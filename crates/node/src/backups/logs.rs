@@ -63,7 +63,7 @@ fn committed_in_log<E: Engine>(range: RangeId, ranges: &Ranges<E>) -> Option<Log
     let known = match ranges.get(range).filter(|replica| replica.has_data()) {
         Some(replica) => replica.applied().position,
         None => match departed_at(ranges.engine(), range).ok()? {
-            Some(news) => position(news),
+            Some(entry) => position(entry),
             None => return ranges.retired_log_end(range),
         },
     };

@@ -175,11 +175,11 @@ impl Backups {
         ranges: &Ranges<E>,
         out: &mut Outbox,
     ) -> Replied {
-        let (me, leader) = (ranges.me().0, ranges.leader(RangeId(wanted.range)).map(|leader| leader.0));
+        let (me, leader) = (ranges.me(), ranges.leader(RangeId(wanted.range)));
         let mut peers = Vec::from_iter(ranges.nodes().into_iter().filter(|node| *node != me));
         if wanted.kind() == Kind::Tip {
-            let sighting = ranges.atlas().get(RangeId(wanted.range));
-            let may_know = |node| !self.searches.is_silent(node) && sighting.is_none_or(|it| it.news.has(node));
+            let reported = ranges.reports().get(RangeId(wanted.range));
+            let may_know = |node| !self.searches.is_silent(node) && reported.is_none_or(|it| it.report.has(node));
             peers.retain(|node| Some(*node) == leader || may_know(*node));
         }
         peers.sort_by_key(|node| (Some(*node) != leader, self.searches.is_silent(*node)));
@@ -190,7 +190,7 @@ impl Backups {
     /// Asks the next node of a client's search.
     fn ask<E: Engine>(&mut self, client: u64, ranges: &Ranges<E>, out: &mut Outbox) -> Replied {
         let (node, wanted) = self.searches.question(client)?;
-        if node == ranges.me().0 {
+        if node == ranges.me() {
             return self.serve(Asker::Search(client, wanted), wanted, ranges, out);
         }
         let timeout = match wanted.kind() {
@@ -199,7 +199,7 @@ impl Backups {
             Kind::Position | Kind::Entries => SEARCH_TIMEOUT,
         };
         let (token, body) = (Caller::Backup(client).token(), wanted.encode_to_vec().into());
-        out.push_back(Output::Call { to: NodeId(node), token, method: PIECE.number, body, timeout });
+        out.push_back(Output::Call { to: node, token, method: PIECE.number, body, timeout });
         None
     }
 
@@ -286,32 +286,32 @@ impl Backups {
     /// Freezes this node's replicas at the draft of a point, if this connection has opened a backup.
     pub(crate) fn freeze<E: Engine>(&mut self, connection: u64, ranges: &Ranges<E>) {
         self.keep(
-            ranges.me().0,
+            ranges.me(),
             connection,
             ranges.user_ranges().filter_map(|replica| FrozenRange::of(ranges, replica.id())),
         );
     }
 
     /// Keeps ranges that were frozen for the point of a node's connection, if that has opened a backup.
-    pub(crate) fn keep(&mut self, node: u64, connection: u64, frozen: impl IntoIterator<Item = FrozenRange>) {
+    pub(crate) fn keep(&mut self, node: NodeId, connection: u64, frozen: impl IntoIterator<Item = FrozenRange>) {
         self.frozen.keep((node, connection), frozen);
     }
 
     /// Tells all nodes of this node's backups, and for a while that they have ended.
     fn tell_interest<E: Engine>(&mut self, now: Time, ranges: &Ranges<E>, out: &mut Outbox) {
-        let (me, interest) = (ranges.me().0, Interest { connections: self.open.with_points() });
+        let (me, interest) = (ranges.me(), Interest { connections: self.open.with_points() });
         if !interest.connections.is_empty() {
             self.interested_until = now + ARCHIVE_SILENCE_MAX;
         }
         if now < self.interested_until {
             self.handle_interest(now, me, &interest);
             let body = Bytes::from(interest.encode_to_vec());
-            let peers = ranges.nodes().into_iter().filter(|node| *node != me).map(NodeId);
+            let peers = ranges.nodes().into_iter().filter(|node| *node != me);
             out.extend(peers.map(|to| Output::Send { to, method: INTEREST.number, body: body.clone() }));
         }
     }
 
-    pub(crate) fn handle_interest(&mut self, now: Time, from: u64, interest: &Interest) {
+    pub(crate) fn handle_interest(&mut self, now: Time, from: NodeId, interest: &Interest) {
         self.archives_until = now + ARCHIVE_SILENCE_MAX;
         self.frozen.renew(now, from, &interest.connections);
     }

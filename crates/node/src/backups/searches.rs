@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use dstore_raft::NodeId;
 use dstore_resp::Reply;
 use dstore_wire::SessionId;
 
@@ -21,9 +22,9 @@ pub(super) struct Searches {
     /// By the client's id.
     running: BTreeMap<u64, Search>,
     /// The frozen range that each client reads, and its node.
-    sources: BTreeMap<SessionId, (Wanted, u64)>,
+    sources: BTreeMap<SessionId, (Wanted, NodeId)>,
     /// The nodes that have not answered a question for a tip, and the seconds until they are asked again.
-    silent: BTreeMap<u64, u8>,
+    silent: BTreeMap<NodeId, u8>,
 }
 
 #[derive(Debug)]
@@ -31,7 +32,7 @@ struct Search {
     session: SessionId,
     wanted: Wanted,
     /// The first one is being asked.
-    nodes: VecDeque<u64>,
+    nodes: VecDeque<NodeId>,
     is_any_behind: bool,
     /// The highest tip so far.
     committed: u64,
@@ -39,7 +40,7 @@ struct Search {
 
 impl Searches {
     /// `nodes` is not empty.
-    pub(super) fn begin(&mut self, session: SessionId, wanted: Wanted, nodes: VecDeque<u64>) {
+    pub(super) fn begin(&mut self, session: SessionId, wanted: Wanted, nodes: VecDeque<NodeId>) {
         self.running.insert(session.client(), Search { session, wanted, nodes, is_any_behind: false, committed: 0 });
     }
 
@@ -51,7 +52,7 @@ impl Searches {
     }
 
     /// The node to ask for a client, and for what.
-    pub(super) fn question(&self, client: u64) -> Option<(u64, Wanted)> {
+    pub(super) fn question(&self, client: u64) -> Option<(NodeId, Wanted)> {
         let search = self.running.get(&client)?;
         Some((*search.nodes.front()?, search.wanted))
     }
@@ -92,7 +93,7 @@ impl Searches {
         Some((session, reply))
     }
 
-    pub(super) fn is_silent(&self, node: u64) -> bool {
+    pub(super) fn is_silent(&self, node: NodeId) -> bool {
         self.silent.contains_key(&node)
     }
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, library_span};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::{key, system};
-use dstore_storage::{LogIndex, RangeId, Reader};
+use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::{
     Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, NodeRecord, Remove,
@@ -18,7 +18,7 @@ use super::member_changes::{MemberChanges, Target};
 use super::membership::{Membership, Registry};
 use super::operations::obstacle_to_removal;
 use super::placement::awaited_ranges;
-use super::steering::core_voters;
+use super::rebalancer::core_voters;
 use crate::cluster::store::Store;
 use crate::host::Host;
 use crate::output::Outbox;
@@ -109,7 +109,7 @@ impl Controller {
 
 /// Names the leader to ask instead.
 fn redirect(range: RangeId, registry: &Registry, ranges: &impl Store) -> Administered {
-    match ranges.leader(range).filter(|leader| *leader != ranges.me()).map(|leader| registry.address(leader.0)) {
+    match ranges.leader(range).filter(|leader| *leader != ranges.me()).map(|leader| registry.address(leader)) {
         Some("") => pending("another node leads, and has not said where it is"),
         Some(address) => error("another node leads", address),
         None => pending(NOBODY_LEADS),
@@ -118,14 +118,14 @@ fn redirect(range: RangeId, registry: &Registry, ranges: &impl Store) -> Adminis
 
 /// Hands over all ranges that this node leads.
 fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut impl Store) -> Answer {
-    let me = ranges.me().0;
+    let me = ranges.me();
     let led = ranges.led().into_iter().find(|range| *range != SYSTEM_RANGE);
     let is_named = wanted.to != 0 || !wanted.names.is_empty();
-    let to = match is_named.then(|| registry.find(wanted.to, &wanted.names)) {
+    let to = match is_named.then(|| registry.find(NodeId(wanted.to), &wanted.names)) {
         Some(Ok(to)) if led.is_some() && to == me => return refuse(format!("node {me:016x} leads already")),
         Some(Err(why)) if led.is_some() => return refuse(why),
         // The leader may know nodes that this node does not.
-        to => to.and_then(Result::ok).map(NodeId),
+        to => to.and_then(Result::ok),
     };
     if let Some(only) = ranges.key_space().only_range() {
         return hand_over_together(now, led.unwrap_or(only), to, registry, ranges);
@@ -135,7 +135,7 @@ fn hand_over(now: Now, wanted: &HandOver, registry: &Registry, ranges: &mut impl
         // Another node's ranges could only come back here.
         (None, _) if !is_named => Ok(done(format!("node {me:016x} leads no range with keys"))),
         (None, Some(NodeId(id))) => {
-            Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(id)))
+            Ok(error(HandOverError::NotLeader { leader: Some(id) }.to_string(), registry.address(NodeId(id))))
         }
         (None, None) => {
             let first = ranges.ids().find(|id| *id != SYSTEM_RANGE).unwrap_or(metadata::USER_RANGE);
@@ -162,7 +162,9 @@ fn hand_over_together(
             }
             kept.map_or_else(|| Ok(done(format!("node {me:016x} hands its leadership to node {to:016x}"))), refuse)
         }
-        Err(why @ HandOverError::NotLeader { leader: Some(id) }) => Ok(error(why.to_string(), registry.address(id))),
+        Err(why @ HandOverError::NotLeader { leader: Some(id) }) => {
+            Ok(error(why.to_string(), registry.address(NodeId(id))))
+        }
         Err(why) => refuse(why.to_string()),
     }
 }
@@ -200,7 +202,7 @@ fn join(
 ) -> Answer {
     let Join { node, incarnation, peer_address, version, level, key, token } = wanted.clone();
     let record = NodeRecord { node, incarnation, peer_address, version, level, key, ..NodeRecord::default() };
-    let (registry, applied) = (membership.registry(), applied_record(node, ranges)?);
+    let (registry, applied) = (membership.registry(), applied_record(NodeId(node), ranges)?);
     require_served(SYSTEM_RANGE, ranges)?;
     validate_join(&record, cluster_level, registry)?;
     let taken = registry.members().find(|known| known.peer_address == record.peer_address && known.node != node);
@@ -216,7 +218,7 @@ fn join(
         invitations::redeem(now, from, wanted, ranges)?;
     }
     // Connections with another key have ended once the driver knows the node's own.
-    if applied.is_some() && (token.is_empty() || registry.knows_key(node)) {
+    if applied.is_some() && (token.is_empty() || registry.knows_key(NodeId(node))) {
         return Ok(Administered {
             members: addresses(registry),
             // Only the joining node itself is told the pass.
@@ -236,7 +238,7 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
         refuse(format!("it runs version {version}, which does not know all that this cluster writes"))
     } else if !record.is_sound() || peer_address.is_empty() {
         refuse("a node that joins has an id and an address for its peers")
-    } else if registry.is_removed(*node) {
+    } else if registry.is_removed(NodeId(*node)) {
         refuse(format!("node {node:016x} was removed from this cluster: it needs a new data directory"))
     } else if registry.own().peer_address.is_empty() {
         refuse("this node has no address for peers: start it with --peer-listen and --cluster-secret-file")
@@ -248,7 +250,7 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
 fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut impl Store, out: &mut Outbox) -> Answer {
     require_served(SYSTEM_RANGE, ranges)?;
     let status = &ranges.raft_status(SYSTEM_RANGE).ok_or(Failure::NotServed(SYSTEM_RANGE))?;
-    let node = controller.registry().find(wanted.node, &wanted.names).map_err(Failure::Refused)?;
+    let node = controller.registry().find(NodeId(wanted.node), &wanted.names).map_err(Failure::Refused)?;
     let (record, members) = (applied_record(node, ranges)?, addresses(controller.registry()));
     if record.is_none() && !ranges.has_member(SYSTEM_RANGE, node) {
         return refuse(format!("there is no node {node:016x} in this cluster"));
@@ -256,8 +258,8 @@ fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut i
     if record.as_ref().is_some_and(NodeRecord::is_removed) {
         let all = awaited_ranges(node, ranges);
         let held =
-            ranges.atlas().iter().filter(|it| it.news.has(node) && !ranges.is_everywhere(RangeId(it.news.range)));
-        let bytes_left = held.map(|sighting| sighting.news.bytes).sum();
+            ranges.reports().iter().filter(|it| it.report.has(node) && !ranges.is_everywhere(RangeId(it.report.range)));
+        let bytes_left = held.map(|reported| reported.report.bytes).sum();
         let progress = match controller.membership.ranges_to_leave(node, all.iter().copied(), ranges, out)? {
             0 => done(format!("node {node:016x} is removed")),
             left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", all.len())),
@@ -274,12 +276,12 @@ fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut i
         }
         let wants_note = !progress.pending && wanted.accepts_fewer_copies.is_some();
         let note = if wants_note { controller.shortage_of_nodes(ranges)? } else { String::new() };
-        return Ok(Administered { members, node, bytes_left, note, ..progress });
+        return Ok(Administered { members, node: node.0, bytes_left, note, ..progress });
     }
     // Any learner that follows the log counts: it has time to catch up.
     let target = &Target { voters_max: core_voters(ranges), ..Target::default() };
     let changes = MemberChanges { now: now.mono, status, target, caught_up_at: LogIndex(0) };
-    if let Some(why) = changes.objection_to_removing(NodeId(node)).filter(|_| !wanted.force) {
+    if let Some(why) = changes.objection_to_removing(node).filter(|_| !wanted.force) {
         mark!(RemovalRefused);
         return refuse(why);
     }
@@ -293,10 +295,10 @@ fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut i
         tracing::warn!("node {node:016x} is being removed: {loss}");
     }
     let known = record.or_else(|| controller.registry().get(node).cloned()).unwrap_or_default();
-    let removed = NodeRecord { node, removed_at_ms: now.wall_ms().max(1), ..known };
+    let removed = NodeRecord { node: node.0, removed_at_ms: now.wall_ms().max(1), ..known };
     store_record(now, &removed, ranges)?;
     tracing::info!(target: "audit", event = "node removed", what = format!("{node:016x}"));
-    Ok(Administered { members, node, ..pending(format!("node {node:016x} leaves")) })
+    Ok(Administered { members, node: node.0, ..pending(format!("node {node:016x} leaves")) })
 }
 
 /// Writes an invitation down. Without a token, withdraws all that were not used.
@@ -359,8 +361,8 @@ fn addresses(registry: &Registry) -> Vec<MemberAddress> {
     registry.members().map(address).collect()
 }
 
-fn applied_record(node: u64, ranges: &impl Store) -> Result<Option<NodeRecord>, NodeError> {
-    Ok(metadata::decode(ranges.data().get(&system::node_key(node))?))
+fn applied_record(node: NodeId, ranges: &impl Store) -> Result<Option<NodeRecord>, NodeError> {
+    Ok(metadata::decode(ranges.data().get(&system::node_key(node.0))?))
 }
 
 /// Writes a node's record, unless the same write is already in progress.

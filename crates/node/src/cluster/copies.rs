@@ -1,5 +1,6 @@
 //! Whether an operator's request leaves the data with fewer copies. The leader of the system range refuses that without consent.
 
+use dstore_raft::NodeId;
 use dstore_range::SYSTEM_RANGE;
 use dstore_storage::layout::system;
 use dstore_wire::Now;
@@ -7,7 +8,7 @@ use dstore_wire::messages::NodeRecord;
 use dstore_wire::placement::Policy;
 
 use super::admin::{Failure, require_served};
-use super::steering::policy;
+use super::rebalancer::policy;
 use super::{Controller, SILENT_AFTER};
 use crate::cluster::store::Store;
 use crate::metadata;
@@ -47,16 +48,20 @@ impl Copies {
 
 impl Controller {
     /// The copies that the removal of a node costs, in words. A node that is down is no copy: it is removed in order to be replaced.
-    pub(super) fn loss_by_removal(&self, now: Now, node: u64, ranges: &impl Store) -> Result<Option<String>, Failure> {
-        let is_up = |node: u64| {
-            node == self.registry().own().node
-                || (self.connected.contains(&node)
-                    && self.gossip.last_heard(now.mono, dstore_raft::NodeId(node)).0 < SILENT_AFTER)
+    pub(super) fn loss_by_removal(
+        &self,
+        now: Now,
+        node: NodeId,
+        ranges: &impl Store,
+    ) -> Result<Option<String>, Failure> {
+        let is_up = |node: NodeId| {
+            node == NodeId(self.registry().own().node)
+                || (self.connected.contains(&node) && self.gossip.last_heard(now.mono, node).0 < SILENT_AFTER)
         };
         let (mut nodes, policy) = (self.staying(ranges)?, policy(ranges));
-        nodes.retain(|record| is_up(record.node));
+        nodes.retain(|record| is_up(record.id()));
         let before = Copies::of(&policy, &nodes);
-        nodes.retain(|record| record.node != node);
+        nodes.retain(|record| record.node != node.0);
         // Without any other node, the removal is refused for that reason.
         Ok(before.loss(Copies::of(&policy, &nodes)).filter(|_| !nodes.is_empty()))
     }

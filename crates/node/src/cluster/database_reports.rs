@@ -92,7 +92,7 @@ impl Controller {
             out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         }
         reports.hear(now, ranges.me(), report);
-        reports.counts.retain(|node, _| !registry.is_removed(node.0));
+        reports.counts.retain(|node, _| !registry.is_removed(*node));
         if !ranges.library_status().is_some_and(|library| library.shared.has_limit()) {
             reports.bytes = None;
         }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use dstore_raft::{Configuration, Time};
+use dstore_raft::{Configuration, NodeId, Time};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::Now;
 
@@ -17,7 +17,7 @@ const GRACE_ELECTIONS: u32 = 3;
 #[derive(Debug, Default)]
 pub(super) struct EventLog {
     /// The leader of each range and its term.
-    leaders: BTreeMap<RangeId, (u64, Term)>,
+    leaders: BTreeMap<RangeId, (NodeId, Term)>,
     /// Ranges without a known leader, and since when.
     leaderless: BTreeMap<RangeId, Time>,
     /// Whether the loss of a quorum was logged.
@@ -36,8 +36,8 @@ impl EventLog {
             return;
         };
         self.leaderless.remove(&range);
-        if self.leaders.insert(range, (leader.0, term)) != Some((leader.0, term)) {
-            let who = if leader.0 == ranges.me().0 { "this node".to_owned() } else { registry.name(leader.0) };
+        if self.leaders.insert(range, (leader, term)) != Some((leader, term)) {
+            let who = if leader == ranges.me() { "this node".to_owned() } else { registry.name(leader) };
             tracing::info!("range {range}: {who} leads in term {}", term.0);
         }
         if self.leaderless.is_empty() && std::mem::take(&mut self.quorum_lost) {
@@ -49,7 +49,7 @@ impl EventLog {
     pub(super) fn log_lost_quorum(
         &mut self,
         now: Now,
-        connected: &BTreeSet<u64>,
+        connected: &BTreeSet<NodeId>,
         membership: &Membership,
         ranges: &impl Store,
     ) {
@@ -65,8 +65,8 @@ impl EventLog {
             return;
         }
         let voters = ranges.status(*range).map(|replica| replica.members.voters().to_vec()).unwrap_or_default();
-        let answers = |node: u64| node == ranges.me().0 || connected.contains(&node);
-        let (up, away): (Vec<u64>, Vec<u64>) = voters.iter().map(|node| node.0).partition(|node| answers(*node));
+        let answers = |node: NodeId| node == ranges.me() || connected.contains(&node);
+        let (up, away): (Vec<NodeId>, Vec<NodeId>) = voters.iter().copied().partition(|node| answers(*node));
         let ranges: Vec<String> = self.leaderless.keys().map(RangeId::to_string).collect();
         tracing::warn!(
             "quorum lost: nobody has led range {} for {} ms; {} of {} voters answer, {} are needed{}{}",
@@ -92,7 +92,7 @@ pub(crate) fn log_members(range: RangeId, before: &Configuration, after: &Config
             (false, false) => "has left",
             _ => continue,
         };
-        changes.push(format!("{} {becomes}", registry.name(node.0)));
+        changes.push(format!("{} {becomes}", registry.name(node)));
     }
     if !changes.is_empty() {
         let (changes, voters, learners) = (changes.join(", "), after.voters().len(), after.learners().len());

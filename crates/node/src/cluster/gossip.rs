@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
 use dstore_range::SYSTEM_RANGE;
-use dstore_storage::RangeId;
+use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
-use dstore_wire::placement::{NEWS, News};
+use dstore_wire::placement::{NODE_REPORT, NodeReport};
 use prost::Message as _;
 
 use crate::NodeError;
@@ -19,17 +19,17 @@ use crate::output::{Outbox, Output};
 /// Interval between two rounds, unless the election timeout is shorter. The planner takes a silence of a few seconds for a failure.
 const ROUND_INTERVAL: Duration = Duration::from_millis(700);
 
-/// A leader is unknown again after so many election timeouts without news.
+/// A leader is unknown again after so many election timeouts without a report.
 const SILENT_TIMEOUTS_MAX: u32 = 3;
 
-/// News is sent in messages of about this size at most.
+/// Reports are sent in messages of about this size at most.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Gossip {
     next_round: Time,
-    /// Ranges whose news cannot wait for it.
+    /// Ranges whose report cannot wait for it.
     urgent: BTreeSet<RangeId>,
     heard: BTreeMap<NodeId, Heard>,
 }
@@ -40,11 +40,11 @@ struct Heard {
     /// When that was, or when it was first expected.
     at: Time,
     free_bytes: Option<u64>,
-    system_index: u64,
+    system_index: LogIndex,
 }
 
 impl Gossip {
-    /// Tells a range's news in this turn, if it is led here.
+    /// Tells a range's report in this turn, if it is led here.
     pub(crate) fn hurry(&mut self, range: RangeId) {
         self.urgent.insert(range);
     }
@@ -59,7 +59,7 @@ impl Gossip {
         now >= self.next_round || !self.urgent.is_empty()
     }
 
-    /// Sends the news that is due.
+    /// Sends the reports that are due.
     pub(super) fn tell(
         &mut self,
         now: Now,
@@ -72,39 +72,42 @@ impl Gossip {
         if is_complete {
             let timeout = ranges.limits().election_timeout;
             (ids, self.next_round) = (ranges.led(), now.mono + timeout.min(ROUND_INTERVAL));
-            ranges.atlas_mut().expire(now.mono, SILENT_TIMEOUTS_MAX * timeout);
+            ranges.reports_mut().expire(now.mono, SILENT_TIMEOUTS_MAX * timeout);
             peers
                 .iter()
                 .for_each(|peer| _ = self.heard.entry(*peer).or_insert(Heard { at: now.mono, ..Heard::default() }));
         }
-        let mut news = News {
+        let mut report = NodeReport {
             ranges: Vec::new(),
             is_complete,
-            system_index: system_index(ranges),
+            system_index: system_index(ranges).0,
             free_bytes,
             library: ranges.library_report(now.mono),
         };
         for id in ids {
-            news.ranges.extend(ranges.range_report(now, id)?);
+            report.ranges.extend(ranges.range_report(now, id)?);
         }
-        if is_complete || !news.ranges.is_empty() {
-            send(&news, peers, out);
-            self.hear(now, ranges.me(), news, ranges);
+        if is_complete || !report.ranges.is_empty() {
+            send(&report, peers, out);
+            self.hear(now, ranges.me(), report, ranges);
         }
         Ok(())
     }
 
-    /// Takes in a node's news.
-    pub(super) fn hear(&mut self, now: Now, from: NodeId, news: News, ranges: &mut impl Store) {
-        self.heard.insert(from, Heard { at: now.mono, free_bytes: news.free_bytes, system_index: news.system_index });
-        ranges.hear_library(now, from, news.library.unwrap_or_default());
-        if news.is_complete {
-            let led = BTreeSet::from_iter(news.ranges.iter().map(|range| range.range));
-            ranges.atlas_mut().doubt(|sighting| sighting.leader == from && !led.contains(&sighting.news.range));
+    /// Takes in a node's report.
+    pub(super) fn hear(&mut self, now: Now, from: NodeId, report: NodeReport, ranges: &mut impl Store) {
+        self.heard.insert(
+            from,
+            Heard { at: now.mono, free_bytes: report.free_bytes, system_index: LogIndex(report.system_index) },
+        );
+        ranges.hear_library(now, from, report.library.unwrap_or_default());
+        if report.is_complete {
+            let led = BTreeSet::from_iter(report.ranges.iter().map(|range| range.range));
+            ranges.reports_mut().doubt(|reported| reported.leader == from && !led.contains(&reported.report.range));
         }
-        for range in news.ranges {
+        for range in report.ranges {
             if !ranges.is_gone(RangeId(range.range)) {
-                ranges.atlas_mut().learn(now.mono, from, range);
+                ranges.reports_mut().learn(now.mono, from, range);
             }
         }
     }
@@ -122,15 +125,16 @@ impl Gossip {
     }
 }
 
-fn system_index(ranges: &impl Store) -> u64 {
-    ranges.status(SYSTEM_RANGE).map_or(0, |system| system.applied.position.index.0)
+fn system_index(ranges: &impl Store) -> LogIndex {
+    ranges.status(SYSTEM_RANGE).map_or(LogIndex::ZERO, |system| system.applied.position.index)
 }
 
-fn send(news: &News, peers: &[NodeId], out: &mut Outbox) {
-    if news.ranges.len() > 1 && news.encoded_len() > MESSAGE_BYTES_MAX {
-        let halves = news.ranges.chunks(news.ranges.len().div_ceil(2));
-        return halves.for_each(|half| send(&News { ranges: half.to_vec(), is_complete: false, ..*news }, peers, out));
+fn send(report: &NodeReport, peers: &[NodeId], out: &mut Outbox) {
+    if report.ranges.len() > 1 && report.encoded_len() > MESSAGE_BYTES_MAX {
+        let halves = report.ranges.chunks(report.ranges.len().div_ceil(2));
+        return halves
+            .for_each(|half| send(&NodeReport { ranges: half.to_vec(), is_complete: false, ..*report }, peers, out));
     }
-    let body = NEWS.encode(news);
-    out.extend(peers.iter().map(|to| Output::Send { to: *to, method: NEWS.number, body: body.clone() }));
+    let body = NODE_REPORT.encode(report);
+    out.extend(peers.iter().map(|to| Output::Send { to: *to, method: NODE_REPORT.number, body: body.clone() }));
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_range::ISOLATION;
 use dstore_rpc::Status;
 use dstore_wire::Now;
@@ -14,7 +14,7 @@ use super::Controller;
 
 use crate::NodeError;
 use crate::cluster::store::Store;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
 use crate::output::{Caller, Outbox, Output};
 
 /// Time for a node's reply. It waits for nothing.
@@ -34,11 +34,11 @@ pub(super) struct Inspection {
     pub(super) began_at: Time,
     pub(super) request: Inspect,
     /// The descriptors when it began. Later ones would name ranges that no reply has yet.
-    pub(super) described: Described,
+    pub(super) descriptors: Descriptors,
     /// The calls in flight, and the node of each.
-    calls: BTreeMap<u64, u64>,
-    pub(super) replies: BTreeMap<u64, Inspected>,
-    pub(super) silent: Vec<u64>,
+    calls: BTreeMap<u64, NodeId>,
+    pub(super) replies: BTreeMap<NodeId, Inspected>,
+    pub(super) silent: Vec<NodeId>,
 }
 
 /// See the [module](self).
@@ -90,17 +90,17 @@ impl Controller {
             id,
             began_at: now.mono,
             request,
-            described: ranges.described().clone(),
-            replies: [(ranges.me().0, own)].into(),
+            descriptors: ranges.descriptors().clone(),
+            replies: [(ranges.me(), own)].into(),
             ..Inspection::default()
         };
         for to in self.registry().peers() {
             if self.level < ISOLATION && !self.registry().all_support(ISOLATION) {
-                round.silent.push(to.0);
+                round.silent.push(to);
                 continue;
             }
             self.inspections.last_call += 1;
-            round.calls.insert(self.inspections.last_call, to.0);
+            round.calls.insert(self.inspections.last_call, to);
             let token = Caller::Inspection(self.inspections.last_call).token();
             out.push_back(Output::Call {
                 to,
@@ -131,10 +131,10 @@ impl Controller {
         let obeys = !request.lost.is_empty() && !request.lost.contains(&ranges.me().0);
         if obeys {
             self.inspections.has_recovered = true;
-            self.membership.declare_lost(now, &request.lost, ranges, out)?;
+            self.membership.declare_lost(now, request.lost.iter().copied().map(NodeId), ranges, out)?;
         }
         Ok(Inspected {
-            contacts: self.health.contacts(now.mono, CONTACT_AGE_MAX),
+            contacts: self.health.contacts(now.mono, CONTACT_AGE_MAX).iter().map(|node| node.0).collect(),
             ..ranges.inspect(now, request, obeys)?
         })
     }

@@ -4,7 +4,7 @@
 //!  (no member) ──has a record──> learner ──has caught up, room among the voters──> voter ──marked as removed──> (no member)
 //! ```
 //!
-//! That is the way of a range that every node holds. Any other follows its assignment, and adds only nodes that have told of a vacancy.
+//! That is the way of a range that every node holds. Any other follows its assignment, and adds only nodes that have told of a replica reservation.
 //!
 //! A leader that is being removed transfers its leadership first. If a learner can replace a leaving voter, both change
 //! in one joint configuration change, so the number of voters never drops.
@@ -39,8 +39,8 @@ pub(super) enum Goal {
     Unchanged,
     /// All. The `voters` are preferred, if any are named.
     Everywhere { voters: Vec<NodeId> },
-    /// These. The `vacant` ones can be added.
-    Assigned { voters: Vec<NodeId>, learners: Vec<NodeId>, vacant: Vec<NodeId> },
+    /// These. The `reserved` ones can be added.
+    Assigned { voters: Vec<NodeId>, learners: Vec<NodeId>, reserved: Vec<NodeId> },
 }
 
 /// Where a range's members should be.
@@ -52,7 +52,7 @@ pub(super) struct Target {
     /// The nodes with a record in the system range.
     pub(super) nodes: Vec<NodeId>,
     /// Nodes that were removed, by those records or by the range's own.
-    pub(super) removed: BTreeSet<u64>,
+    pub(super) removed: BTreeSet<NodeId>,
     /// Removed nodes that must stay for now.
     pub(super) kept: Vec<NodeId>,
     /// Whether a removed leader hands over although it must stay.
@@ -83,7 +83,7 @@ impl MemberChanges<'_> {
                 step => step,
             },
             (_, Some(to)) => Step::HandOver(to),
-            (Goal::Assigned { voters, learners, vacant }, None) => self.step_to_assigned(voters, learners, vacant),
+            (Goal::Assigned { voters, learners, reserved }, None) => self.step_to_assigned(voters, learners, reserved),
             (Goal::Unchanged, None) => Step::Nothing,
         }
     }
@@ -95,7 +95,7 @@ impl MemberChanges<'_> {
             && !voters.iter().any(|node| self.is_removed(*node))
     }
 
-    fn step_to_assigned(&self, voters: &[NodeId], learners: &[NodeId], vacant: &[NodeId]) -> Step {
+    fn step_to_assigned(&self, voters: &[NodeId], learners: &[NodeId], reserved: &[NodeId]) -> Step {
         let configuration = &self.status.configuration;
         let is_assigned = |node: &NodeId| voters.contains(node) || learners.contains(node);
         // A far copy stays until the one that replaces it has the data.
@@ -103,7 +103,7 @@ impl MemberChanges<'_> {
             learners.iter().any(|node| !self.is_removed(*node) && !self.ready_learners().any(|ready| ready == *node));
         let is_needed = |node: &NodeId| lacks_copy && self.target.far.contains(node) && self.answers(*node);
         let old = configuration.learners().iter().filter(|node| !is_assigned(node) && !is_needed(node));
-        let new = vacant
+        let new = reserved
             .iter()
             .filter(|node| is_assigned(node) && !self.is_removed(**node) && !configuration.is_member(**node));
         let changes = Vec::from_iter(old.copied().map(Change::Remove).chain(new.copied().map(Change::AddLearner)));
@@ -228,7 +228,7 @@ impl MemberChanges<'_> {
     }
 
     fn is_removed(&self, node: NodeId) -> bool {
-        self.target.removed.contains(&node.0)
+        self.target.removed.contains(&node)
     }
 
     /// Whether a node must be removed now.
@@ -251,7 +251,7 @@ mod tests {
 
     /// Asks in a cluster of the nodes 1 to 4, with three voters at most.
     fn plan<T>(status: &Status, removed: &[u64], ask: impl Fn(MemberChanges<'_>) -> T) -> T {
-        let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().collect());
+        let (nodes, removed) = ((1..=4).map(NodeId).collect(), removed.iter().copied().map(NodeId).collect());
         let target = &Target {
             goal: Goal::Everywhere { voters: Vec::new() },
             nodes,
@@ -284,14 +284,14 @@ mod tests {
         assert!(!objects(&enough) && objects(&too_few));
     }
 
-    fn step_to(status: &Status, voters: &[u64], vacant: &[u64]) -> Step {
-        let [voters, vacant] = [voters, vacant].map(|nodes| nodes.iter().copied().map(NodeId).collect());
-        let target = &Target { goal: Goal::Assigned { voters, learners: Vec::new(), vacant }, ..Target::default() };
+    fn step_to(status: &Status, voters: &[u64], reserved: &[u64]) -> Step {
+        let [voters, reserved] = [voters, reserved].map(|nodes| nodes.iter().copied().map(NodeId).collect());
+        let target = &Target { goal: Goal::Assigned { voters, learners: Vec::new(), reserved }, ..Target::default() };
         MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step()
     }
 
     #[test]
-    fn a_move_waits_for_a_vacancy_and_swaps_two_voters_at_once() {
+    fn a_move_waits_for_a_reservation_and_swaps_two_voters_at_once() {
         let (before, learning) = (leader_of(&[1, 2, 3], &[], &[]), leader_of(&[1, 2, 3], &[4], &[]));
         assert_eq!(step_to(&before, &[1, 2, 4], &[5]), Step::Nothing);
         assert_eq!(step_to(&before, &[1, 2, 4], &[4]), Step::Change(vec![AddLearner(NodeId(4))]));
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn a_far_copy_goes_only_when_its_replacement_has_the_data() {
-        let goal = Goal::Assigned { voters: vec![NodeId(1)], learners: vec![NodeId(3)], vacant: Vec::new() };
+        let goal = Goal::Assigned { voters: vec![NodeId(1)], learners: vec![NodeId(3)], reserved: Vec::new() };
         let target = &Target { goal, far: vec![NodeId(2), NodeId(3)], ..Target::default() };
         let step =
             |status: &Status| MemberChanges { now: NOW, status, target, caught_up_at: status.commit }.next_step();

@@ -18,10 +18,10 @@ pub(crate) mod operations;
 mod orphans;
 mod placement;
 pub(crate) mod plans;
+mod rebalancer;
 mod recovery;
 pub(crate) mod rollback;
 pub(crate) mod snapshots;
-mod steering;
 pub(crate) mod store;
 #[cfg(test)]
 mod testing;
@@ -37,7 +37,7 @@ use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
 use dstore_wire::messages::Descriptor;
-use dstore_wire::placement::{News, VACANCY, Vacancy};
+use dstore_wire::placement::{NodeReport, RESERVE_REPLICA, ReplicaReservation};
 
 use self::database_reports::DatabaseReports;
 use self::event_log::EventLog;
@@ -49,10 +49,10 @@ use self::membership::{Membership, Registry};
 use self::operations::OperationTimers;
 use self::orphans::UnknownCoordinators;
 use self::placement::Placement;
+use self::rebalancer::Rebalancer;
 use self::recovery::OnlineRecovery;
 use self::rollback::RollbackGuard;
 use self::snapshots::SnapshotQueue;
-use self::steering::Steering;
 use self::traffic::TrafficReports;
 use crate::NodeError;
 use crate::cluster::store::Store;
@@ -76,14 +76,14 @@ pub(crate) struct Controller {
     recovery: OnlineRecovery,
     timers: OperationTimers,
     unknown_coordinators: UnknownCoordinators,
-    steering: Steering,
+    rebalancer: Rebalancer,
     placement: Placement,
     invitations: Invitations,
     event_log: EventLog,
     /// The feature [level](mod@level) that every node supports.
     level: u32,
     /// The peers that this node has a connection to.
-    connected: BTreeSet<u64>,
+    connected: BTreeSet<NodeId>,
     /// The nodes that start a new cluster's first elections; empty if this node joined later.
     founders: Vec<NodeId>,
     /// The last entry of the system range that the parts have read.
@@ -117,13 +117,13 @@ impl Controller {
         &self.founders
     }
 
-    pub(crate) fn is_connected(&self, node: u64) -> bool {
+    pub(crate) fn is_connected(&self, node: NodeId) -> bool {
         self.connected.contains(&node)
     }
 
     /// A connection that this node dialed to a peer is up.
     pub(crate) fn handle_link_up(&mut self, now: Now, peer: NodeId, ranges: &mut impl Store, out: &mut Outbox) {
-        self.connected.insert(peer.0);
+        self.connected.insert(peer);
         self.gossip.hurry_all();
         // The peer must examine this start before it believes the greeting.
         out.push_back(self.rollback.ask(now.mono, peer, ranges));
@@ -140,8 +140,8 @@ impl Controller {
     }
 
     pub(crate) fn handle_link_down(&mut self, now: Now, peer: NodeId, ranges: &mut impl Store) {
-        self.connected.remove(&peer.0);
-        ranges.atlas_mut().doubt(|sighting| sighting.leader == peer);
+        self.connected.remove(&peer);
+        ranges.reports_mut().doubt(|reported| reported.leader == peer);
         ranges.send_all(now, &RangeCommand::PeerLost(peer));
     }
 
@@ -166,7 +166,7 @@ impl Controller {
                 self.gossip.hurry(range);
                 self.placement.hurry(now.mono);
                 if range == SYSTEM_RANGE {
-                    self.steering.begin(now.mono, ranges.limits().election_timeout);
+                    self.rebalancer.begin(now.mono, ranges.limits().election_timeout);
                     bootstrap(now, self.membership.pass(), ranges)?;
                 } else {
                     ranges.send(now, range, RangeCommand::FollowLevel(self.level));
@@ -201,7 +201,7 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         self.health.check(now, self.rollback.is_on_probation(), self.membership.registry(), ranges, out);
-        self.steer(now, ranges, out);
+        self.rebalance(now, ranges, out);
         if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
@@ -212,9 +212,14 @@ impl Controller {
         Ok(())
     }
 
-    /// Sends the news of the ranges that are led here, if any is due.
+    /// Sends the reports on the ranges that are led here, if any is due.
     #[inline]
-    pub(crate) fn tell_news(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
+    pub(crate) fn send_reports(
+        &mut self,
+        now: Now,
+        ranges: &mut impl Store,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
         if !self.gossip.is_due(now.mono) || !(ranges.key_space().has_split() || self.is_placing(ranges)) {
             return Ok(());
         }
@@ -223,21 +228,21 @@ impl Controller {
         self.gossip.tell(now, &self.membership.registry().peers(), room, ranges, out)
     }
 
-    pub(crate) fn handle_news(
+    pub(crate) fn handle_node_report(
         &mut self,
         now: Now,
         from: NodeId,
-        news: News,
+        report: NodeReport,
         ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        let told = news.ranges.iter().map(|range| RangeId(range.range)).collect();
-        self.gossip.hear(now, from, news, ranges);
-        self.follow_news(now, told, ranges, out)
+        let told = report.ranges.iter().map(|range| RangeId(range.range)).collect();
+        self.gossip.hear(now, from, report, ranges);
+        self.reconcile_replicas(now, told, ranges, out)
     }
 
     /// Drops those of these ranges that have moved away, and offers room for those that are to come.
-    fn follow_news(
+    fn reconcile_replicas(
         &self,
         now: Now,
         ids: Vec<RangeId>,
@@ -245,18 +250,28 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         for id in ids {
-            if let Some((to, vacancy)) =
+            if let Some((to, reservation)) =
                 ranges.reconcile(now, id)?.filter(|_| self.health.disks().space() == Space::Ample)
             {
-                out.push_back(Output::Send { to, method: VACANCY.number, body: VACANCY.encode(&vacancy) });
+                out.push_back(Output::Send {
+                    to,
+                    method: RESERVE_REPLICA.number,
+                    body: RESERVE_REPLICA.encode(&reservation),
+                });
             }
         }
         Ok(())
     }
 
-    pub(crate) fn handle_vacancy(&mut self, now: Now, from: NodeId, vacancy: Vacancy, ranges: &impl Store) {
-        if ranges.status(RangeId(vacancy.range)).is_some_and(|replica| replica.leads) {
-            self.placement.note_vacancy(now.mono, from, vacancy);
+    pub(crate) fn handle_reservation(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        reservation: ReplicaReservation,
+        ranges: &impl Store,
+    ) {
+        if ranges.status(RangeId(reservation.range)).is_some_and(|replica| replica.leads) {
+            self.placement.note_reservation(now.mono, from, reservation);
         }
     }
 
@@ -268,7 +283,7 @@ impl Controller {
         self.membership.store_lost(now, ranges)?;
         self.membership.announce(now, ranges, out)?;
         self.invitations.expire(now, ranges);
-        if self.registry().is_removed(ranges.me().0) {
+        if self.registry().is_removed(ranges.me()) {
             plans::hand_over_sealed(now, ranges);
         }
         self.membership.probe_peers(now, ranges, out);
@@ -291,13 +306,13 @@ impl Controller {
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
         self.placement.hurry(now.mono);
-        self.follow_news(now, ranges.described().ranges.keys().copied().collect(), ranges, out)
+        self.reconcile_replicas(now, ranges.descriptors().ranges.keys().copied().collect(), ranges, out)
     }
 
     /// Takes the steps of splits and merges that are due at this node.
     #[inline]
     pub(crate) fn follow_plan(&mut self, now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
-        for plan in Vec::from_iter(ranges.described().open_plans().cloned()) {
+        for plan in Vec::from_iter(ranges.descriptors().open_plans().cloned()) {
             if plans::advance(now, &plan, ranges)? {
                 self.learn(now, &plan, ranges);
             }
@@ -340,7 +355,7 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut impl Store) -> Result<(), NodeE
     }
     let allows_sharding = ranges.limits().allows_sharding || descriptors.len() > 1;
     let consent = allows_sharding.then(|| plans::consent(ranges.ids()));
-    let policy = allows_sharding.then(|| metadata::put(system::policy_key(), &steering::policy(ranges)));
+    let policy = allows_sharding.then(|| metadata::put(system::policy_key(), &rebalancer::policy(ranges)));
     let Some(system) = ranges.status(SYSTEM_RANGE).filter(|it| it.serving.is_some()) else { return Ok(()) };
     let members = system.members.members();
     if ranges.read_system(&system::descriptor_key(USER_RANGE))?.is_none() {

@@ -1,5 +1,6 @@
 //! An operator's word on placement, at the leader of the system range: the policy, moves by hand, and the moves before a merge.
 
+use dstore_raft::NodeId;
 use dstore_range::{HOMES, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
@@ -8,7 +9,7 @@ use dstore_wire::messages::Administered;
 use dstore_wire::placement::{Assignment, Move, Policy, PolicyChange, Reason};
 
 use super::admin::{Answer, Failure, done, pending, refuse, require_served};
-use super::steering::{assign, is_settled, policy};
+use super::rebalancer::{assign, is_settled, policy};
 use super::{Controller, SILENT_AFTER, plans};
 use crate::cluster::store::Store;
 use crate::metadata;
@@ -20,7 +21,7 @@ impl Controller {
             return Ok(pending(""));
         }
         let new = change.clone().applied_to(policy(ranges));
-        if ranges.described().policy.as_ref() == Some(&new) {
+        if ranges.descriptors().policy.as_ref() == Some(&new) {
             let places = Vec::from_iter(self.registry().members().map(|record| &record.place[..]));
             let text = format!("the policy is in force{}", notes(&new, &places));
             return Ok(Administered { policy: Some(new), ..done(text) });
@@ -52,32 +53,34 @@ impl Controller {
         if !self.may_place(ranges)? {
             return Ok(pending(""));
         }
-        let (range, find) = (RangeId(wanted.range), |names| self.registry().find(0, names).map_err(Failure::Refused));
+        let (range, find) =
+            (RangeId(wanted.range), |names| self.registry().find(NodeId(0), names).map_err(Failure::Refused));
         let (from, to) = (find(&wanted.from)?, find(&wanted.to)?);
         if ranges.is_everywhere(range) {
             return refuse(format!("every node holds range {range}"));
-        } else if !ranges.described().ranges.contains_key(&range) {
+        } else if !ranges.descriptors().ranges.contains_key(&range) {
             return refuse(format!("there is no range {range}; see `dstore cluster ranges`"));
         }
         self.timers.check_move(range, ranges)?;
-        let Some((assignment, sighting)) = ranges.described().assignment(range).zip(ranges.atlas().get(range)) else {
+        let Some((assignment, reported)) = ranges.descriptors().assignment(range).zip(ranges.reports().get(range))
+        else {
             return Ok(pending(format!("range {range} has no leader yet")));
         };
-        let (bytes_left, mut assignment) = (sighting.news.bytes, assignment.clone());
+        let (bytes_left, mut assignment) = (reported.report.bytes, assignment.clone());
         match (assignment.has(from), assignment.has(to)) {
-            (false, true) if sighting.news.fulfils(&assignment) => {
+            (false, true) if reported.report.fulfils(&assignment) => {
                 return Ok(done(format!("range {range} is on node {to:016x}, and not on node {from:016x}")));
             }
             (false, false) => return refuse(format!("node {from:016x} has no replica of range {range}")),
             (true, true) => return refuse(format!("node {to:016x} has a replica of range {range} already")),
-            (true, false) if !ranges.described().is_reshaping(range) => {
+            (true, false) if !ranges.descriptors().is_reshaping(range) => {
                 self.check_target(now, to, bytes_left)?;
                 let is_far = self.registry().get(to).is_some_and(|record| policy(ranges).is_far(&record.place));
-                if is_far != assignment.learners.contains(&from) {
+                if is_far != assignment.learners.contains(&from.0) {
                     return refuse("a copy cannot move into or out of far_place");
                 }
                 for nodes in [&mut assignment.voters, &mut assignment.learners] {
-                    nodes.iter_mut().filter(|node| **node == from).for_each(|node| *node = to);
+                    nodes.iter_mut().filter(|node| **node == from.0).for_each(|node| *node = to.0);
                     nodes.sort_unstable();
                 }
                 assign(
@@ -100,14 +103,14 @@ impl Controller {
         [left, right]: [RangeId; 2],
         ranges: &mut impl Store,
     ) -> Result<Option<Administered>, Failure> {
-        let news = |range| ranges.atlas().get(range).map(|sighting| &sighting.news);
+        let report = |range| ranges.reports().get(range).map(|reported| &reported.report);
         let (Some(wanted), Some(at_left), Some(at_right)) =
-            (ranges.described().assignment(left), news(left), news(right))
+            (ranges.descriptors().assignment(left), report(left), report(right))
         else {
             return Ok(None);
         };
         let is_assigned = ranges
-            .described()
+            .descriptors()
             .assignment(right)
             .is_some_and(|it| (&it.voters, &it.learners) == (&wanted.voters, &wanted.learners));
         if at_left.fulfils(wanted) && at_right.fulfils(wanted) {
@@ -116,7 +119,7 @@ impl Controller {
         [left, right].into_iter().try_for_each(|range| self.timers.check_move(range, ranges))?;
         let bytes_left = at_right.bytes;
         for node in wanted.voters.iter().chain(&wanted.learners) {
-            self.check_target(now, *node, if at_right.has(*node) { 0 } else { bytes_left })?;
+            self.check_target(now, NodeId(*node), if at_right.has(NodeId(*node)) { 0 } else { bytes_left })?;
         }
         if !is_assigned && is_settled(ranges) {
             let wanted = Assignment { reason: Reason::Merge.into(), since_ms: now.wall_ms(), ..wanted.clone() };
@@ -126,15 +129,15 @@ impl Controller {
     }
 
     /// Refuses the removal of a node that holds a range without a majority.
-    pub(super) fn check_removal(&self, now: Now, node: u64, ranges: &impl Store) -> Result<(), Failure> {
+    pub(super) fn check_removal(&self, now: Now, node: NodeId, ranges: &impl Store) -> Result<(), Failure> {
         let answers = |voter: &&u64| self.gossip.last_heard(now.mono, dstore_raft::NodeId(**voter)).0 < SILENT_AFTER;
         let lacks_majority = |id: &&RangeId| {
-            // A range that has had no leader since this node's start has no news.
-            let told = ranges.atlas().get(**id).map(|it| (&it.news.voters, it.news.has(node)));
-            let known = told.or_else(|| ranges.described().assignment(**id).map(|it| (&it.voters, it.has(node))));
+            // A range that has had no leader since this node's start has no report.
+            let told = ranges.reports().get(**id).map(|it| (&it.report.voters, it.report.has(node)));
+            let known = told.or_else(|| ranges.descriptors().assignment(**id).map(|it| (&it.voters, it.has(node))));
             known.is_some_and(|(voters, is_held)| is_held && 2 * voters.iter().filter(answers).count() <= voters.len())
         };
-        match ranges.described().ranges.keys().filter(|id| !ranges.is_everywhere(**id)).find(lacks_majority) {
+        match ranges.descriptors().ranges.keys().filter(|id| !ranges.is_everywhere(**id)).find(lacks_majority) {
             Some(range) => refuse(format!(
                 "range {range} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force"
             )),
@@ -145,7 +148,7 @@ impl Controller {
     /// Whether a request about placement can be decided now.
     fn may_place(&self, ranges: &mut impl Store) -> Result<bool, Failure> {
         require_served(SYSTEM_RANGE, ranges)?;
-        match ranges.described().plan {
+        match ranges.descriptors().plan {
             _ if !is_settled(ranges) => Ok(false),
             None => refuse(plans::NEEDS_CONSENT),
             Some(_) if !self.is_placing(ranges) => refuse("not all nodes run a version that can move ranges"),
@@ -154,7 +157,7 @@ impl Controller {
     }
 
     /// Refuses a node that cannot take a replica of this size.
-    fn check_target(&self, now: Now, node: u64, bytes: u64) -> Result<(), Failure> {
+    fn check_target(&self, now: Now, node: NodeId, bytes: u64) -> Result<(), Failure> {
         let why = match self.registry().get(node).map(|record| self.node_state(now.mono, record)) {
             None => "is not in this cluster",
             Some(state) if state.is_leaving => "was removed",

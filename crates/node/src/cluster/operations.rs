@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use dstore_raft::NodeId;
 use dstore_range::{ISOLATION, LIBRARY_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::system;
@@ -15,12 +16,12 @@ use dstore_wire::plan::{Plan, ReshapeKind};
 use super::Controller;
 use super::admin::{Answer, Failure, done, pending, refuse, require_served};
 
-use super::steering::{assign, is_settled, policy};
-use crate::atlas::Sighting;
+use super::rebalancer::{assign, is_settled, policy};
 use crate::cluster::store::Store;
-use crate::directory::cut;
+use crate::descriptors::cut;
 use crate::metadata;
 use crate::output::Outbox;
+use crate::range_reports::ReportedRange;
 
 /// An operator's list has so many parts in doubt.
 pub(crate) const PARTS_MAX: usize = 64;
@@ -71,7 +72,7 @@ impl Controller {
     /// Runs once a second. The leader of the system range cancels one operation that has passed its deadline.
     pub(super) fn enforce_deadlines(&mut self, now: Now, ranges: &mut impl Store) {
         let timers = &mut self.timers;
-        timers.plans = ranges.described().open_plans().map(|plan| (plan.number, timers.age_s(plan) + 1)).collect();
+        timers.plans = ranges.descriptors().open_plans().map(|plan| (plan.number, timers.age_s(plan) + 1)).collect();
         for cancelled in [&mut timers.cancelled_moves, &mut timers.cancelled_plans] {
             cancelled.retain(|_, age_s| {
                 *age_s += 1;
@@ -82,17 +83,17 @@ impl Controller {
             return;
         }
         let is_overdue = |plan: &&Plan| {
-            let bytes = ranges.atlas().get(RangeId(plan.left)).map_or(0, |sighting| sighting.news.bytes);
+            let bytes = ranges.reports().get(RangeId(plan.left)).map_or(0, |reported| reported.report.bytes);
             let is_late = self.timers.age_s(plan) >= PLAN_S_MAX + bytes / PLAN_BYTES_PER_SECOND;
             let is_long_stalled = stalled_range(plan, ranges).is_some_and(|range| ranges.is_long_stalled(range));
             (is_late || is_long_stalled) && !plan.is_cancelled && self.check_cancellable(plan).is_ok()
         };
-        let overdue = ranges.described().open_plans().find(is_overdue).cloned();
+        let overdue = ranges.descriptors().open_plans().find(is_overdue).cloned();
         if let Some(plan) = overdue {
             tracing::warn!("range {}: its {} has passed its deadline, and is cancelled", plan.left, kind_name(&plan));
             self.cancel_plan(now, &plan, ranges);
         } else if let Some(range) =
-            ranges.described().ranges.keys().copied().find(|id| is_move_overdue(now, *id, ranges))
+            ranges.descriptors().ranges.keys().copied().find(|id| is_move_overdue(now, *id, ranges))
             && self.cancel_move(now, range, ranges).is_ok()
         {
             tracing::warn!("range {range}: its move has passed its deadline, and is cancelled");
@@ -106,7 +107,7 @@ impl Controller {
         if !is_settled(ranges) {
             return Ok(pending(""));
         }
-        let plan = ranges.described().plan_of(range).cloned();
+        let plan = ranges.descriptors().plan_of(range).cloned();
         // The way back of a cancelled move is no new move.
         let was_cancelled = self.timers.cancelled_moves.contains_key(&range);
         let moves = move_of(range, ranges).is_some_and(|(to, _)| !was_cancelled || to.reason() != Reason::Operator);
@@ -138,7 +139,7 @@ impl Controller {
     }
 
     fn cancel_plan(&mut self, now: Now, plan: &Plan, ranges: &mut impl Store) {
-        let Some(mut latest) = ranges.described().plan.clone().filter(|_| ranges.serves(SYSTEM_RANGE)) else {
+        let Some(mut latest) = ranges.descriptors().plan.clone().filter(|_| ranges.serves(SYSTEM_RANGE)) else {
             return;
         };
         latest.cancel(plan.number);
@@ -149,18 +150,20 @@ impl Controller {
 
     /// Assigns a range to the nodes that have it now.
     fn cancel_move(&mut self, now: Now, range: RangeId, ranges: &mut impl Store) -> Result<(), Failure> {
-        let Some((assignment, Sighting { news, .. })) = move_of(range, ranges) else {
+        let Some((assignment, ReportedRange { report, .. })) = move_of(range, ranges) else {
             return refuse(format!("range {range} does not split, merge or move; see `dstore cluster operations`"));
         };
-        if let Some(node) = news.voters.iter().chain(&news.learners).find(|node| self.registry().is_removed(**node)) {
+        if let Some(node) =
+            report.voters.iter().chain(&report.learners).find(|node| self.registry().is_removed(NodeId(**node)))
+        {
             return refuse(format!("range {range} must leave node {node:016x}, whose removal cannot be taken back"));
         }
-        let mut learners = Vec::from_iter(news.learners.iter().copied().filter(|it| !assignment.voters.contains(it)));
+        let mut learners = Vec::from_iter(report.learners.iter().copied().filter(|it| !assignment.voters.contains(it)));
         // Of two far copies, the source stays.
         learners.sort_by_key(|node| assignment.learners.contains(node));
         learners.truncate(assignment.learners.len());
         learners.sort_unstable();
-        let (voters, reason) = (news.voters.clone(), Reason::Operator.into());
+        let (voters, reason) = (report.voters.clone(), Reason::Operator.into());
         assign(now, range, Assignment { voters, learners, reason, since_ms: now.wall_ms() }, ranges);
         self.timers.cancelled_moves.insert(range, 0);
         self.timers.cancelled_plans.remove(&range);
@@ -187,14 +190,18 @@ impl Controller {
         let mut in_doubt = Vec::from_iter(round.replies.into_values().flat_map(|reply| reply.in_doubt));
         in_doubt.sort_by_key(|part| Reverse(part.age_s));
         in_doubt.truncate(PARTS_MAX);
-        let all =
-            Operations { operations: self.operations(now, ranges), in_doubt, in_doubt_count, silent: round.silent };
+        let all = Operations {
+            operations: self.operations(now, ranges),
+            in_doubt,
+            in_doubt_count,
+            silent: round.silent.iter().map(|node| node.0).collect(),
+        };
         Ok(Administered { operations: Some(all), ..done("") })
     }
 
     fn operations(&self, now: Now, ranges: &impl Store) -> Vec<Operation> {
-        let (described, age_s) = (ranges.described(), |since_ms| now.wall_ms().saturating_sub(since_ms) / 1000);
-        let mut all = Vec::from_iter(described.open_plans().map(|plan| Operation {
+        let (descriptors, age_s) = (ranges.descriptors(), |since_ms| now.wall_ms().saturating_sub(since_ms) / 1000);
+        let mut all = Vec::from_iter(descriptors.open_plans().map(|plan| Operation {
             kind: kind_name(plan).to_owned(),
             ranges: [plan.left].into_iter().chain((plan.kind() == ReshapeKind::Merge).then_some(plan.right)).collect(),
             key: cut(&plan.cut),
@@ -203,7 +210,7 @@ impl Controller {
             is_cancelled: plan.is_cancelled,
             waits_for: stalled_range(plan, ranges).map(|range| range.0),
         }));
-        for &range in described.ranges.keys() {
+        for &range in descriptors.ranges.keys() {
             all.extend(move_of(range, ranges).map(|(assignment, _)| Operation {
                 kind: "move".to_owned(),
                 ranges: vec![range.0],
@@ -213,13 +220,15 @@ impl Controller {
                 ..Operation::default()
             }));
         }
-        for record in self.registry().all().filter(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, it.node)) {
+        for record in
+            self.registry().all().filter(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, NodeId(it.node)))
+        {
             all.push(Operation {
                 kind: "removal".to_owned(),
-                ranges: held_by(record.node, ranges).map(|range| range.0).collect(),
+                ranges: held_by(record.id(), ranges).map(|range| range.0).collect(),
                 nodes: vec![record.node],
                 age_s: age_s(record.removed_at_ms),
-                waits_for: obstacle_to_removal(record.node, ranges).map(|range| range.0),
+                waits_for: obstacle_to_removal(record.id(), ranges).map(|range| range.0),
                 ..Operation::default()
             });
         }
@@ -233,13 +242,13 @@ pub(super) fn stalled_range(plan: &Plan, ranges: &impl Store) -> Option<RangeId>
 }
 
 /// The user ranges that a node may still be a member of.
-pub(super) fn held_by(node: u64, ranges: &impl Store) -> impl Iterator<Item = RangeId> {
-    let all = ranges.described().ranges.keys().copied();
+pub(super) fn held_by(node: NodeId, ranges: &impl Store) -> impl Iterator<Item = RangeId> {
+    let all = ranges.descriptors().ranges.keys().copied();
     all.filter(move |range| !ranges.is_everywhere(*range) && !ranges.is_placed_without(*range, node))
 }
 
 /// A stalled range that a removed node has to leave.
-pub(super) fn obstacle_to_removal(node: u64, ranges: &impl Store) -> Option<RangeId> {
+pub(super) fn obstacle_to_removal(node: NodeId, ranges: &impl Store) -> Option<RangeId> {
     ranges.known().find(|range| ranges.is_stalled(*range) && !ranges.is_placed_without(*range, node))
 }
 
@@ -248,21 +257,21 @@ fn kind_name(plan: &Plan) -> &'static str {
 }
 
 /// Where a range should be and where it is, if these differ.
-fn move_of(range: RangeId, ranges: &impl Store) -> Option<(&Assignment, &Sighting)> {
-    let both = ranges.described().assignment(range).zip(ranges.atlas().get(range));
-    both.filter(|(assignment, sighting)| !ranges.is_everywhere(range) && !sighting.news.fulfils(assignment))
+fn move_of(range: RangeId, ranges: &impl Store) -> Option<(&Assignment, &ReportedRange)> {
+    let both = ranges.descriptors().assignment(range).zip(ranges.reports().get(range));
+    both.filter(|(assignment, reported)| !ranges.is_everywhere(range) && !reported.report.fulfils(assignment))
 }
 
 /// Whether a move by hand, or for a merge, has passed its deadline. The planner withdraws its other moves itself.
 fn is_move_overdue(now: Now, range: RangeId, ranges: &impl Store) -> bool {
-    move_of(range, ranges).is_some_and(|(assignment, sighting)| {
-        let led_ms = now.mono.since(sighting.led_since).as_millis() as u64;
+    move_of(range, ranges).is_some_and(|(assignment, reported)| {
+        let led_ms = now.mono.since(reported.led_since).as_millis() as u64;
         let age_ms = now.wall_ms().abs_diff(assignment.since_ms).min(led_ms);
         // Just before the planner would withdraw it: the waiting command would then begin it again.
         let is_late =
-            || age_ms + REMEMBERED_S * 1000 >= dstore_placement::move_ms_max(&policy(ranges), sighting.news.bytes);
+            || age_ms + REMEMBERED_S * 1000 >= dstore_placement::move_ms_max(&policy(ranges), reported.report.bytes);
         matches!(assignment.reason(), Reason::Operator | Reason::Merge)
-            && assignment.voters != sighting.news.voters
+            && assignment.voters != reported.report.voters
             && (ranges.is_long_stalled(range) || is_late())
     })
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dstore_raft::NodeId;
 use dstore_range::SYSTEM_RANGE;
 use dstore_transaction::messages::{Id, Party};
 use dstore_wire::Now;
@@ -17,7 +18,7 @@ const UNKNOWN_S_MIN: u8 = 4;
 /// The coordinators that have no node record, each with the seconds for which that has been certain. An offline recovery keeps transactions
 /// of the old cluster, but none of its nodes.
 #[derive(Debug, Default)]
-pub(super) struct UnknownCoordinators(BTreeMap<u64, u8>);
+pub(super) struct UnknownCoordinators(BTreeMap<NodeId, u8>);
 
 impl Controller {
     /// Whether a transaction's coordinator has restarted, has left its ranges for good, or belonged to an earlier cluster.
@@ -28,15 +29,15 @@ impl Controller {
         ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<bool, NodeError> {
-        let Some(record) = self.membership.registry().get(id.node.0) else {
-            let unknown_s = *self.unknown_coordinators.0.entry(id.node.0).or_default();
-            return Ok(unknown_s >= UNKNOWN_S_MIN && !ranges.has_member(SYSTEM_RANGE, id.node.0));
+        let Some(record) = self.membership.registry().get(id.node) else {
+            let unknown_s = *self.unknown_coordinators.0.entry(id.node).or_default();
+            return Ok(unknown_s >= UNKNOWN_S_MIN && !ranges.has_member(SYSTEM_RANGE, id.node));
         };
         if record.incarnation > id.incarnation.0 || !record.is_removed() {
             return Ok(record.incarnation > id.incarnation.0);
         }
         let parts = parties.iter().map(|party| party.range).filter(|range| !ranges.is_gone(*range));
-        Ok(self.membership.ranges_to_leave(id.node.0, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
+        Ok(self.membership.ranges_to_leave(id.node, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
     }
 
     /// Runs once a second.

@@ -12,14 +12,14 @@ use dstore_range::{RangeCommand, ReplicaStatus, SYSTEM_RANGE};
 use dstore_storage::layout::local;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
 use dstore_wire::messages::NodeRecord;
-use dstore_wire::placement::Vacancy;
+use dstore_wire::placement::ReplicaReservation;
 use dstore_wire::plan::ReshapeKind;
 use dstore_wire::{Now, planted};
 
 use super::member_changes::{Goal, MemberChanges, Step, Target};
 use super::membership::Membership;
 use super::operations::stalled_range;
-use super::steering::core_voters;
+use super::rebalancer::core_voters;
 use crate::cluster::store::Store;
 use crate::output::Outbox;
 use crate::{NodeError, metadata, single_range};
@@ -46,9 +46,9 @@ pub(super) struct Placement {
 struct Led {
     /// Its commit index in the last round.
     commit: LogIndex,
-    /// The entry of its last change of members. An older vacancy may have been filled and left since.
+    /// The entry of its last change of members. An older replica reservation may have been filled and left since.
     changed_at: EntryId,
-    vacancies: BTreeMap<NodeId, Vacancy>,
+    reservations: BTreeMap<NodeId, ReplicaReservation>,
 }
 
 impl Placement {
@@ -57,38 +57,38 @@ impl Placement {
         self.next_round = self.next_round.min(now + ROUND_INTERVAL_BUSY / 2);
     }
 
-    pub(super) fn note_vacancy(&mut self, now: Time, from: NodeId, vacancy: Vacancy) {
-        self.led.entry(RangeId(vacancy.range)).or_default().vacancies.insert(from, vacancy);
+    pub(super) fn note_reservation(&mut self, now: Time, from: NodeId, reservation: ReplicaReservation) {
+        self.led.entry(RangeId(reservation.range)).or_default().reservations.insert(from, reservation);
         self.hurry(now);
     }
 
     /// Which nodes a range should have now.
     fn goal(&self, replica: &ReplicaStatus<'_>, ranges: &impl Store) -> Goal {
-        let (id, described) = (replica.id, ranges.described());
+        let (id, descriptors) = (replica.id, ranges.descriptors());
         let ids = |nodes: &[u64]| Vec::from_iter(nodes.iter().copied().map(NodeId));
         // This node's copy of the system range may not show the plan yet.
         let is_at_rest =
-            replica.shape.is_none_or(|shape| shape.phase.is_none() && shape.generation < described.horizon());
-        let may_change = self.is_informed && is_at_rest && !described.is_reshaping(id);
+            replica.shape.is_none_or(|shape| shape.phase.is_none() && shape.generation < descriptors.horizon());
+        let may_change = self.is_informed && is_at_rest && !descriptors.is_reshaping(id);
         if !single_range::follows_assignment(id, replica.shape) {
-            // The planner does not see the system range. That follows the library, whose news names extra voters during a change.
-            let told = ranges.atlas().get(described.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
+            // The planner does not see the system range. That follows the library, whose report names extra voters during a change.
+            let told = ranges.reports().get(descriptors.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
             let is_settled = |voters: &Vec<NodeId>| {
                 ranges.library_status().is_some_and(|library| library.members.voters() == voters)
             };
-            let followed = || told.map(|it| ids(&it.news.voters)).filter(is_settled);
-            let voters = described.assignment(described.core()).map(|it| ids(&it.voters)).or_else(followed);
+            let followed = || told.map(|it| ids(&it.report.voters)).filter(is_settled);
+            let voters = descriptors.assignment(descriptors.core()).map(|it| ids(&it.voters)).or_else(followed);
             return Goal::Everywhere { voters: voters.filter(|_| may_change).unwrap_or_default() };
         }
-        let Some(assignment) = described.assignment(id).filter(|_| may_change) else { return Goal::Unchanged };
+        let Some(assignment) = descriptors.assignment(id).filter(|_| may_change) else { return Goal::Unchanged };
         let term = replica.applied.position.term.0;
-        let vacancies = self.led.get(&id).into_iter().flat_map(|led| {
-            led.vacancies.iter().filter(move |(_, it)| {
+        let reservations = self.led.get(&id).into_iter().flat_map(|led| {
+            led.reservations.iter().filter(move |(_, it)| {
                 it.term == term && EntryId::new(Term(it.term), LogIndex(it.index)) >= led.changed_at
             })
         });
-        let vacant = vacancies.map(|(node, _)| *node).collect();
-        Goal::Assigned { voters: ids(&assignment.voters), learners: ids(&assignment.learners), vacant }
+        let reserved = reservations.map(|(node, _)| *node).collect();
+        Goal::Assigned { voters: ids(&assignment.voters), learners: ids(&assignment.learners), reserved }
     }
 
     /// Begins a round, if one is due and this node serves a range. Returns the node records.
@@ -135,32 +135,32 @@ impl Placement {
     ) -> Result<(), NodeError> {
         let Some(goal) = ranges.status(range).map(|replica| self.goal(&replica, ranges)) else { return Ok(()) };
         let is_far =
-            |record: &&NodeRecord| ranges.described().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
+            |record: &&NodeRecord| ranges.descriptors().policy.as_ref().is_some_and(|it| it.is_far(&record.place));
         let mut target = Target {
             goal,
-            far: records.iter().filter(is_far).map(|record| NodeId(record.node)).collect(),
-            nodes: records.iter().map(|record| NodeId(record.node)).collect(),
+            far: records.iter().filter(is_far).map(|record| record.id()).collect(),
+            nodes: records.iter().map(|record| record.id()).collect(),
             removed: record_removals(now, range, records, ranges)?,
             kept: Vec::new(),
             // A node that has left the ranges of a plan never sees how it ends.
-            needs_other_leader: ranges.described().open_plans().next().is_some(),
+            needs_other_leader: ranges.descriptors().open_plans().next().is_some(),
             voters_max: core_voters(ranges),
         };
         let removed = records.iter().filter(|record| record.is_removed());
         // Nodes leave the system range last: the leader of a range must be able to read the node records.
-        for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.node)) {
-            let others = awaited_ranges(record.node, ranges).into_iter().filter(|other| *other != SYSTEM_RANGE);
-            if membership.ranges_to_leave(record.node, others, ranges, out)? > 0 || is_needed_by_plan(record, ranges) {
-                target.kept.push(NodeId(record.node));
+        for record in removed.clone().filter(|record| range == SYSTEM_RANGE && ranges.has_member(range, record.id())) {
+            let others = awaited_ranges(record.id(), ranges).into_iter().filter(|other| *other != SYSTEM_RANGE);
+            if membership.ranges_to_leave(record.id(), others, ranges, out)? > 0 || is_needed_by_plan(record, ranges) {
+                target.kept.push(record.id());
             }
         }
         // Any member of a sealed range may lead it, and must then see what the left range decides.
         if ranges
-            .described()
+            .descriptors()
             .plan_of(range)
             .is_some_and(|plan| plan.kind() == ReshapeKind::Merge && plan.left == range.0)
         {
-            target.kept.extend(target.removed.iter().copied().map(NodeId));
+            target.kept.extend(&target.removed);
         }
         let Some(status) = &ranges.raft_status(range) else { return Ok(()) };
         let led = self.led.entry(range).or_default();
@@ -190,22 +190,22 @@ impl Placement {
         }
 
         for record in removed.filter(|record| is_long_gone(now, record)) {
-            ranges.send(now, range, RangeCommand::ForgetNode(NodeId(record.node)));
+            ranges.send(now, range, RangeCommand::ForgetNode(record.id()));
         }
         Ok(())
     }
 }
 
 /// The ranges that must record a node's removal before the node may go.
-pub(super) fn awaited_ranges(node: u64, ranges: &impl Store) -> BTreeSet<RangeId> {
+pub(super) fn awaited_ranges(node: NodeId, ranges: &impl Store) -> BTreeSet<RangeId> {
     ranges.known().filter(|range| !ranges.is_stalled_without(*range, node)).collect()
 }
 
 /// Whether a removed node must stay for a plan. A split may give it a vote in one more range.
 fn is_needed_by_plan(record: &NodeRecord, ranges: &impl Store) -> bool {
-    let lacks_node = |range| ranges.is_placed_without(RangeId(range), record.node);
+    let lacks_node = |range| ranges.is_placed_without(RangeId(range), record.id());
     !record.is_lost
-        && ranges.described().open_plans().any(|plan| {
+        && ranges.descriptors().open_plans().any(|plan| {
             let is_apart = lacks_node(plan.left) && (plan.kind() == ReshapeKind::Split || lacks_node(plan.right));
             !is_apart || stalled_range(plan, ranges).is_none()
         })
@@ -222,16 +222,16 @@ fn record_removals(
     range: RangeId,
     records: &[NodeRecord],
     ranges: &mut impl Store,
-) -> Result<BTreeSet<u64>, NodeError> {
+) -> Result<BTreeSet<NodeId>, NodeError> {
     let span = local::removed_span(range);
-    let recorded = metadata::scan(ranges.data(), span, usize::MAX, |key, _| local::decode_removed(key))?;
+    let recorded = metadata::scan(ranges.data(), span, usize::MAX, |key, _| local::decode_removed(key).map(NodeId))?;
     let mut removed = BTreeSet::from_iter(recorded);
     let planted = planted!(ranges.bug(), LetGoUnwritten);
 
     for record in records {
-        if record.is_removed() && removed.insert(record.node) && !planted {
-            ranges.send(now, range, RangeCommand::RecordRemoval(NodeId(record.node)));
-        } else if !record.is_removed() && removed.contains(&record.node) {
+        if record.is_removed() && removed.insert(record.id()) && !planted {
+            ranges.send(now, range, RangeCommand::RecordRemoval(record.id()));
+        } else if !record.is_removed() && removed.contains(&record.id()) {
             mark!(RemovalKnownToRangeAlone);
         }
     }

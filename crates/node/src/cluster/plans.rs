@@ -3,6 +3,7 @@
 //! A plan waits for the one before it, unless that is stalled or slow. All state is in the replicas. See `docs/internals/ranges.md`.
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_range::{ISOLATION, LIBRARY_RANGE, PLACEMENT, RangeCommand, SYSTEM_RANGE, Shape, library_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
@@ -16,7 +17,7 @@ use super::membership::Registry;
 use super::operations::{held_by, obstacle_to_removal, stalled_range};
 use crate::NodeError;
 use crate::cluster::store::Store;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
 use crate::metadata::{self, USER_RANGE};
 
 /// Each node hears of all ranges, and each transaction looks at all of them.
@@ -44,18 +45,18 @@ pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
 pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ranges: &mut impl Store) -> Answer {
     require_served(SYSTEM_RANGE, ranges)?;
     let logged: Option<Plan> = metadata::decode(ranges.read_system(&system::plan_key())?);
-    let (described, Ok(kind)) = (Described::read(ranges.data())?, ReshapeKind::try_from(wanted.kind)) else {
+    let (descriptors, Ok(kind)) = (Descriptors::read(ranges.data())?, ReshapeKind::try_from(wanted.kind)) else {
         return refuse("this version does not know what is asked");
     };
-    let last = match (&described.plan, kind) {
+    let last = match (&descriptors.plan, kind) {
         (Some(_), ReshapeKind::Allow) => return Ok(done("sharding is on")),
         (Some(last), _) => last,
-        (None, _) if logged.is_some() || described.ranges.is_empty() => return Ok(pending("")),
+        (None, _) if logged.is_some() || descriptors.ranges.is_empty() => return Ok(pending("")),
         (None, _) if controller.level() < PLACEMENT => {
             return refuse("not all nodes run a version that can split ranges");
         }
         (None, ReshapeKind::Allow) => {
-            ranges.write_system(now, consent(described.ranges.keys().copied()));
+            ranges.write_system(now, consent(descriptors.ranges.keys().copied()));
             tracing::info!(target: "audit", event = "sharding enabled", what = "");
             return Ok(pending(""));
         }
@@ -67,20 +68,20 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
     if logged.as_ref() != Some(last) {
         return Ok(Administered { plan: wanted.plan, ..pending("") });
     }
-    reshape(now, wanted, (&described, last), controller, ranges)
+    reshape(now, wanted, (&descriptors, last), controller, ranges)
 }
 
 /// Answers a valid request for a split or a merge. `last` is the latest plan, and is applied.
 fn reshape(
     now: Now,
     wanted: &Reshape,
-    (described, last): (&Described, &Plan),
+    (descriptors, last): (&Descriptors, &Plan),
     controller: &Controller,
     ranges: &mut impl Store,
 ) -> Answer {
     let kind = wanted.kind();
     let begins_range = |range: &Descriptor| range.start == wanted.cut;
-    let (exists, is_first) = (described.ranges.values().any(begins_range), wanted.cut == key::db_span(0).start);
+    let (exists, is_first) = (descriptors.ranges.values().any(begins_range), wanted.cut == key::db_span(0).start);
     let has_begun = (1..=last.number).contains(&wanted.plan);
     let is_cancelled = last.cancelled.contains(&wanted.plan);
     // A cancelled plan may still take effect, so the answer waits for its end if that is near.
@@ -96,15 +97,17 @@ fn reshape(
         ReshapeKind::Split if exists && last.open().any(|plan| plan.cut == wanted.cut) => {
             refuse("a merge at that key has not ended; see `dstore cluster operations`")
         }
-        ReshapeKind::Split if described.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
+        ReshapeKind::Split if descriptors.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
             // The cut is the operator's from now on: the planner must not remove it.
-            if let Some(range) = described.owner_of(&wanted.cut).filter(|_| super::steering::is_settled(ranges)) {
+            if let Some(range) =
+                range_around(&wanted.cut, descriptors).filter(|_| super::rebalancer::is_settled(ranges))
+            {
                 ranges.write_system(now, put(&Descriptor { has_planned_cut: false, ..range.clone() }));
             }
             Ok(pending(""))
         }
         ReshapeKind::Split if exists || is_first => Ok(done("a range begins at that key")),
-        ReshapeKind::Split if has_most_ranges(described) => {
+        ReshapeKind::Split if has_most_ranges(descriptors) => {
             refuse(format!("the cluster has {RANGES_MAX} ranges, which is the maximum"))
         }
         ReshapeKind::Merge if has_begun && exists => refuse(MERGE_DECLINED),
@@ -116,13 +119,12 @@ fn reshape(
         _ if last.open().count() >= OPEN_PLANS_MAX => {
             refuse(format!("{OPEN_PLANS_MAX} splits and merges have not ended; see `dstore cluster operations`"))
         }
-        _ if ranges.described().plan.as_ref() != Some(last) || !controller.may_begin_plan(ranges) => Ok(waiting),
+        _ if ranges.descriptors().plan.as_ref() != Some(last) || !controller.may_begin_plan(ranges) => Ok(waiting),
         _ if is_node_leaving(controller.registry(), ranges) => {
             refuse("a node is being removed; try again when it has left")
         }
-        _ => {
-            plan_for(kind, &wanted.cut, described).map_or(Ok(pending("")), |plan| begin(now, &plan, controller, ranges))
-        }
+        _ => plan_for(kind, &wanted.cut, descriptors)
+            .map_or(Ok(pending("")), |plan| begin(now, &plan, controller, ranges)),
     }
 }
 
@@ -154,14 +156,14 @@ fn rival_of(plan: &Plan) -> Option<&Plan> {
 impl Controller {
     /// Whether no open plan holds up a new one on other ranges.
     pub(super) fn may_begin_plan(&self, ranges: &impl Store) -> bool {
-        let open = || ranges.described().open_plans();
+        let open = || ranges.descriptors().open_plans();
         open().count() < OPEN_PLANS_MAX
             && open().all(|plan| self.level >= ISOLATION && self.timers.may_pass(plan, ranges))
     }
 }
 
-pub(super) fn has_most_ranges(described: &Described) -> bool {
-    described.ranges.len() > RANGES_MAX
+pub(super) fn has_most_ranges(descriptors: &Descriptors) -> bool {
+    descriptors.ranges.len() > RANGES_MAX
 }
 
 /// No plan begins then: a node that leaves must know all ranges that it votes in. A node that only waits for stalled ranges does not count.
@@ -171,29 +173,37 @@ pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool 
             && obstacle_to_removal(node, ranges).is_some()
             && held_by(node, ranges).all(|range| ranges.is_stalled(range))
     };
-    registry.all().any(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, it.node) && !is_stuck(it.node))
+    registry
+        .all()
+        .any(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, NodeId(it.node)) && !is_stuck(NodeId(it.node)))
 }
 
 /// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.
 pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges: &mut impl Store) -> bool {
-    let (described, key_bytes_max) = (ranges.described(), ranges.limits().commands.key_bytes_max);
-    let cut = if kind == ReshapeKind::Merge || range == described.core() {
-        described.start_of(range)
+    let (descriptors, key_bytes_max) = (ranges.descriptors(), ranges.limits().commands.key_bytes_max);
+    let cut = if kind == ReshapeKind::Merge || range == descriptors.core() {
+        descriptors.start_of(range)
     } else {
-        let is_inside =
-            |cut: &Bytes| described.owner_of(cut).is_some_and(|owner| owner.range == range.0 && owner.start < cut);
+        let is_inside = |cut: &Bytes| {
+            range_around(cut, descriptors).is_some_and(|owner| owner.range == range.0 && owner.start < cut)
+        };
         ranges
-            .atlas()
+            .reports()
             .get(range)
-            .and_then(|it| it.news.cut.as_ref())
+            .and_then(|it| it.report.cut.as_ref())
             .filter(|cut| is_valid_cut(cut, key_bytes_max) && is_inside(cut))
-            .filter(|cut| !described.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
+            .filter(|cut| !descriptors.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
     };
-    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, described)) else { return false };
+    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, descriptors)) else { return false };
     if rival_of(&plan).is_none() {
         ranges.write_system(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
     }
     true
+}
+
+/// The range that a split at this key would divide, or that begins at the key.
+fn range_around<'a>(data_key: &[u8], descriptors: &'a Descriptors) -> Option<&'a Descriptor> {
+    descriptors.ranges.values().filter(|range| range.start <= data_key).max_by_key(|range| &range.start)
 }
 
 /// Whether a range may begin at these bytes: they are the prefix of a key.
@@ -205,16 +215,16 @@ fn is_valid_cut(cut: &[u8], key_bytes_max: usize) -> bool {
 }
 
 /// The next plan on the way to making or removing a cut, with the open ones parked in it.
-fn plan_for(kind: ReshapeKind, cut: &Bytes, described: &Described) -> Option<Plan> {
-    let last = described.plan.clone()?;
+fn plan_for(kind: ReshapeKind, cut: &Bytes, descriptors: &Descriptors) -> Option<Plan> {
+    let last = descriptors.plan.clone()?;
     let number = last.number + 1;
-    let owner = described.owner_of(cut)?.range;
-    let (cut, left, right) = if !described.ranges.contains_key(&LIBRARY_RANGE) {
+    let owner = range_around(cut, descriptors)?.range;
+    let (cut, left, right) = if !descriptors.ranges.contains_key(&LIBRARY_RANGE) {
         (library_span().start, USER_RANGE.0, LIBRARY_RANGE.0)
     } else if kind == ReshapeKind::Split {
         (cut.clone(), owner, number)
     } else {
-        (cut.clone(), described.ranges.values().find(|left| left.end == cut)?.range, owner)
+        (cut.clone(), descriptors.ranges.values().find(|left| left.end == cut)?.range, owner)
     };
     Some(last.followed_by(Plan { number, kind: kind.into(), cut, left, right, is_running: true, ..Plan::default() }))
 }
@@ -232,7 +242,7 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut impl Store) -> Result<
     }
     let Some(ops) = result_of(plan, ranges) else { return Ok(false) };
     let logged: Option<Plan> = metadata::decode(ranges.read_system(&system::plan_key())?);
-    if let Some(mut latest) = logged.filter(|logged| Some(logged) == ranges.described().plan.as_ref()) {
+    if let Some(mut latest) = logged.filter(|logged| Some(logged) == ranges.descriptors().plan.as_ref()) {
         latest.end(plan.number);
         let ended = metadata::put(system::plan_key(), &latest);
         let has_merged = plan.is_planned && plan.kind() == ReshapeKind::Merge && !ops.is_empty();
@@ -245,21 +255,21 @@ pub(super) fn advance(now: Now, plan: &Plan, ranges: &mut impl Store) -> Result<
 /// Hands over the right range of a merge, on a node that is being removed. A leader of the left range that does not know the plan may have
 /// removed it there.
 pub(super) fn hand_over_sealed(now: Now, ranges: &mut impl Store) {
-    for right in Vec::from_iter(ranges.described().open_plans().map(|plan| RangeId(plan.right))) {
+    for right in Vec::from_iter(ranges.descriptors().open_plans().map(|plan| RangeId(plan.right))) {
         if ranges.status(right).is_some_and(|range| range.leads && range.shape.is_some_and(Shape::is_sealed)) {
             _ = ranges.hand_over(now, right, None);
         }
     }
 }
 
-/// The changes to the descriptors, once replicas or news show how a plan has ended.
+/// The changes to the descriptors, once replicas or reports show how a plan has ended.
 fn result_of(plan: &Plan, ranges: &impl Store) -> Option<Vec<WriteOp>> {
-    let (left, right, described) = (RangeId(plan.left), RangeId(plan.right), &ranges.described().ranges);
+    let (left, right, descriptors) = (RangeId(plan.left), RangeId(plan.right), &ranges.descriptors().ranges);
     let after = |id| ranges.shape(id).filter(|shape| shape.generation >= plan.number);
     if plan.kind() == ReshapeKind::Merge && after(right).is_some() {
         return Some(Vec::new());
     }
-    let (shape, before) = (after(left)?, described.get(&left)?);
+    let (shape, before) = (after(left)?, descriptors.get(&left)?);
     let mut left = Descriptor { end: shape.span.end.clone(), generation: plan.number, ..before.clone() };
     if plan.kind() == ReshapeKind::Merge {
         // If the left range has declined, the right one must see that first.
@@ -268,8 +278,8 @@ fn result_of(plan: &Plan, ranges: &impl Store) -> Option<Vec<WriteOp>> {
     if plan.is_cancelled && left.end > plan.cut {
         return Some(vec![put(&left)]);
     }
-    // News proves that a majority has the child. Before that, no node may drop the parent.
-    ranges.atlas().get(right)?;
+    // A report proves that a majority has the child. Before that, no node may drop the parent.
+    ranges.reports().get(right)?;
     let end = if plan.cut[..] == [tag::LIBRARY] { library_span().end } else { before.end.clone() };
     let child =
         Descriptor { range: right.0, start: plan.cut.clone(), end, has_planned_cut: plan.is_planned, ..left.clone() };

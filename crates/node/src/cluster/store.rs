@@ -15,11 +15,11 @@ use dstore_storage::snapshot::Export;
 use dstore_storage::{Log, RangeId, Reader, WriteOp};
 use dstore_wire::messages::SnapshotOpening;
 use dstore_wire::operations::{Inspect, Inspected};
-use dstore_wire::placement::{LibraryNews, RangeNews, Vacancy};
+use dstore_wire::placement::{LibraryReport, RangeReport, ReplicaReservation};
 use dstore_wire::{NodeLimits, Now};
 
-use crate::atlas::Atlas;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
+use crate::range_reports::RangeReports;
 use crate::single_range::KeySpace;
 
 /// After so many seconds without a leader, no other operation waits for a range. An election takes less.
@@ -46,11 +46,11 @@ pub(crate) trait Store {
 
     fn key_space(&self) -> KeySpace;
     /// The ranges according to this node's copy of the system range.
-    fn described(&self) -> &Described;
+    fn descriptors(&self) -> &Descriptors;
     /// The ranges according to their leaders.
-    fn atlas(&self) -> &Atlas;
+    fn reports(&self) -> &RangeReports;
     /// Changes take effect at the end of the turn.
-    fn atlas_mut(&mut self) -> &mut Atlas;
+    fn reports_mut(&mut self) -> &mut RangeReports;
     /// A range's leader, according to the local replica or else to the last report.
     fn leader(&self, id: RangeId) -> Option<NodeId>;
     /// The newest known shape that a range has applied.
@@ -72,16 +72,16 @@ pub(crate) trait Store {
     /// Whether this node has the latest library, and no replica in use has more unapplied entries than `lag_max`.
     fn is_caught_up(&self, now: Time, lag_max: u64) -> bool;
     /// The report on a range for other nodes, if this node leads the range and has applied an entry of its own term.
-    fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeNews>, NodeError>;
+    fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeReport>, NodeError>;
     /// The report on this node's replica of the library.
-    fn library_report(&self, now: Time) -> Option<LibraryNews>;
+    fn library_report(&self, now: Time) -> Option<LibraryReport>;
     /// Reads a record of the system range, including all writes that were sent to it and are not applied yet.
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError>;
 
     /// Sends a command to a replica, if there is one. A failure of the engine stops the node at the end of the turn.
     fn send(&mut self, now: Now, id: RangeId, command: RangeCommand);
     /// Takes in a node's report on its replica of the library.
-    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryNews);
+    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryReport);
 
     /// Starts to transfer the leadership of a range to `to`, or to the best voter. Returns the successor.
     fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, HandOverError>;
@@ -96,7 +96,7 @@ pub(crate) trait Store {
         transfer: u64,
     ) -> Result<Option<(Export, SnapshotOpening)>, NodeError>;
     /// Drops a replica that has moved away, or creates an empty one for a range that is to come. Returns the message for its leader.
-    fn reconcile(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError>;
+    fn reconcile(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, ReplicaReservation)>, NodeError>;
     /// Carries out the orders of a recovery, if `obeys`. Then reports the replicas or the transactions in doubt, as requested.
     fn inspect(&mut self, now: Now, request: &Inspect, obeys: bool) -> Result<Inspected, NodeError>;
 
@@ -133,26 +133,23 @@ pub(crate) trait Store {
     }
 
     /// Whether a range has a node as a member, also by entries that are not applied yet.
-    fn has_member(&self, id: RangeId, node: u64) -> bool {
-        self.status(id).is_some_and(|status| status.members.is_member(NodeId(node)))
+    fn has_member(&self, id: RangeId, node: NodeId) -> bool {
+        self.status(id).is_some_and(|status| status.members.is_member(node))
     }
 
     /// The members and leaders of all replicas.
-    fn nodes(&self) -> BTreeSet<u64> {
-        self.statuses()
-            .flat_map(|it| it.members.members().into_iter().chain(it.leader.map(|(node, _)| node)))
-            .map(|node| node.0)
-            .collect()
+    fn nodes(&self) -> BTreeSet<NodeId> {
+        self.statuses().flat_map(|it| it.members.members().into_iter().chain(it.leader.map(|(node, _)| node))).collect()
     }
 
     /// Every range that this node knows of, with or without a replica. Some come twice.
     fn known(&self) -> impl Iterator<Item = RangeId> {
-        self.ids().chain(self.described().ranges.keys().copied()).filter(|id| !self.is_gone(*id))
+        self.ids().chain(self.descriptors().ranges.keys().copied()).filter(|id| !self.is_gone(*id))
     }
 
     /// Whether a range was merged away, as far as this node knows.
     fn is_gone(&self, id: RangeId) -> bool {
-        self.described().is_gone(id)
+        self.descriptors().is_gone(id)
     }
 
     /// Whether every node holds a range.
@@ -173,15 +170,15 @@ pub(crate) trait Store {
 
     /// Whether a node's removal need not wait for a range: that is stalled, and neither its last report nor its assignment names the node.
     /// The range cannot add the node when it returns, because a leader adds only a node that offers it room.
-    fn is_stalled_without(&self, id: RangeId, node: u64) -> bool {
+    fn is_stalled_without(&self, id: RangeId, node: NodeId) -> bool {
         self.is_stalled(id) && self.is_placed_without(id, node)
     }
 
     /// Whether a range is known neither to have a node nor to want it.
-    fn is_placed_without(&self, id: RangeId, node: u64) -> bool {
+    fn is_placed_without(&self, id: RangeId, node: NodeId) -> bool {
         !self.is_everywhere(id)
             && !self.has_member(id, node)
-            && self.atlas().get(id).is_some_and(|sighting| !sighting.news.has(node))
-            && self.described().assignment(id).is_some_and(|assignment| !assignment.has(node))
+            && self.reports().get(id).is_some_and(|reported| !reported.report.has(node))
+            && self.descriptors().assignment(id).is_some_and(|assignment| !assignment.has(node))
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_rpc::{Identity, NodeId};
+use dstore_rpc::{Identity, Incarnation, NodeId};
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, Invalidation, SUBSCRIPTION, Subscription};
 use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
@@ -24,7 +24,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const PASSED_MAX: usize = 8192;
 
 /// The leader of a remote range and its term, if known.
-pub(crate) type Reporter = Option<(u64, Term)>;
+pub(crate) type Reporter = Option<(NodeId, Term)>;
 
 type Entry = (RangeId, LogIndex);
 
@@ -54,7 +54,7 @@ pub(crate) struct Streams {
 #[derive(Debug, Default)]
 struct Stream {
     /// The peer's start, and the number of its last message.
-    incarnation: u64,
+    incarnation: Incarnation,
     number: u64,
     /// When that came, if the peer sends all its changes.
     whole_at: Option<Time>,
@@ -103,7 +103,7 @@ impl Streams {
             Some(source) => self.sources.insert(range, source),
             None => self.sources.remove(&range),
         };
-        self.is_in_doubt |= source.flatten().is_some_and(|(leader, _)| !self.all.contains_key(&NodeId(leader)));
+        self.is_in_doubt |= source.flatten().is_some_and(|(leader, _)| !self.all.contains_key(&leader));
         before != source && self.change_way(now)
     }
 
@@ -132,7 +132,7 @@ impl Streams {
     /// A peer's stream may lack changes. True if the clients must drop their caches.
     fn note_gap(&mut self, now: Time, peer: NodeId) -> bool {
         self.is_in_doubt = true;
-        let is_source = self.sources.values().flatten().any(|(leader, _)| *leader == peer.0);
+        let is_source = self.sources.values().flatten().any(|(leader, _)| *leader == peer);
         self.is_wanted && (self.depends_on_all || is_source) && self.drop_caches(now)
     }
 
@@ -178,7 +178,7 @@ impl Streams {
     /// Counts a message in its stream. True if changes may be missing before it.
     fn follow(&mut self, now: Time, from: Identity, message: &Invalidation) -> bool {
         let stream = self.all.entry(from.node).or_default();
-        let last = if stream.incarnation == from.incarnation.0 { stream.number } else { 0 };
+        let last = if stream.incarnation == from.incarnation { stream.number } else { 0 };
         let is_missed = message.number != last.wrapping_add(1) && !planted!(self, IgnoreInvalidationGap);
         if is_missed {
             mark!(InvalidationsMissed);
@@ -186,14 +186,11 @@ impl Streams {
         // A peer that took office between the subscription and its answer may have changed a key that was read at the leader before it.
         let waited = self.subscribed.as_ref().map(|(at, _)| now.since(*at));
         let is_settled = message.settled_us.zip(waited).is_some_and(|(us, waited)| Duration::from_micros(us) > waited);
-        let goes_on = stream.whole_at.is_some() && stream.incarnation == from.incarnation.0;
+        let goes_on = stream.whole_at.is_some() && stream.incarnation == from.incarnation;
         let has_restarted = stream.whole_at.is_some() && !goes_on;
         self.is_in_doubt |= !(goes_on || is_settled);
-        *stream = Stream {
-            incarnation: from.incarnation.0,
-            number: message.number,
-            whole_at: message.is_whole.then_some(now),
-        };
+        *stream =
+            Stream { incarnation: from.incarnation, number: message.number, whole_at: message.is_whole.then_some(now) };
         is_missed || has_restarted || (message.all && message.entries.is_empty())
     }
 

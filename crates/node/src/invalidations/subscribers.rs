@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::{ProgressState, Time};
 use dstore_range::Range;
-use dstore_rpc::{Identity, NodeId};
+use dstore_rpc::{Identity, Incarnation, NodeId};
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::placement::{ChangedEntry, ChangedKey, INVALIDATION, Invalidation, Subscription, Writers};
 use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched, planted};
@@ -33,7 +33,7 @@ pub(crate) struct Subscribers {
 
 #[derive(Debug, Default)]
 struct Subscriber {
-    incarnation: u64,
+    incarnation: Incarnation,
     sent: u64,
     /// None once the subscription has ended. The numbers go on with the next one.
     until: Option<Time>,
@@ -67,7 +67,7 @@ impl Subscribers {
     }
 
     pub(crate) fn handle_subscription(&mut self, now: Time, from: Identity, wanted: Subscription, out: &mut Outbox) {
-        let (subscriber, incarnation) = (self.all.entry(from.node).or_default(), from.incarnation.0);
+        let (subscriber, incarnation) = (self.all.entry(from.node).or_default(), from.incarnation);
         if subscriber.incarnation < incarnation {
             *subscriber = Subscriber { incarnation, ..Subscriber::default() };
         }

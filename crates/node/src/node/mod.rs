@@ -216,7 +216,7 @@ impl<E: Engine> Node<E> {
             for range in self.ranges.share_eviction(now) {
                 self.cluster.gossip.hurry(range);
             }
-            self.cluster.tell_news(now, &mut self.ranges, &mut self.outputs)?;
+            self.cluster.send_reports(now, &mut self.ranges, &mut self.outputs)?;
             if !has_more && !self.ranges.is_any_touched() {
                 break;
             }
@@ -346,7 +346,7 @@ impl<E: Engine> Node<E> {
                 }
                 FromDispatcher::Point(origin) => self.backups.freeze(origin.lane.client(), &self.ranges),
                 FromDispatcher::PointOf(origin, range) => {
-                    self.backups.keep(origin.node.0, origin.lane.client(), FrozenRange::of(&self.ranges, range))
+                    self.backups.keep(origin.node, origin.lane.client(), FrozenRange::of(&self.ranges, range))
                 }
                 FromDispatcher::Told(told) => {
                     notes.keep(told).into_iter().for_each(|told| self.tell_clients(now, told))
@@ -463,7 +463,7 @@ impl<E: Engine> Node<E> {
             self.ranges.open_given_up(now)?;
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
-            self.ranges.remove_leftovers()?;
+            self.ranges.collect_garbage()?;
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;

@@ -17,7 +17,7 @@ use super::Node;
 use crate::NodeError;
 use crate::cluster::membership::Announced;
 use crate::cluster::store::Store;
-use crate::directory::cut;
+use crate::descriptors::cut;
 use crate::operator_calls::{NO_LEADER, progress, relayed, row};
 use crate::single_range::estimate_bytes;
 use crate::status::overview::overview;

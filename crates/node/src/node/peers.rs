@@ -16,7 +16,7 @@ use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::operations::INSPECT;
 use dstore_wire::overview::OVERVIEW;
-use dstore_wire::placement::{INVALIDATION, NEWS, ORDER, SUBSCRIPTION, VACANCY};
+use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, SUBSCRIPTION};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
@@ -37,7 +37,7 @@ impl<E: Engine> Node<E> {
 
     /// Whether this node knows the key of another: from then on, nobody else can speak in that node's name.
     pub fn knows_key(&self, node: NodeId) -> bool {
-        self.cluster.registry().knows_key(node.0)
+        self.cluster.registry().knows_key(node)
     }
 
     /// Handles a one-way message. The connection has authenticated `peer`. Invalid messages and messages from non-members are ignored.
@@ -64,7 +64,7 @@ impl<E: Engine> Node<E> {
             }
             number if number == messages::REPORT.number => {
                 if let Ok(report) = messages::Report::decode(body)
-                    && self.cluster.registry().get(from.0).is_some()
+                    && self.cluster.registry().get(from).is_some()
                 {
                     self.outputs.extend(self.cluster.health.handle_report(now, from, &report, &mut self.ranges));
                 }
@@ -105,9 +105,9 @@ impl<E: Engine> Node<E> {
                 )?;
             }
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
-            number if number == INTEREST.number => self.backups.handle_interest(now.mono, from.0, &decode(body)),
+            number if number == INTEREST.number => self.backups.handle_interest(now.mono, from, &decode(body)),
             number if number == WORKING.number => self.gateway.dispatcher.sender.prolong(now.mono, &decode(body)),
-            number if number == DISCARD.number => self.answers.discard(from.0, decode(body)),
+            number if number == DISCARD.number => self.answers.discard(from, decode(body)),
             _ if self.gateway.handle_message(now, peer, method, &body) => self.drain_gateway(now),
             _ => self.handle_placement(now, peer, method, body)?,
         }
@@ -118,9 +118,13 @@ impl<E: Engine> Node<E> {
     fn handle_placement(&mut self, now: Now, peer: Identity, method: u32, body: Bytes) -> Result<(), NodeError> {
         let (from, ranges, out) = (peer.node, &mut self.ranges, &mut self.outputs);
         match method {
-            number if number == NEWS.number => self.cluster.handle_news(now, from, decode(body), ranges, out)?,
+            number if number == NODE_REPORT.number => {
+                self.cluster.handle_node_report(now, from, decode(body), ranges, out)?
+            }
             number if number == ORDER.number => self.cluster.handle_order(now, decode(body), ranges),
-            number if number == VACANCY.number => self.cluster.handle_vacancy(now, from, decode(body), ranges),
+            number if number == RESERVE_REPLICA.number => {
+                self.cluster.handle_reservation(now, from, decode(body), ranges)
+            }
             number if number == SUBSCRIPTION.number => {
                 self.subscribers.handle_subscription(now.mono, peer, decode(body), out);
                 self.follow_changes(now, false);
@@ -176,7 +180,7 @@ impl<E: Engine> Node<E> {
 
     /// A gateway names the slow batches that it waits for. The answer names those that are in progress.
     fn handle_awaited(&mut self, now: Now, from: NodeId, awaited: &Awaited) {
-        self.answers.renew(now.mono, from.0, awaited);
+        self.answers.renew(now.mono, from, awaited);
         let Some(replica) = self.ranges.get_mut(RangeId(awaited.range)) else { return };
         replica.renew(now, from, awaited);
         let working = replica.working_on(now, from, awaited);
@@ -197,13 +201,13 @@ impl<E: Engine> Node<E> {
     ) -> Result<(), NodeError> {
         let result = match method {
             // The answer to its greeting makes it stop. Until then it must get no testimony, which would let it vote.
-            number if number != messages::GREET.number && self.cluster.registry().is_lost(from.node.0) => {
+            number if number != messages::GREET.number && self.cluster.registry().is_lost(from.node) => {
                 Err(Status::new(Code::Unavailable, Execution::NotExecuted, "the caller was declared lost".to_owned()))
             }
             number if number == TESTIFY.number => TESTIFY.decode_request(body).map(|starts| {
                 let (guard, registry) = (&mut self.cluster.rollback, self.cluster.membership.registry());
                 if dstore_wire::planted!(self.ranges, TrustOldDisk) {
-                    guard.witness.retain(|node| node != from.node.0);
+                    guard.witness.retain(|node| node != from.node);
                 }
                 guard.note_caller(now.mono, from.node);
                 guard.testify(from, &starts, registry, &mut self.outputs).encode_to_vec().into()
@@ -219,7 +223,7 @@ impl<E: Engine> Node<E> {
             },
             number if number == FETCH.number => FETCH
                 .decode_request(body)
-                .map(|fetch| self.answers.fetch(now.mono, from.node.0, &fetch).encode_to_vec().into()),
+                .map(|fetch| self.answers.fetch(now.mono, from.node, &fetch).encode_to_vec().into()),
             number if number == messages::ADMINISTER.number => match messages::ADMINISTER.decode_request(body) {
                 Ok(administer) => Ok(self.administer(now, from.node, &administer)?.encode_to_vec().into()),
                 Err(status) => Err(status),
@@ -266,7 +270,7 @@ impl<E: Engine> Node<E> {
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
 
         let has_left =
-            self.cluster.registry().is_removed(from.node.0) && !self.ranges.has_member(SYSTEM_RANGE, from.node.0);
+            self.cluster.registry().is_removed(from.node) && !self.ranges.has_member(SYSTEM_RANGE, from.node);
         let refused = if has_left || !self.admits(from.node) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
@@ -402,7 +406,7 @@ impl<E: Engine> Node<E> {
 
     /// What the cluster's policy allows all outgoing snapshots together, if it has one; 0 for no limit.
     pub fn move_bytes_per_second(&self) -> Option<u64> {
-        self.ranges.described().policy.as_ref().map(|policy| policy.move_bytes_per_second)
+        self.ranges.descriptors().policy.as_ref().map(|policy| policy.move_bytes_per_second)
     }
 
     /// A snapshot has arrived completely. `body` is the opening of its stream; `install` holds its data.

@@ -18,7 +18,7 @@ use crate::invalidations::with_writer;
 use crate::ranges::{libraries, reporting};
 
 impl<E: Engine> Node<E> {
-    /// Takes in the state of a range after its turn, or its news.
+    /// Takes in the state of a range after its turn, or its report.
     pub(super) fn update_route(&mut self, now: Now, range: RangeId) {
         if range == SYSTEM_RANGE {
             return;
@@ -61,8 +61,7 @@ impl<E: Engine> Node<E> {
             (None, Some(span)) => self.gateway.dispatcher.set_state(now.mono, range, span, None),
             (None, None) => self.gateway.dispatcher.forget(now.mono, range),
         }
-        let all = range != LIBRARY_RANGE
-            && self.streams.set_source(now.mono, range, remote.map(|_| leader.map(|(node, term)| (node.0, term))));
+        let all = range != LIBRARY_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
         self.drop_caches_if(all);
     }
 
@@ -100,7 +99,7 @@ impl<E: Engine> Node<E> {
     pub(super) fn follow_ranges(&mut self, now: Now) -> Result<(), NodeError> {
         if self.ranges.refresh_descriptors()? {
             self.cluster.handle_descriptors(now, &mut self.ranges, &mut self.outputs)?;
-            for (range, Descriptor { start, end, generation, .. }) in &self.ranges.described().ranges {
+            for (range, Descriptor { start, end, generation, .. }) in &self.ranges.descriptors().ranges {
                 self.gateway.dispatcher.sender.ranges_mut().learn(*range, (start, end), *generation);
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryKind, Restored};
-use dstore_range::{Marker, check_log_continues, departed_at, position};
+use dstore_range::{Tombstone, check_log_continues, departed_at, position};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Log, Position, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -98,7 +98,7 @@ pub fn check_log(data: &dyn Reader, log: &dyn Log) -> Result<(), NodeError> {
     let founded = position(Restored::bootstrap(Configuration::default()).applied);
     for range in all_ranges(data, log)? {
         // The log of a removed replica is not needed, however much of it is left.
-        if Marker::read(data, range)?.is_some() {
+        if Tombstone::read(data, range)?.is_some() {
             continue;
         }
         let applied = RangeState::read(data, range)?.applied.position;

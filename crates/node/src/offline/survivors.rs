@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{LIBRARY_RANGE, Marker, SYSTEM_RANGE, Shape, spans_of};
+use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE, Shape, Tombstone, spans_of};
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::{Log, LogOp, Position, RangeId, Reader, WriteOp};
 
@@ -147,7 +147,7 @@ impl JointRecovery {
             ops.extend(self.lost.iter().flat_map(|new| new.begin(last, self.ledger.library_version(new.range))));
             ops.extend(describe(data, &all, self.id_max)?);
             // A founder would begin it anew.
-            ops.extend((!is_own(USER_RANGE)).then(|| Marker::Departed(EntryId::default()).put(USER_RANGE)));
+            ops.extend((!is_own(USER_RANGE)).then(|| Tombstone::Departed(EntryId::default()).put(USER_RANGE)));
         }
         let is_of_own = |op: &WriteOp| op.key().and_then(|key| local::range_of(key)).is_some_and(is_own);
         ops.extend(self.ledger.close().into_iter().filter(is_of_own));

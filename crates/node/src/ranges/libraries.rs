@@ -11,7 +11,7 @@ use dstore_range::{LIBRARY_RANGE, NodeError, Range, RangeCommand};
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Term, WriteOp};
 use dstore_wire::Now;
-use dstore_wire::placement::LibraryNews;
+use dstore_wire::placement::LibraryReport;
 
 use super::Ranges;
 use crate::cluster::store::Store;
@@ -26,8 +26,8 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Libraries {
-    /// The latest news of each node, this one included, and when it came.
-    told: BTreeMap<NodeId, (Time, LibraryNews)>,
+    /// The latest report of each node, this one included, and when it came.
+    told: BTreeMap<NodeId, (Time, LibraryReport)>,
     /// The highest version in this node's log at its start. A crash may have taken it from the data.
     logged: u64,
     /// A version that this node lacks, and since when.
@@ -55,24 +55,24 @@ fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
 }
 
 /// What this node tells.
-pub(super) fn own_news(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryNews> {
+pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryReport> {
     let at = ranges.get(LIBRARY_RANGE)?.applied().position;
     // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
-    let of_peers = heard(now, ranges).map(|(_, news)| news.version);
+    let of_peers = heard(now, ranges).map(|(_, report)| report.version);
     let latest_version = ranges
         .user_ranges()
         .map(|replica| replica.status().library_version)
         .chain(of_peers)
         .fold(ranges.libraries.logged, u64::max);
-    Some(LibraryNews { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
+    Some(LibraryReport { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
 }
 
 /// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
-pub(super) fn hear(now: Now, from: NodeId, news: LibraryNews, ranges: &mut Ranges<impl Engine>) {
-    ranges.libraries.told.insert(from, (now.mono, news));
-    let latest = heard(now.mono, ranges).map(|(_, news)| news.latest_version).max();
+pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut Ranges<impl Engine>) {
+    ranges.libraries.told.insert(from, (now.mono, report));
+    let latest = heard(now.mono, ranges).map(|(_, report)| report.latest_version).max();
     ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
-    let entry = EntryId::new(Term(news.term), LogIndex(news.index));
+    let entry = EntryId::new(Term(report.term), LogIndex(report.index));
     let leaderless = ranges.get(LIBRARY_RANGE).filter(|it| it.leader().is_none() && it.has_data());
     if let Some(library) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
         // The entry is applied elsewhere. So it is committed, and so are the earlier entries of its term.
@@ -82,10 +82,10 @@ pub(super) fn hear(now: Now, from: NodeId, news: LibraryNews, ranges: &mut Range
 }
 
 /// The members of the library that were heard lately.
-fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryNews)> {
+fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryReport)> {
     let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
     let recent = ranges.libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
-    recent.filter(|(node, _)| ranges.has_member(LIBRARY_RANGE, node.0)).map(|(node, (_, news))| (*node, *news))
+    recent.filter(|(node, _)| ranges.has_member(LIBRARY_RANGE, **node)).map(|(node, (_, report))| (*node, *report))
 }
 
 fn member_count(ranges: &Ranges<impl Engine>) -> usize {
@@ -117,7 +117,7 @@ pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
         return;
     }
     let current =
-        Vec::from_iter(heard(now.mono, ranges).filter(|(_, news)| news.version >= latest).map(|(node, _)| node));
+        Vec::from_iter(heard(now.mono, ranges).filter(|(_, report)| report.version >= latest).map(|(node, _)| node));
     for range in ranges.served() {
         let votes = |node: &NodeId| ranges.status(range).is_some_and(|it| it.members.is_settled_voter(*node));
         if let to @ Some(_) = current.iter().copied().find(votes).filter(|_| !ranges.is_everywhere(range))

@@ -1,7 +1,7 @@
 //! [`Lifecycle`]: creates and removes this node's replicas as ranges split and merge. `docs/internals/ranges.md` gives the reasons.
 //!
 //! ```text
-//!  a parent's entry ──────────────────> replica ── absorbed, or overlapped by a snapshot ──> marker ── durable ──> log deleted ──> nothing
+//!  a parent's entry ──────────────────> replica ── absorbed, or overlapped by a snapshot ──> tombstone ── durable ──> log deleted ──> nothing
 //!  a message ──> empty ── a snapshot ──────┘
 //! ```
 //!
@@ -16,8 +16,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    LIBRARY_RANGE, Marker, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, retirement,
-    stored_shape,
+    LIBRARY_RANGE, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, Tombstone, departed_at,
+    retirement, stored_shape,
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, EngineError, LogIndex, LogOp, RangeId, WriteOp};
@@ -25,7 +25,7 @@ use dstore_wire::{Now, planted};
 
 use super::Ranges;
 use crate::cluster::store::Store;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
 use crate::metadata::{self, USER_RANGE, all_ranges, first_ranges};
 use crate::single_range;
 use crate::single_range::extent;
@@ -51,9 +51,9 @@ pub(super) struct Lifecycle {
     unborn: BTreeMap<RangeId, (RangeId, EntryId)>,
     /// The shapes in the snapshots that have arrived and are not installed yet.
     incoming: BTreeMap<RangeId, Option<Shape>>,
-    /// Replicas that such a snapshot replaces. They are closed; their markers are written after the install.
+    /// Replicas that such a snapshot replaces. They are closed; their tombstones are written after the install.
     doomed: BTreeSet<RangeId>,
-    /// Removed replicas that still have a log, and the flushes since their markers became durable.
+    /// Removed replicas that still have a log, and the flushes since their tombstones became durable.
     retired: BTreeMap<RangeId, u8>,
     /// Whether a backup archives the log, and the seconds for which the logs of dropped replicas stay for it.
     is_archived: bool,
@@ -96,14 +96,14 @@ impl<E: Engine> Ranges<E> {
         for id in ids.iter().chain([&USER_RANGE]) {
             shapes.extend(stored_shape(&engine, *id)?.map(|shape| (*id, shape)));
         }
-        // A crash has come between the install of a snapshot and the markers.
+        // A crash has come between the install of a snapshot and the tombstones.
         let is_replaced =
             |old: &Shape| shapes.iter().any(|(_, new)| new.overlaps(old) && new.generation > old.generation);
         self.lifecycle.doomed = shapes.iter().filter(|(_, shape)| is_replaced(shape)).map(|(id, _)| *id).collect();
         for id in ids {
-            match Marker::read(&engine, id)? {
-                Some(Marker::Departed(_)) => log.status(id).into_iter().for_each(|_| self.retire_dropped(id)),
-                Some(Marker::Absorbed(_)) => _ = self.lifecycle.retired.insert(id, 0),
+            match Tombstone::read(&engine, id)? {
+                Some(Tombstone::Departed(_)) => log.status(id).into_iter().for_each(|_| self.retire_dropped(id)),
+                Some(Tombstone::Absorbed(_)) => _ = self.lifecycle.retired.insert(id, 0),
                 None if self.lifecycle.unborn.contains_key(&id) || self.lifecycle.doomed.contains(&id) => {}
                 None => self.add(now, id, &[], None)?,
             }
@@ -134,18 +134,18 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a range that is missing here may begin empty. After a drop, only when it is wanted again, and nothing of the old replica is left.
     pub(super) fn needs_empty_replica(&self, id: RangeId) -> Result<bool, NodeError> {
-        if self.described().start_of(id).is_none()
+        if self.descriptors().start_of(id).is_none()
             || self.all.keys().len() >= REPLICAS_MAX
             || self.has_log(id)
-            || self.residence.has_jobs(id)
+            || self.has_jobs(id)
         {
             return Ok(false);
         }
-        let may_begin = match Marker::read(self.engine(), id)? {
-            Some(Marker::Departed(_)) => {
-                self.is_assigned(id) || self.atlas().get(id).is_some_and(|it| it.news.has(self.me().0))
+        let may_begin = match Tombstone::read(self.engine(), id)? {
+            Some(Tombstone::Departed(_)) => {
+                self.is_assigned(id) || self.reports().get(id).is_some_and(|it| it.report.has(self.me()))
             }
-            Some(Marker::Absorbed(_)) => false,
+            Some(Tombstone::Absorbed(_)) => false,
             None => true,
         };
         Ok(may_begin && !self.is_covered(id))
@@ -153,7 +153,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether another replica here has a range's first key: that one will create it, or shrink.
     pub(super) fn is_covered(&self, id: RangeId) -> bool {
-        let Some(start) = self.described().start_of(id) else { return false };
+        let Some(start) = self.descriptors().start_of(id) else { return false };
         let mut spans = self.user_ranges().filter(|replica| replica.has_data()).map(Range::span);
         spans.any(|span| span.map_or(id != USER_RANGE, |span| span.start < start && *start < span.end))
     }
@@ -168,7 +168,7 @@ impl<E: Engine> Ranges<E> {
             || self.revivals.is_unflushed(id)
     }
 
-    /// Whether only the log and the marker of a range are left here.
+    /// Whether only the log and the tombstone of a range are left here.
     pub(super) fn is_retired(&self, id: RangeId) -> bool {
         self.lifecycle.retired.contains_key(&id)
     }
@@ -178,7 +178,7 @@ impl<E: Engine> Ranges<E> {
         self.lifecycle.unborn.is_empty() && self.lifecycle.incoming.is_empty() && !self.is_covered(id)
     }
 
-    /// A dropped replica's marker is written. Its log is deleted after the next flush.
+    /// A dropped replica's tombstone is written. Its log is deleted after the next flush.
     pub(super) fn retire_dropped(&mut self, id: RangeId) {
         self.close(id);
         self.lifecycle.retired.insert(id, RETIRED_FLUSHES);
@@ -219,25 +219,25 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn refresh_descriptors(&mut self) -> Result<bool, NodeError> {
         let system = self.get(SYSTEM_RANGE).filter(|system| !system.is_being_replaced());
         let applied = system.map(|system| system.applied().position.index);
-        let is_new = applied.is_some() && std::mem::replace(&mut self.described_at, applied) != applied;
+        let is_new = applied.is_some() && std::mem::replace(&mut self.descriptors_at, applied) != applied;
         if is_new {
-            self.set_described(Described::read(self.engine())?);
+            self.set_descriptors(Descriptors::read(self.engine())?);
         }
         Ok(is_new)
     }
 
-    fn set_described(&mut self, described: Described) {
-        self.atlas_mut().forget(|sighting| described.is_gone(RangeId(sighting.news.range)));
-        self.reshaped.extend(self.all.keys().filter(|id| described.is_gone(**id)));
-        if described.ranges.len() > 1 {
+    fn set_descriptors(&mut self, descriptors: Descriptors) {
+        self.reports_mut().forget(|reported| descriptors.is_gone(RangeId(reported.report.range)));
+        self.reshaped.extend(self.all.keys().filter(|id| descriptors.is_gone(**id)));
+        if descriptors.ranges.len() > 1 {
             self.key_space.note_split();
         }
-        if described.horizon() != self.described().horizon()
-            || described.open_plans().count() < self.described().open_plans().count()
+        if descriptors.horizon() != self.descriptors().horizon()
+            || descriptors.open_plans().count() < self.descriptors().open_plans().count()
         {
-            self.leftovers.expect();
+            self.gc.schedule();
         }
-        self.described = described;
+        self.descriptors = descriptors;
     }
 
     /// The numbers of splits and of merges that this node has applied since its start.
@@ -247,7 +247,7 @@ impl<E: Engine> Ranges<E> {
 
     /// The last entry that matters of a range that was merged away, if this node still has its log.
     pub(crate) fn retired_log_end(&self, id: RangeId) -> Option<LogIndex> {
-        let Marker::Absorbed(seal) = Marker::read(self.engine(), id).ok()?? else { return None };
+        let Tombstone::Absorbed(seal) = Tombstone::read(self.engine(), id).ok()?? else { return None };
         seal.filter(|_| self.is_retired(id))
     }
 
@@ -398,7 +398,7 @@ impl<E: Engine> Ranges<E> {
             return Some("this node is completing a split or a merge".to_owned());
         } else if own.is_none_or(|own| extent(own.shape()).span.end < new.span.end)
             && new.generation < self.lifecycle.newest_dropped
-            && self.described().ranges.get(&id).is_some_and(|latest| new.generation < latest.generation)
+            && self.descriptors().ranges.get(&id).is_some_and(|latest| new.generation < latest.generation)
         {
             // Its next entries might create a child anew that this node has dropped.
             return Some(format!("range {id} has split or merged since"));
@@ -428,7 +428,7 @@ impl<E: Engine> Ranges<E> {
     pub(super) fn expect_install(&mut self, id: RangeId, shape: Option<Shape>) {
         if id != SYSTEM_RANGE {
             self.lifecycle.incoming.insert(id, shape);
-            self.leftovers.expect();
+            self.gc.schedule();
         }
     }
 
@@ -439,7 +439,7 @@ impl<E: Engine> Ranges<E> {
         }
     }
 
-    /// The engine was flushed: deletes the logs of replicas whose markers have been durable for long enough. Returns their ranges.
+    /// The engine was flushed: deletes the logs of replicas whose tombstones have been durable for long enough. Returns their ranges.
     pub(crate) fn delete_retired_logs(&mut self, is_regular: bool) -> Result<Vec<RangeId>, NodeError> {
         let mut deleted = Vec::new();
         for (&range, flushes) in &mut self.lifecycle.retired {
@@ -460,7 +460,7 @@ impl<E: Engine> Ranges<E> {
     pub(crate) fn handle_durable(&mut self, now: Now, id: RangeId, ticket: u64) {
         if ticket == u64::MAX {
             self.lifecycle.retired.remove(&id);
-            self.leftovers.expect();
+            self.gc.schedule();
         } else if let Some(replica) = self.get_mut(id) {
             replica.handle_durable(now.mono, ticket);
         }

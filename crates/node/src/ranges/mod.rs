@@ -1,12 +1,12 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
 mod in_doubt;
-mod leftovers;
 pub(crate) mod libraries;
 mod lifecycle;
+mod local_replicas;
 mod quotas;
+mod replica_gc;
 pub(crate) mod reporting;
-mod residence;
 mod revival;
 pub(crate) mod snapshots;
 mod stalls;
@@ -14,7 +14,7 @@ mod store;
 #[cfg(test)]
 pub(crate) mod testing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,18 +30,18 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
-use self::leftovers::Leftovers;
 use self::libraries::Libraries;
 use self::lifecycle::Lifecycle;
 use self::quotas::Quotas;
-use self::residence::Residence;
+use self::replica_gc::ReplicaGc;
+
 use self::revival::Revivals;
 use self::stalls::Leaderless;
-use crate::atlas::Atlas;
 use crate::cluster::store::Store;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
 use crate::group_commit::GroupCommit;
 use crate::metadata::USER_RANGE;
+use crate::range_reports::RangeReports;
 use crate::single_range::KeySpace;
 
 /// Delay before a write that a busy engine refused is retried.
@@ -65,14 +65,17 @@ pub(crate) struct Ranges<E> {
     resources: Resources<E>,
     key_space: KeySpace,
     /// The descriptors, and the last entry of the system range when they were read.
-    described: Described,
-    described_at: Option<LogIndex>,
-    atlas: Atlas,
+    descriptors: Descriptors,
+    descriptors_at: Option<LogIndex>,
+    reports: RangeReports,
     /// The first error of a command. It stops the node at the end of the turn.
     failure: Option<NodeError>,
     lifecycle: Lifecycle,
-    residence: Residence,
-    leftovers: Leftovers,
+    /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
+    jobs: BTreeMap<RangeId, usize>,
+    /// The size of the ranges that have no data here.
+    remote_size: PerDatabase,
+    gc: ReplicaGc,
     quotas: Quotas,
     stalls: Leaderless,
     libraries: Libraries,
@@ -182,13 +185,14 @@ impl<E: Engine> Ranges<E> {
             group_commit: GroupCommit::new(limits.group_commit_max),
             resources,
             key_space: KeySpace::default(),
-            described: Described::default(),
-            described_at: None,
-            atlas: Atlas::default(),
+            descriptors: Descriptors::default(),
+            descriptors_at: None,
+            reports: RangeReports::default(),
             failure: None,
             lifecycle: Lifecycle::default(),
-            residence: Residence::default(),
-            leftovers: Leftovers::default(),
+            jobs: BTreeMap::new(),
+            remote_size: PerDatabase::default(),
+            gc: ReplicaGc::default(),
             quotas: Quotas::default(),
             stalls: Leaderless::default(),
             libraries: Libraries::default(),
@@ -390,11 +394,11 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a range has work in this turn.
     pub(crate) fn is_any_touched(&self) -> bool {
-        !self.touched.is_empty() || self.atlas().has_changed() || !self.reshaped.is_empty()
+        !self.touched.is_empty() || self.reports().has_changed() || !self.reshaped.is_empty()
     }
 
     /// Ends the turn of each range with new input since the last call. Returns these ranges in order, then those that were reshaped
-    /// or have news.
+    /// or have a new report.
     pub(crate) fn end_turn(&mut self, now: Now) -> Result<Vec<RangeId>, NodeError> {
         if self.failure.is_some()
             && let Some(error) = self.failure.take()
@@ -424,7 +428,7 @@ impl<E: Engine> Ranges<E> {
         if self.has_pending_change() {
             self.reshape(now)?;
         }
-        if self.atlas().has_changed() || !self.reshaped.is_empty() {
+        if self.reports().has_changed() || !self.reshaped.is_empty() {
             self.take_changed(&mut visited);
         }
         Ok(visited)
@@ -542,7 +546,7 @@ impl<E: Engine> dstore_dispatch::LocalRanges for Ranges<E> {
     }
 
     fn is_member(&self) -> bool {
-        self.has_member(SYSTEM_RANGE, self.me().0)
+        self.has_member(SYSTEM_RANGE, self.me())
     }
 
     fn lags(&self) -> bool {

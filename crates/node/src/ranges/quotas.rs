@@ -11,8 +11,8 @@ use dstore_wire::eviction::{ScoreStep, Scores};
 use dstore_wire::{DATABASES, Now};
 
 use super::Ranges;
-use crate::atlas::Sighting;
 use crate::cluster::store::Store;
+use crate::range_reports::ReportedRange;
 
 /// The time between two looks at the shares; and what each range of the cluster adds to it, since a look visits them all.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
@@ -68,12 +68,12 @@ impl<'a> Offers<'a> {
         self.steps.push(steps);
     }
 
-    fn add_told(&mut self, quota: &Quota, sighting: &'a Sighting) {
-        if sighting.news.database_bytes.is_empty() {
+    fn add_told(&mut self, quota: &Quota, reported: &'a ReportedRange) {
+        if reported.report.database_bytes.is_empty() {
             // A leader below feature level 9 takes a share by its size, and more if an excess remains.
-            self.has_candidates |= sighting.news.bytes > 0 && !sighting.news.is_exhausted;
+            self.has_candidates |= reported.report.bytes > 0 && !reported.report.is_exhausted;
         } else {
-            self.add(quota, &sighting.size(), &sighting.news.scores);
+            self.add(quota, &reported.size(), &reported.report.scores);
         }
     }
 }
@@ -105,7 +105,23 @@ impl<E: Engine> Ranges<E> {
         }
     }
 
-    /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose news cannot wait.
+    /// Adds the ranges without data here to the size of the cluster.
+    pub(super) fn count_remote_size(&mut self) {
+        let mut size = DataSize::default();
+        for reported in self.reports.iter() {
+            // A parent that has yet to split here counts the keys of its child.
+            let id = RangeId(reported.report.range);
+            let is_unborn =
+                self.descriptors().plan_of(id).is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
+            if !self.get(id).is_some_and(Range::has_data) && !is_unborn {
+                size.replace(&PerDatabase::default(), &reported.size());
+            }
+        }
+        let before = std::mem::replace(&mut self.remote_size, size.bytes);
+        self.update_size(|total| total.replace(&before, &size.bytes));
+    }
+
+    /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose report cannot wait.
     #[inline]
     pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
         if now.mono < self.quotas.next_look { Vec::new() } else { self.look_at_quotas(now) }
@@ -116,7 +132,7 @@ impl<E: Engine> Ranges<E> {
         let size = self.resources.pool.size.get().bytes;
         let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_SHARE) > 0;
         let near = Vec::from_iter(self.library().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
-        let ranges = self.described().ranges.len() as u32;
+        let ranges = self.descriptors().ranges.len() as u32;
         let before = std::mem::replace(
             &mut self.quotas,
             Quotas { next_look: now.mono + LOOK_INTERVAL + INTERVAL_PER_RANGE * ranges, ..Quotas::default() },
@@ -144,17 +160,18 @@ impl<E: Engine> Ranges<E> {
         let silence_max = SILENT_TIMEOUTS_MAX * self.resources.limits.election_timeout;
         let mut offers = Offers::default();
         led.iter().for_each(|led| offers.add(quota, &led.size, &led.scores));
-        let is_led = |sighting: &Sighting| led.binary_search_by_key(&sighting.news.range, |led| led.range.0).is_ok();
-        for sighting in self.atlas().iter().filter(|it| !is_led(it) && now.mono.since(it.heard_at) < silence_max) {
-            offers.add_told(quota, sighting);
+        let is_led =
+            |reported: &ReportedRange| led.binary_search_by_key(&reported.report.range, |led| led.range.0).is_ok();
+        for reported in self.reports().iter().filter(|it| !is_led(it) && now.mono.since(it.heard_at) < silence_max) {
+            offers.add_told(quota, reported);
         }
         // A node that has just started has not heard of all ranges yet.
-        let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.atlas().get(*id).is_none();
-        let has_candidates = offers.has_candidates || self.described().ranges.keys().any(is_unheard);
+        let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.reports().get(*id).is_none();
+        let has_candidates = offers.has_candidates || self.descriptors().ranges.keys().any(is_unheard);
         let wanted = quota.excess(&self.resources.pool.size.get().bytes, quota.bytes_max / NEAR_SHARE);
         let allowances = divide(&offers.steps, wanted.saturating_sub(offers.unranked_bytes));
         for (Led { range, scores, .. }, allowance) in led.iter().zip(allowances) {
-            let told = self.atlas().get(*range).and_then(|told| scores_for(quota, &told.news.scores));
+            let told = self.reports().get(*range).and_then(|told| scores_for(quota, &told.report.scores));
             urgent.extend(is_misleading(told, scores_for(quota, scores), allowance.ceiling).then_some(*range));
             self.send(now, *range, RangeCommand::AllowEviction(*quota, allowance));
         }

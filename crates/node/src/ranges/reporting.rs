@@ -7,7 +7,7 @@ use dstore_raft::NodeId;
 use dstore_range::{NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape};
 use dstore_storage::Engine;
 use dstore_wire::messages::{RETAIN, Retain};
-use dstore_wire::placement::RangeNews;
+use dstore_wire::placement::RangeReport;
 use dstore_wire::{DATABASES, Now};
 
 use super::Ranges;
@@ -22,10 +22,10 @@ const SIZE_SHARE: u64 = 100;
 /// Whether a range that is led here has changed so much that its report cannot wait for the next round.
 pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> bool {
     let Some(size) = replica.stored_size().filter(|_| replica.leads()) else { return false };
-    let is_told = ranges.atlas().get(replica.id()).is_some_and(|told| {
+    let is_told = ranges.reports().get(replica.id()).is_some_and(|told| {
         let is_near = |quota: Quota| {
             let (before, now) = (quota.databases.sum(&told.size()), quota.databases.sum(size));
-            let average = quota.bytes_max / ranges.described().ranges.len().max(1) as u64;
+            let average = quota.bytes_max / ranges.descriptors().ranges.len().max(1) as u64;
             quota.bytes_max == 0 || before.abs_diff(now) <= now.max(average) / SIZE_SHARE
         };
         let shared = ranges.library().map(Range::shared).filter(|shared| shared.has_limit());
@@ -34,12 +34,12 @@ pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -
     !is_told
 }
 
-/// The news of a range, if this node leads it and has applied an entry of its own term.
-pub(super) fn news_of<E: Engine>(
+/// The report of a range, if this node leads it and has applied an entry of its own term.
+pub(super) fn report_of<E: Engine>(
     now: Now,
     replica: &Range<E>,
     ranges: &Ranges<E>,
-) -> Result<Option<RangeNews>, NodeError> {
+) -> Result<Option<RangeReport>, NodeError> {
     let (id, at) = (replica.id(), replica.applied().position);
     if id == SYSTEM_RANGE || !replica.leads() || replica.leader() != Some((ranges.me(), at.term)) {
         return Ok(None);
@@ -48,8 +48,8 @@ pub(super) fn news_of<E: Engine>(
     let members = [&metadata::members(ranges.engine(), id)?.unwrap_or_default(), replica.status().members];
     let nodes = BTreeSet::from_iter(members.iter().flat_map(|members| members.members()).map(|node| node.0));
     let (voters, learners) = nodes.into_iter().partition(|node| members.iter().any(|it| it.is_voter(NodeId(*node))));
-    let (mut keys, mut expiring_keys) = match ranges.atlas().get(id).filter(|told| told.news.index == at.index.0) {
-        Some(told) => (told.news.keys.clone(), told.news.expiring_keys.clone()),
+    let (mut keys, mut expiring_keys) = match ranges.reports().get(id).filter(|told| told.report.index == at.index.0) {
+        Some(told) => (told.report.keys.clone(), told.report.expiring_keys.clone()),
         None => (
             (0..DATABASES).map(|db| replica.key_count(db)).collect::<Result<_, _>>()?,
             replica.expiring_counts()?.map(Vec::from).unwrap_or_default(),
@@ -60,7 +60,7 @@ pub(super) fn news_of<E: Engine>(
         while numbers.pop_if(|number| *number == 0).is_some() {}
     }
     let (scores, (reads, writes)) = (replica.scores(now), replica.request_rates(now));
-    Ok(Some(RangeNews {
+    Ok(Some(RangeReport {
         range: id.0,
         term: at.term.0,
         index: at.index.0,
@@ -71,7 +71,7 @@ pub(super) fn news_of<E: Engine>(
             single_range::reported_bytes(
                 &replica.status(),
                 &ranges.engine().stats(),
-                ranges.described().policy.as_ref(),
+                ranges.descriptors().policy.as_ref(),
             )
         }),
         is_exhausted: scores.iter().any(|scores| scores.is_exhausted),

@@ -53,10 +53,10 @@ impl<E: Engine> Ranges<E> {
         }
         let replicas = reports.values().map(|(_, report)| report.clone()).collect();
         self.revivals.reports = reports;
-        let news = self.atlas().iter().map(|sighting| &sighting.news);
+        let report = self.reports().iter().map(|reported| &reported.report);
         Ok(Inspected {
             replicas,
-            heard: news.map(|it| RangeShape { range: it.range, shape: it.shape.clone(), term: it.term }).collect(),
+            heard: report.map(|it| RangeShape { range: it.range, shape: it.shape.clone(), term: it.term }).collect(),
             given_up: self.revivals.unflushed.keys().map(|id| id.0).collect(),
             ..Inspected::default()
         })
@@ -81,7 +81,7 @@ impl<E: Engine> Ranges<E> {
             stamp: applied.stamp.as_u64(),
             children: Vec::new(),
             library_version: self.library_version_of(id)?,
-            plan: self.described().plan.as_ref().map_or(0, |plan| plan.number),
+            plan: self.descriptors().plan.as_ref().map_or(0, |plan| plan.number),
         };
         metadata::visit_logged(&*self.resources.log, id, applied.position.index, |_, entry| add(&mut report, &entry))?;
         Ok(report)
@@ -106,7 +106,7 @@ impl<E: Engine> Ranges<E> {
         let (id, log) = (RangeId(order.range), self.resources.log.clone());
         let Some(replica) = self.get(id).filter(|replica| replica.has_data()) else { return Ok(()) };
         let (last, verdict) = (replica.status().last, replica.status().verdict.clone());
-        let is_busy = replica.status().is_writing || replica.is_being_replaced() || self.residence.has_jobs(id);
+        let is_busy = replica.status().is_writing || replica.is_being_replaced() || self.has_jobs(id);
         let is_logged = log.status(id).is_some_and(|status| dstore_range::entry_id(status.last) == last);
         if is_busy || !is_logged || replica.leads() || replica.contact(now.mono).is_some() {
             return Ok(());
@@ -165,8 +165,7 @@ impl<E: Engine> Ranges<E> {
         if self.get(id).is_some() {
             return self.drop_replica(id, EntryId::default());
         }
-        let is_taken =
-            self.has_log(id) || self.residence.has_jobs(id) || !self.overlapped_by(id, Some(&shape)).is_empty();
+        let is_taken = self.has_log(id) || self.has_jobs(id) || !self.overlapped_by(id, Some(&shape)).is_empty();
         if is_taken || !self.may_drop(id) {
             return Ok(());
         }

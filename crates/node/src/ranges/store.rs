@@ -7,13 +7,13 @@ use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, Log, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
 use dstore_wire::operations::{Inspect, Inspected};
-use dstore_wire::placement::{LibraryNews, RangeNews, Vacancy};
+use dstore_wire::placement::{LibraryReport, RangeReport, ReplicaReservation};
 use dstore_wire::{NodeLimits, Now};
 
 use super::{Ranges, in_doubt, libraries, reporting, snapshots};
-use crate::atlas::Atlas;
 use crate::cluster::store::Store;
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
+use crate::range_reports::RangeReports;
 use crate::single_range::KeySpace;
 
 impl<E: Engine> Store for Ranges<E> {
@@ -26,12 +26,12 @@ impl<E: Engine> Store for Ranges<E> {
         begun.inspect_err(|error| tracing::debug!("range {id}: keeping leadership: {error}"))
     }
 
-    fn atlas(&self) -> &Atlas {
-        &self.atlas
+    fn reports(&self) -> &RangeReports {
+        &self.reports
     }
 
-    fn atlas_mut(&mut self) -> &mut Atlas {
-        &mut self.atlas
+    fn reports_mut(&mut self) -> &mut RangeReports {
+        &mut self.reports
     }
 
     fn leader(&self, id: RangeId) -> Option<NodeId> {
@@ -40,14 +40,14 @@ impl<E: Engine> Store for Ranges<E> {
 
     fn shape(&self, id: RangeId) -> Option<&Shape> {
         let applied = self.get(id).map_or(0, |replica| replica.applied().position.index.0);
-        match self.atlas.get(id).filter(|sighting| sighting.news.index > applied) {
-            Some(sighting) => sighting.shape.as_ref(),
+        match self.reports.get(id).filter(|reported| reported.report.index > applied) {
+            Some(reported) => reported.shape.as_ref(),
             None => self.get(id)?.shape(),
         }
     }
 
-    fn described(&self) -> &Described {
-        &self.described
+    fn descriptors(&self) -> &Descriptors {
+        &self.descriptors
     }
 
     fn limits(&self) -> &NodeLimits {
@@ -108,12 +108,12 @@ impl<E: Engine> Store for Ranges<E> {
             && !self.locals().map(Range::status).any(lags)
     }
 
-    fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeNews>, NodeError> {
-        self.get(id).map_or(Ok(None), |replica| reporting::news_of(now, replica, self))
+    fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeReport>, NodeError> {
+        self.get(id).map_or(Ok(None), |replica| reporting::report_of(now, replica, self))
     }
 
-    fn library_report(&self, now: Time) -> Option<LibraryNews> {
-        libraries::own_news(now, self)
+    fn library_report(&self, now: Time) -> Option<LibraryReport> {
+        libraries::own_report(now, self)
     }
 
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError> {
@@ -124,7 +124,7 @@ impl<E: Engine> Store for Ranges<E> {
         self.command(now, id, command);
     }
 
-    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryNews) {
+    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryReport) {
         libraries::hear(now, from, report, self);
     }
 
@@ -143,8 +143,8 @@ impl<E: Engine> Store for Ranges<E> {
         snapshots::produce(now, id, to, transfer, self)
     }
 
-    fn reconcile(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, Vacancy)>, NodeError> {
-        self.follow_news(now, id)
+    fn reconcile(&mut self, now: Now, id: RangeId) -> Result<Option<(NodeId, ReplicaReservation)>, NodeError> {
+        self.follow_report(now, id)
     }
 
     fn inspect(&mut self, now: Now, request: &Inspect, obeys: bool) -> Result<Inspected, NodeError> {

@@ -6,6 +6,7 @@
 use bytes::Bytes;
 use dstore_gateway::{ClientStats, LocalNode};
 use dstore_kv::Shared;
+use dstore_raft::NodeId;
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Engine, EngineStats};
@@ -118,7 +119,7 @@ fn collect<'a>(
     }
     let mut status = node.status(clients.dispatcher, now, &clients.counts.lookups, &totals)?;
     for member in status.members.iter_mut().filter(|_| clients.on_tls_port) {
-        if let Some(record) = node.cluster.registry().get(member.node) {
+        if let Some(record) = node.cluster.registry().get(NodeId(member.node)) {
             member.client_address = record.address_for_client(true).to_owned();
         }
     }
@@ -153,7 +154,7 @@ fn collect<'a>(
 fn first_range(status: &NodeStatus, ranges: &Ranges<impl Engine>) -> RangeStatus {
     let own = status.ranges.iter().find(|replica| replica.range == USER_RANGE && replica.is_in_use);
     own.cloned().unwrap_or_else(|| {
-        let (term, index) = ranges.atlas().get(USER_RANGE).map_or((0, 0), |it| (it.news.term, it.news.index));
+        let (term, index) = ranges.reports().get(USER_RANGE).map_or((0, 0), |it| (it.report.term, it.report.index));
         let leader = ranges.leader(USER_RANGE).map(|leader| leader.0);
         RangeStatus {
             role: "follower",

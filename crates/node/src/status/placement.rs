@@ -1,6 +1,7 @@
 //! Where the cluster's ranges are, for operators. The descriptors give the bounds, so these neither overlap nor leave gaps.
 
 use dstore_placement::{NodeState, holdings};
+use dstore_raft::NodeId;
 use dstore_storage::{Engine, RangeId};
 use dstore_wire::Now;
 use dstore_wire::messages::Descriptor;
@@ -12,26 +13,26 @@ use super::ranges::{RangeState, share};
 use super::view::NodeView;
 use crate::NodeError;
 use crate::cluster::store::Store;
-use crate::directory::cut;
+use crate::descriptors::cut;
 use crate::ranges::Ranges;
 
-/// A connected node seems to be down when it has sent no news for so many election timeouts.
+/// A connected node seems to be down when it has sent no report for so many election timeouts.
 const SILENT_TIMEOUTS: u64 = 4;
 
 /// None until sharding is allowed. A range at rest has the reason `Operator` only while it is pinned.
 pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Option<PlacementOverview>, NodeError> {
     let NodeView { ranges, cluster, .. } = *node;
-    if ranges.described().plan.is_none() {
+    if ranges.descriptors().plan.is_none() {
         return Ok(None);
     }
     let survey = cluster.survey(now, ranges);
     let holdings = holdings(&survey);
     let silent_ms_max = SILENT_TIMEOUTS * ranges.resources().limits.election_timeout.as_millis() as u64;
-    let placed = |(&id, state): (&u64, &NodeState)| {
-        let is_up = id == ranges.me().0 || (cluster.is_connected(id) && state.silent_ms <= silent_ms_max);
+    let placed = |(&id, state): (&NodeId, &NodeState)| {
+        let is_up = id == ranges.me() || (cluster.is_connected(id) && state.silent_ms <= silent_ms_max);
         let (holding, silent_ms) = (holdings[&id], (!is_up).then_some(state.silent_ms));
         PlacedNode {
-            node: id,
+            node: id.0,
             place: state.place.clone(),
             bytes: holding.bytes,
             share_bytes: holding.share_bytes,
@@ -49,7 +50,7 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
         nodes: survey.nodes.iter().map(placed).collect(),
         ranges: all,
         copies: u64::from(survey.policy.replicas).min(may_vote.count() as u64),
-        system_index: ranges.described().index.0,
+        system_index: ranges.descriptors().index.0,
         policy: survey.policy,
         traffic: cluster.traffic.of_cluster(),
     }))
@@ -57,27 +58,30 @@ pub(crate) fn placement(node: &NodeView<'_, impl Engine>, now: Now) -> Result<Op
 
 /// The ranges with keys of clients, in the order of these. Empty if the key space is not cut.
 pub(crate) fn placed_ranges(ranges: &Ranges<impl Engine>) -> Result<Vec<PlacedRange>, NodeError> {
-    let described = ranges.described();
-    let mut all = Vec::from_iter(described.ranges.values().filter(|it| it.range != described.core().0));
+    let descriptors = ranges.descriptors();
+    let mut all = Vec::from_iter(descriptors.ranges.values().filter(|it| it.range != descriptors.core().0));
     all.sort_by_key(|descriptor| &descriptor.start);
     all.into_iter().map(|descriptor| placed_range(descriptor, ranges)).collect()
 }
 
 fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result<PlacedRange, NodeError> {
     let id = RangeId(descriptor.range);
-    let (sighting, assignment) = (ranges.atlas().get(id), descriptor.assignment.clone());
-    let news = sighting.map(|sighting| &sighting.news);
-    let (voters, learners) = match (news, &assignment) {
-        (Some(news), _) => (news.voters.clone(), news.learners.clone()),
+    let (reported, assignment) = (ranges.reports().get(id), descriptor.assignment.clone());
+    let report = reported.map(|reported| &reported.report);
+    let (voters, learners) = match (report, &assignment) {
+        (Some(report), _) => (report.voters.clone(), report.learners.clone()),
         (None, Some(assignment)) => (assignment.voters.clone(), assignment.learners.clone()),
         (None, None) => (descriptor.replicas.clone(), Vec::new()),
     };
     let (shape, figures) = match ranges.local(id) {
         Some(replica) => (replica.shape(), share(replica, ranges)?),
         None => {
-            let figures =
-                news.map(|news| Share { keys: news.keys.iter().sum(), bytes: Some(news.bytes), ..Share::default() });
-            (sighting.and_then(|sighting| sighting.shape.as_ref()), figures)
+            let figures = report.map(|report| Share {
+                keys: report.keys.iter().sum(),
+                bytes: Some(report.bytes),
+                ..Share::default()
+            });
+            (reported.and_then(|reported| reported.shape.as_ref()), figures)
         }
     };
     let placed = PlacedRange {
@@ -87,16 +91,16 @@ fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result
         voters,
         learners,
         assignment,
-        reads: news.map_or(0, |news| news.reads),
-        writes: news.map_or(0, |news| news.writes),
+        reads: report.map_or(0, |report| report.reads),
+        writes: report.map_or(0, |report| report.writes),
         state: String::new(),
     };
     // The figures are those from before the last plan until its result has arrived here.
-    let described = ranges.described();
+    let descriptors = ranges.descriptors();
     let is_reshaping =
-        described.is_reshaping(id) || shape.is_some_and(|it| it.generation.max(1) < descriptor.generation);
+        descriptors.is_reshaping(id) || shape.is_some_and(|it| it.generation.max(1) < descriptor.generation);
     let is_merge =
-        described.plan_of(id).or(described.plan.as_ref()).is_some_and(|plan| plan.kind() == ReshapeKind::Merge);
+        descriptors.plan_of(id).or(descriptors.plan.as_ref()).is_some_and(|plan| plan.kind() == ReshapeKind::Merge);
     let state = match RangeState::of(shape, placed.leader != 0) {
         RangeState::Active if is_reshaping && is_merge => RangeState::Merging,
         RangeState::NoLeader if is_reshaping && is_merge && shape.is_none() => RangeState::Merging,

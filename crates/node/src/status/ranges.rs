@@ -7,7 +7,7 @@ use dstore_wire::overview::Share;
 
 use crate::NodeError;
 use crate::cluster::store::Store;
-use crate::directory::cut;
+use crate::descriptors::cut;
 use crate::ranges::Ranges;
 
 /// What a range is doing.

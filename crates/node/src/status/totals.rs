@@ -1,4 +1,4 @@
-//! [`Totals`]: sums over all ranges of the cluster. Local replicas give exact figures; those of other ranges are as old as their news.
+//! [`Totals`]: sums over all ranges of the cluster. Local replicas give exact figures; those of other ranges are as old as their reports.
 
 use dstore_kv::PerDatabase;
 use dstore_range::Range;
@@ -7,8 +7,8 @@ use dstore_wire::DATABASES;
 use dstore_wire::channels::RangeTold;
 
 use crate::NodeError;
-use crate::atlas::Sighting;
 use crate::cluster::store::Store;
+use crate::range_reports::ReportedRange;
 use crate::ranges::Ranges;
 
 /// See the [module](self).
@@ -30,8 +30,8 @@ impl Totals {
         for replica in ranges.locals() {
             parts.push((replica.span(), Totals::of_replica(replica)?));
         }
-        for sighting in ranges.atlas().iter().filter(|it| ranges.local(RangeId(it.news.range)).is_none()) {
-            parts.push((sighting.shape.as_ref().map(|shape| &shape.span), Totals::of_sighting(sighting)));
+        for reported in ranges.reports().iter().filter(|it| ranges.local(RangeId(it.report.range)).is_none()) {
+            parts.push((reported.shape.as_ref().map(|shape| &shape.span), Totals::of_reported(reported)));
         }
         parts.sort_by_key(|(span, _)| span.map(|span| &span.start));
         let (mut totals, mut end) = (Totals::default(), None);
@@ -73,14 +73,14 @@ impl Totals {
         })
     }
 
-    fn of_sighting(sighting: &Sighting) -> Totals {
-        let news = &sighting.news;
+    fn of_reported(reported: &ReportedRange) -> Totals {
+        let report = &reported.report;
         Totals {
-            keys: per_database(&news.keys),
-            expiring_keys: per_database(&news.expiring_keys),
-            bytes: news.bytes,
-            database_bytes: sighting.database_bytes(),
-            applied: news.index,
+            keys: per_database(&report.keys),
+            expiring_keys: per_database(&report.expiring_keys),
+            bytes: report.bytes,
+            database_bytes: reported.database_bytes(),
+            applied: report.index,
         }
     }
 }

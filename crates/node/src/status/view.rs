@@ -36,11 +36,11 @@ pub(crate) struct NodeView<'a, E> {
 
 impl<E: Engine> LocalNode for NodeView<'_, E> {
     fn describe(&self, now: Now, command: CommandId, args: &[Bytes], clients: &ClientStats<'_>) -> Reply {
-        let described = match command {
+        let reply = match command {
             CommandId::Info => info::info(self, now, args, clients),
             _ => info::memory(self, now, command, clients),
         };
-        described.unwrap_or_else(|error| {
+        reply.unwrap_or_else(|error| {
             let reply = Reply::error(format!("ERR the data cannot be read: {error}"));
             self.process.fail(error);
             reply
@@ -100,11 +100,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 
     fn replication(&self, range: RangeId) -> Replication {
         let served = self.ranges.get(range).filter(|replica| replica.serving().is_some());
-        let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.atlas().get(range)) {
+        let (voters, last) = match (served.or(self.ranges.local(range)), self.ranges.reports().get(range)) {
             (Some(replica), _) => {
                 (replica.status().members.voters().iter().map(|node| node.0).collect(), replica.status().last.index.0)
             }
-            (None, Some(sighting)) => (sighting.news.voters.clone(), sighting.news.index),
+            (None, Some(reported)) => (reported.report.voters.clone(), reported.report.index),
             (None, None) => (Vec::new(), 0),
         };
         let matched = served.map(|replica| replica.raft_status().peers.iter().map(|peer| peer.matched.0).collect());
@@ -112,7 +112,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
-        let known = self.ranges.atlas().iter().map(|sighting| RangeId(sighting.news.range));
+        let known = self.ranges.reports().iter().map(|reported| RangeId(reported.report.range));
         let remote = known.filter(|range| self.ranges.local(*range).is_none());
         // Without cuts only the leader measures the data.
         let has_limit = self.ranges.library().is_some_and(|it| it.shared().has_limit());
@@ -180,7 +180,7 @@ impl<E: Engine> NodeView<'_, E> {
     ) -> Result<NodeStatus, NodeError> {
         let registry = self.cluster.registry();
         let belongs = |record: &&NodeRecord| {
-            let id = NodeId(record.node);
+            let id = record.id();
             !record.is_removed() || self.current_replicas().any(|replica| replica.status().members.is_member(id))
         };
         let members = registry.all().filter(belongs).map(|record| self.member_status(record)).collect();
@@ -228,15 +228,16 @@ impl<E: Engine> NodeView<'_, E> {
     }
 
     fn member_status(&self, record: &NodeRecord) -> MemberStatus {
-        let id = NodeId(record.node);
+        let id = record.id();
         let nodes = self.cluster.registry().members().count();
-        let holds_all = self.ranges.described().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
+        let holds_all =
+            self.ranges.descriptors().policy.as_ref().is_none_or(|policy| nodes <= policy.replicas as usize);
         // A range that was moved by hand gets no further copy for a while. It needs none if it survives as many failures without.
         let does_without = |replica: &Range<E>| {
-            self.ranges.described().assignment(replica.id()).is_some_and(|it| {
+            self.ranges.descriptors().assignment(replica.id()).is_some_and(|it| {
                 let settled =
                     it.voters.iter().filter(|voter| replica.status().members.is_settled_voter(NodeId(**voter)));
-                it.reason() == Reason::Operator && !it.has(id.0) && settled.count().div_ceil(2) >= nodes.div_ceil(2)
+                it.reason() == Reason::Operator && !it.has(id) && settled.count().div_ceil(2) >= nodes.div_ceil(2)
             })
         };
         let mut shared = self

@@ -5,7 +5,7 @@ use dstore_node::{NodeLimits, Policy, SessionId, Traffic, USER_RANGE};
 use crate::driver::cluster::Cluster;
 use crate::driver::{Driver, limits};
 
-/// Steps in which every node tells its counters and its news.
+/// Steps in which every node tells its counters and its report.
 const REPORTED: u64 = 150;
 
 fn field<'a>(info: &'a str, name: &str) -> &'a str {

@@ -6,7 +6,7 @@ use dstore_node::{
 };
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, RangeId, Reader};
-use dstore_wire::placement::VACANCY;
+use dstore_wire::placement::RESERVE_REPLICA;
 
 use crate::driver::cluster::Cluster;
 use crate::driver::limits;
@@ -147,7 +147,7 @@ fn a_cancelled_merge_opens_its_sealed_range_again() {
 fn a_move_is_cancelled_by_hand_or_when_its_range_is_down() {
     let mut cluster = six_nodes();
     assert!(cancel(&mut cluster, 3).contains("does not split, merge or move"));
-    cluster.withholds = |_, _, method, _| method == VACANCY.number;
+    cluster.withholds = |_, _, method, _| method == RESERVE_REPLICA.number;
     for range in [3, 4] {
         assert!(ask_once(&mut cluster, &move_to_6(range)).pending);
         cluster.pass(10);
@@ -171,7 +171,7 @@ fn a_move_is_cancelled_right_after_a_split_of_its_range_was() {
     assert_eq!(cancel(&mut cluster, 4), "");
     cluster.read(leader);
     cluster.pass(150);
-    cluster.withholds = |_, _, method, _| method == VACANCY.number;
+    cluster.withholds = |_, _, method, _| method == RESERVE_REPLICA.number;
     assert!(ask_once(&mut cluster, &move_to_6(4)).pending);
     assert_eq!(list(&mut cluster).operations[0].kind, "move");
     assert_eq!(cancel(&mut cluster, 4), "");

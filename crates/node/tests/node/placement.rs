@@ -5,7 +5,7 @@ use dstore_node::{
 };
 use dstore_storage::layout::tag;
 use dstore_storage::{Direction, Log, RangeId, Reader};
-use dstore_wire::placement::{INVALIDATION, NEWS, News, VACANCY};
+use dstore_wire::placement::{INVALIDATION, NODE_REPORT, NodeReport, RESERVE_REPLICA};
 use prost::Message as _;
 
 use crate::driver::cluster::Cluster;
@@ -69,19 +69,20 @@ fn a_founder_gives_up_all_keys_and_still_serves_them_after_a_restart() {
 fn a_replica_moves_away_and_straight_back_and_old_news_does_not_drop_it() {
     let mut cluster = four_nodes();
     relocate(&mut cluster, USER_RANGE, 3, 4);
-    cluster.withholds = |_, to, method, _| to == 3 && method == NEWS.number;
+    cluster.withholds = |_, to, method, _| to == 3 && method == NODE_REPORT.number;
     cluster.pass(100);
     cluster.withholds = |_, _, _, _| false;
     let mut withheld = std::mem::take(&mut cluster.withheld).into_iter();
-    let old = withheld.find(|body| News::decode(body.clone()).unwrap().ranges.iter().any(|it| it.range == 1)).unwrap();
+    let old =
+        withheld.find(|body| NodeReport::decode(body.clone()).unwrap().ranges.iter().any(|it| it.range == 1)).unwrap();
     for (count, (from, to)) in (2..).zip([(4, 3), (3, 4), (4, 3)]) {
         relocate(&mut cluster, USER_RANGE, from, to);
         assert_eq!(ask(&mut cluster, from, "INCR a"), format!(":{count}"));
     }
     cluster.flush_all(3);
-    cluster.withholds = |_, to, method, _| to == 3 && method == NEWS.number;
+    cluster.withholds = |_, to, method, _| to == 3 && method == NODE_REPORT.number;
     cluster.restart(3, "three:1", true);
-    cluster.say(1, 3, (NEWS.number, old));
+    cluster.say(1, 3, (NODE_REPORT.number, old));
     assert!(holders(&cluster, USER_RANGE).contains(&3));
     assert_eq!(cluster.check(USER_RANGE).error, "");
 }
@@ -309,7 +310,7 @@ fn five_replicas_give_the_only_range_five_voters() {
 fn a_dead_node_loses_its_vote_in_the_system_range_before_its_drain_ends() {
     let mut cluster = four_nodes();
     cluster.machine(3).away = true;
-    cluster.withholds = |_, _, method, _| method == VACANCY.number;
+    cluster.withholds = |_, _, method, _| method == RESERVE_REPLICA.number;
     cluster.pass(300);
     let remove = Administer { remove: Some(Remove { node: 3, ..Remove::default() }), ..Administer::default() };
     assert!(cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), &remove).pending);

@@ -1,5 +1,6 @@
 //! Single decisions.
 
+use dstore_ids::{NodeId, RangeId};
 use dstore_placement::{Cluster, RangeState, Step, plan};
 use dstore_wire::placement::Reason;
 
@@ -23,7 +24,7 @@ fn three_nodes_keep_one_range_until_it_is_too_large() {
     (cluster.core.bytes, cluster.core.writes) = (4 * GIB, 100_000);
     assert_eq!(plan(&cluster), []);
     cluster.core.bytes += 1;
-    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+    assert_eq!(plan(&cluster), [Step::Split(RangeId(1), Reason::Size)]);
     cluster.may_reshape = false;
     assert_eq!(plan(&cluster), []);
 }
@@ -40,34 +41,37 @@ fn roomy(nodes: u64, bytes: u64) -> Cluster {
 fn six_nodes_keep_one_range_while_each_has_room_for_it() {
     assert_eq!(plan(&roomy(6, 136 * MIB)), []);
     assert_eq!(plan(&roomy(6, 3 * GIB)), []);
-    assert_eq!(plan(&roomy(6, 5 * GIB)), [Step::Split(1, Reason::Size)]);
+    assert_eq!(plan(&roomy(6, 5 * GIB)), [Step::Split(RangeId(1), Reason::Size)]);
     assert_eq!(plan(&Cluster { cache_bytes: 64 * GIB, ..roomy(6, 5 * GIB) }), []);
-    assert_eq!(plan(&Cluster { cache_bytes: GIB, ..roomy(6, GIB) }), [Step::Split(1, Reason::Balance)]);
+    assert_eq!(plan(&Cluster { cache_bytes: GIB, ..roomy(6, GIB) }), [Step::Split(RangeId(1), Reason::Balance)]);
     let mut cluster = roomy(6, GIB);
-    cluster.nodes.get_mut(&6).unwrap().free_bytes = Some(GIB - 1);
-    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Balance)]);
+    cluster.nodes.get_mut(&NodeId(6)).unwrap().free_bytes = Some(GIB - 1);
+    assert_eq!(plan(&cluster), [Step::Split(RangeId(1), Reason::Balance)]);
 }
 
 #[test]
 fn a_node_that_has_not_announced_itself_is_no_reason_for_a_split() {
     let mut cluster = Cluster { cache_bytes: 64 * GIB, ..roomy(4, 10 * GIB) };
-    cluster.nodes.get_mut(&4).unwrap().free_bytes = Some(0);
+    cluster.nodes.get_mut(&NodeId(4)).unwrap().free_bytes = Some(0);
     assert_eq!(plan(&cluster), []);
-    cluster.nodes.get_mut(&4).unwrap().is_full = true;
-    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+    cluster.nodes.get_mut(&NodeId(4)).unwrap().is_full = true;
+    assert_eq!(plan(&cluster), [Step::Split(RangeId(1), Reason::Size)]);
 }
 
 #[test]
 fn three_nodes_split_only_so_that_a_snapshot_fits() {
     assert_eq!(plan(&roomy(3, 256 * GIB)), []);
-    assert_eq!(plan(&roomy(3, 257 * GIB)), [Step::Split(1, Reason::Size)]);
+    assert_eq!(plan(&roomy(3, 257 * GIB)), [Step::Split(RangeId(1), Reason::Size)]);
 }
 
 #[test]
 fn sizes_that_an_operator_has_set_hold_without_a_need_for_room() {
     let (mut few, mut many) = (roomy(3, 2 * GIB), roomy(6, 136 * MIB));
     (few.policy.range_bytes_max, many.policy.range_bytes_min) = (GIB, 16 * MIB);
-    assert_eq!([plan(&few), plan(&many)], [[Step::Split(1, Reason::Size)], [Step::Split(1, Reason::Balance)]]);
+    assert_eq!(
+        [plan(&few), plan(&many)],
+        [[Step::Split(RangeId(1), Reason::Size)], [Step::Split(RangeId(1), Reason::Balance)]]
+    );
 }
 
 #[test]
@@ -80,7 +84,7 @@ fn a_first_assignment_drops_extra_copies_unless_paused() {
         assert_eq!(world.run(5), Counts { moves: 1, ..Counts::default() });
         let range = &world.cluster.ranges[0];
         assert_eq!((range.voters.len(), range.learners.len()), if is_paused { (5, 1) } else { (3, 0) });
-        assert_eq!(range.leader, Some(1));
+        assert_eq!(range.leader, Some(NodeId(1)));
     }
 }
 
@@ -100,7 +104,7 @@ fn without_a_replacement_a_dead_node_stays_and_a_leaving_one_goes() {
 fn a_paused_planner_drains_and_replaces_a_silent_target() {
     let mut world = small(5);
     world.cluster.policy.is_paused = true;
-    world.cluster.nodes.remove(&3);
+    world.cluster.nodes.remove(&NodeId(3));
     world.down.insert(4);
     assert_eq!(voters_after(&mut world, 9), [1, 2, 3]);
     assert_eq!(voters_after(&mut world, 3), [1, 2, 5]);
@@ -127,7 +131,10 @@ fn repair_goes_before_drain_and_few_ranges_move_at_a_time() {
     world.node(5).silent_ms = 300_000;
     world.cluster.may_move_leaders = false;
     let steps = plan(&world.cluster);
-    assert!(matches!(steps[..], [Step::Assign(12, _), Step::Assign(13, _), Step::Assign(14, _)]), "{steps:?}");
+    assert!(
+        matches!(steps[..], [Step::Assign(RangeId(12), _), Step::Assign(RangeId(13), _), Step::Assign(RangeId(14), _)]),
+        "{steps:?}"
+    );
 }
 
 #[test]
@@ -135,11 +142,11 @@ fn the_newest_range_goes_to_a_fit_node_unless_it_was_just_tried() {
     let mut world = small(3);
     world.add(2, &[1, 2, 3], 0);
     world.node(2).takes_leadership = false;
-    assert_eq!(plan(&world.cluster), [Step::Lead(4, 3, Reason::Balance)]);
+    assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(4), NodeId(3), Reason::Balance)]);
     world.cluster.ranges[2].led_ms = 500;
     assert_eq!(plan(&world.cluster), []);
     world.cluster.ranges[2].led_ms = 1000;
-    assert_eq!(plan(&world.cluster), [Step::Lead(3, 3, Reason::Balance)]);
+    assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(3), NodeId(3), Reason::Balance)]);
 }
 
 #[test]
@@ -147,7 +154,7 @@ fn a_settled_node_needs_more_load_for_a_split() {
     for (led_ms, reads, splits) in [(59_000, 13_000, true), (60_000, 13_000, false), (60_000, 15_000, true)] {
         let mut cluster = small(4).cluster;
         (cluster.ranges[0].led_ms, cluster.ranges[0].reads) = (led_ms, reads);
-        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(2, Reason::Load))));
+        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(RangeId(2), Reason::Load))));
     }
 }
 
@@ -159,8 +166,8 @@ fn load_is_a_reason_for_a_split_only_if_the_leader_is_saturated_and_another_node
         cluster
             .nodes
             .iter_mut()
-            .for_each(|(id, node)| node.busy_percent = Some(if *id == 1 { leader } else { others }));
-        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(2, Reason::Load))));
+            .for_each(|(id, node)| node.busy_percent = Some(if *id == NodeId(1) { leader } else { others }));
+        assert_eq!(plan(&cluster), Vec::from_iter(splits.then_some(Step::Split(RangeId(2), Reason::Load))));
     }
 }
 
@@ -168,7 +175,7 @@ fn load_is_a_reason_for_a_split_only_if_the_leader_is_saturated_and_another_node
 fn a_size_that_an_operator_has_set_holds_even_if_it_is_the_default() {
     let mut cluster = Cluster { cache_bytes: 64 * GIB, ..roomy(6, 5 * GIB) };
     cluster.policy.has_set_bytes_max = true;
-    assert_eq!(plan(&cluster), [Step::Split(1, Reason::Size)]);
+    assert_eq!(plan(&cluster), [Step::Split(RangeId(1), Reason::Size)]);
 }
 
 #[test]
@@ -193,12 +200,12 @@ fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_pr
 fn the_first_range_is_handed_over_only_if_no_other_can_be() {
     let mut world = small(5);
     world.add(1, &[1, 4, 5], 10 * MIB);
-    assert_eq!(plan(&world.cluster), [Step::Lead(3, 4, Reason::Balance)]);
+    assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(3), NodeId(4), Reason::Balance)]);
     world.cluster.ranges[1].is_reshaping = true;
     assert_eq!(plan(&world.cluster), []);
     world.cluster.ranges[1].is_reshaping = false;
     [4, 5].into_iter().for_each(|node| world.node(node).takes_leadership = false);
-    assert_eq!(plan(&world.cluster), [Step::Lead(2, 2, Reason::Balance)]);
+    assert_eq!(plan(&world.cluster), [Step::Lead(RangeId(2), NodeId(2), Reason::Balance)]);
 }
 
 #[test]
@@ -235,7 +242,7 @@ fn an_overdue_move_is_withdrawn_and_an_overdue_drain_tries_another_node_if_there
         assert_eq!(plan(cluster), []);
         cluster.now_ms += 1;
         let steps = plan(cluster);
-        assert!(matches!(&steps[..], [Step::Assign(2, new)] if new.voters == after), "{steps:?}");
+        assert!(matches!(&steps[..], [Step::Assign(RangeId(2), new)] if new.voters == after), "{steps:?}");
         cluster.ranges[0].led_ms = 1000;
         assert_eq!(plan(cluster), [], "a new leader begins again");
     }

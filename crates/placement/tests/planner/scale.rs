@@ -4,6 +4,7 @@
 
 use std::time::{Duration, Instant};
 
+use dstore_ids::NodeId;
 use dstore_placement::{holdings, plan};
 
 use crate::world::{GIB, World};
@@ -50,7 +51,8 @@ fn a_large_cluster_follows_nodes_that_come_go_and_run_hot() {
     }
     let excess =
         |world: &World| holdings(&world.cluster).values().map(|held| held.bytes.saturating_sub(held.share_bytes)).sum();
-    let held = |world: &World, nodes: [u64; 5]| nodes.iter().map(|node| holdings(&world.cluster)[node].bytes).sum();
+    let held =
+        |world: &World, nodes: [u64; 5]| nodes.iter().map(|node| holdings(&world.cluster)[&NodeId(*node)].bytes).sum();
     let least = excess(&world);
     settle(&mut world, &mut times, "random placement", least);
 
@@ -71,8 +73,8 @@ fn a_large_cluster_follows_nodes_that_come_go_and_run_hot() {
     world.cluster.nodes.retain(|_, node| !node.is_leaving);
 
     for node in 41..=45 {
-        let led = world.cluster.ranges.iter().filter(|range| range.leader == Some(node));
-        world.rates.extend(led.zip(1..=10).map(|(range, rank)| (range.id, (30_000 / rank, 6000 / rank))));
+        let led = world.cluster.ranges.iter().filter(|range| range.leader == Some(NodeId(node)));
+        world.rates.extend(led.zip(1..=10).map(|(range, rank)| (range.id.0, (30_000 / rank, 6000 / rank))));
     }
     let event = format!("5 nodes run hot, at {:.1}", world.load_imbalance());
     settle(&mut world, &mut times, &event, 0);

@@ -1,5 +1,7 @@
 //! Clusters over minutes: they reach balance, and then stay calm.
 
+use dstore_ids::NodeId;
+
 use crate::world::{Counts, GIB, MIB, World};
 
 const SEEDS: u64 = 10;
@@ -31,7 +33,7 @@ fn data_spreads_as_it_grows_and_as_nodes_come_and_go() {
         let counts = world.run(90);
         assert!(counts.moved_bytes < 2 * (3 * total / 7), "{counts:?}");
         assert_balanced_and_calm(&mut world);
-        assert_eq!(world.cluster.ranges[0].leader, Some(1), "seed {seed}: the primary has changed");
+        assert_eq!(world.cluster.ranges[0].leader, Some(NodeId(1)), "seed {seed}: the primary has changed");
         world.down.insert(2);
         assert_eq!(world.run(299).moves, 0, "it may be a restart");
         world.run(60);
@@ -49,7 +51,7 @@ fn empty_ranges_and_their_leaders_spread_by_count() {
         for node in 1..=nodes {
             let ranges = world.cluster.ranges.iter().filter(|range| range.voters.contains(&node));
             assert_eq!(
-                (ranges.clone().count(), ranges.filter(|range| range.leader == Some(node)).count()),
+                (ranges.clone().count(), ranges.filter(|range| range.leader == Some(NodeId(node))).count()),
                 (3 * each, each)
             );
         }
@@ -116,7 +118,10 @@ fn leaders_stay_in_their_place_and_far_nodes_do_not_vote() {
     world.add(12, &[1, 2, 3], MIB);
     world.run(100);
     for range in world.cluster.ranges.iter().chain([&world.cluster.core]) {
-        assert!(matches!(range.leader, Some(4 | 9)) && range.voters.iter().all(|node| node % 5 != 1), "{range:?}");
+        assert!(
+            matches!(range.leader, Some(NodeId(4) | NodeId(9))) && range.voters.iter().all(|node| node % 5 != 1),
+            "{range:?}"
+        );
     }
     assert!([1, 6].iter().all(|far| world.cluster.ranges.iter().filter(|range| range.learners == [*far]).count() == 6));
     assert_eq!(world.run(100), Counts::default());

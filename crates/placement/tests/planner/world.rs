@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use dstore_ids::{NodeId, RangeId};
 use dstore_placement::{Cluster, NodeState, RangeState, Step, holdings, plan};
 use dstore_wire::placement::Assignment;
 
@@ -29,9 +30,9 @@ pub(crate) struct World {
     pub(crate) rates: BTreeMap<u64, (u64, u64)>,
     pub(crate) counts: Counts,
     /// The bytes that each moving range has yet to send.
-    unsent: BTreeMap<u64, u64>,
+    unsent: BTreeMap<RangeId, u64>,
     /// The ranges that have searched a cut.
-    searched: BTreeSet<u64>,
+    searched: BTreeSet<RangeId>,
     last_range: u64,
     random: u64,
 }
@@ -55,7 +56,7 @@ impl World {
 
     pub(crate) fn join(&mut self, id: u64, zone: Option<u64>) {
         let place = zone.map(|zone| vec![format!("zone={zone}"), format!("host={id}")]).unwrap_or_default();
-        self.cluster.nodes.insert(id, NodeState { place, takes_leadership: true, ..NodeState::default() });
+        self.cluster.nodes.insert(NodeId(id), NodeState { place, takes_leadership: true, ..NodeState::default() });
         if !self.cluster.core.voters.contains(&id) {
             self.cluster.core.learners.push(id);
         }
@@ -70,7 +71,7 @@ impl World {
     }
 
     pub(crate) fn node(&mut self, id: u64) -> &mut NodeState {
-        self.cluster.nodes.get_mut(&id).expect("a node")
+        self.cluster.nodes.get_mut(&NodeId(id)).expect("a node")
     }
 
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
@@ -99,7 +100,7 @@ impl World {
         }
         self.cluster.now_ms += self.round_ms;
         for (id, node) in &mut self.cluster.nodes {
-            node.silent_ms = if self.down.contains(id) { node.silent_ms + self.round_ms } else { 0 };
+            node.silent_ms = if self.down.contains(&id.0) { node.silent_ms + self.round_ms } else { 0 };
         }
         let budget = self.cluster.policy.move_bytes_per_second * self.round_ms / 1000;
         let mut budgets = self.cluster.nodes.keys().map(|id| (*id, budget)).collect();
@@ -122,10 +123,10 @@ impl World {
     pub(crate) fn load_imbalance(&self) -> f64 {
         let mut loads: BTreeMap<u64, u64> = BTreeMap::new();
         for range in &self.cluster.ranges {
-            let (reads, writes) = self.rates.get(&range.id).copied().unwrap_or_default();
+            let (reads, writes) = self.rates.get(&range.id.0).copied().unwrap_or_default();
             for node in &range.voters {
                 *loads.entry(*node).or_default() +=
-                    if range.leader == Some(*node) { reads + 4 * writes } else { 2 * writes };
+                    if range.leader == Some(NodeId(*node)) { reads + 4 * writes } else { 2 * writes };
             }
         }
         let mean = loads.values().sum::<u64>() as f64 / (self.cluster.nodes.len() - self.down.len()) as f64;
@@ -136,7 +137,7 @@ impl World {
     pub(crate) fn is_spread(&self, zones: usize) -> bool {
         self.cluster.ranges.iter().all(|range| {
             let places: BTreeSet<_> =
-                range.voters.iter().filter_map(|id| self.cluster.nodes[id].place.first()).collect();
+                range.voters.iter().filter_map(|id| self.cluster.nodes[&NodeId(*id)].place.first()).collect();
             range.voters.len() == 3 && places.len() == zones && !range.voters.iter().any(|id| self.down.contains(id))
         })
     }
@@ -149,7 +150,8 @@ impl World {
                     assignment.learners.is_empty()
                         && Some(&assignment.voters) != core.assignment.as_ref().map(|old| &old.voters)
                 );
-                core.learners = self.cluster.nodes.keys().copied().filter(|id| !assignment.has(*id)).collect();
+                core.learners =
+                    self.cluster.nodes.keys().copied().filter(|id| !assignment.has(*id)).map(|id| id.0).collect();
                 (core.voters, core.assignment) = (assignment.voters.clone(), Some(assignment));
                 self.counts.moves += 1;
             }
@@ -157,7 +159,7 @@ impl World {
             Step::Split(..) => {
                 assert!(self.cluster.ranges.is_empty());
                 self.cluster.ranges.push(RangeState { assignment: None, reshaped_ms: 0, ..core.clone() });
-                (core.id, core.bytes) = (0, 0);
+                (core.id, core.bytes) = (RangeId(0), 0);
             }
             Step::Merge(_) => panic!("the core has no neighbour"),
         }
@@ -173,9 +175,10 @@ impl World {
                 assert!(!new.learners.iter().any(|node| new.voters.contains(node)), "{new:?}");
                 let is_new = |node: &&u64| !range.voters.contains(node) && !range.learners.contains(node);
                 let targets = new.voters.iter().chain(&new.learners).filter(is_new);
-                for node in targets.clone().filter(|node| !range.assignment.as_ref().is_some_and(|old| old.has(**node)))
+                for node in
+                    targets.clone().filter(|node| !range.assignment.as_ref().is_some_and(|old| old.has(NodeId(**node))))
                 {
-                    let node = &self.cluster.nodes[node];
+                    let node = &self.cluster.nodes[&NodeId(*node)];
                     assert!(node.silent_ms <= 3000 && !node.is_leaving && !node.is_full, "{new:?} onto {node:?}");
                 }
                 self.unsent.insert(id, targets.count() as u64 * range.bytes);
@@ -183,7 +186,7 @@ impl World {
                 self.counts.moves += 1;
             }
             Step::Lead(_, to, _) => {
-                assert!(range.voters.contains(&to) && range.leader != Some(to));
+                assert!(range.voters.contains(&to.0) && range.leader != Some(to));
                 (range.leader, range.led_ms) = (Some(to), 0);
                 self.counts.handovers += 1;
             }
@@ -196,12 +199,17 @@ impl World {
                     *whole -= part;
                     part
                 };
-                let (bytes, rates) = (part(&mut range.bytes), self.rates.entry(id).or_default());
+                let (bytes, rates) = (part(&mut range.bytes), self.rates.entry(id.0).or_default());
                 let rates = (part(&mut rates.0), part(&mut rates.1));
                 self.rates.insert(self.last_range, rates);
                 range.reshaped_ms = 0;
-                let child =
-                    RangeState { id: self.last_range, bytes, has_planned_cut: true, led_ms: 0, ..range.clone() };
+                let child = RangeState {
+                    id: RangeId(self.last_range),
+                    bytes,
+                    has_planned_cut: true,
+                    led_ms: 0,
+                    ..range.clone()
+                };
                 self.cluster.ranges.insert(at + 1, child);
                 self.counts.splits += 1;
             }
@@ -217,7 +225,7 @@ impl World {
     }
 
     /// Sends snapshots, elects a leader, and measures rates.
-    fn tick(&mut self, range: &mut RangeState, budgets: &mut BTreeMap<u64, u64>) {
+    fn tick(&mut self, range: &mut RangeState, budgets: &mut BTreeMap<NodeId, u64>) {
         if let (Some(unsent), Some(goal), Some(leader)) =
             (self.unsent.get_mut(&range.id), &range.assignment, range.leader)
             && !goal.voters.iter().any(|node| self.down.contains(node) && !range.voters.contains(node))
@@ -231,22 +239,32 @@ impl World {
                 self.unsent.remove(&range.id);
             }
         }
-        if range.leader.is_none_or(|leader| self.down.contains(&leader) || !range.voters.contains(&leader)) {
+        if range.leader.is_none_or(|leader| self.down.contains(&leader.0) || !range.voters.contains(&leader.0)) {
             let live: Vec<u64> = range.voters.iter().copied().filter(|node| !self.down.contains(node)).collect();
-            range.leader = (live.len() * 2 > range.voters.len()).then(|| live[self.below(live.len() as u64) as usize]);
+            range.leader =
+                (live.len() * 2 > range.voters.len()).then(|| NodeId(live[self.below(live.len() as u64) as usize]));
             range.led_ms = 0;
         }
         range.led_ms += self.round_ms;
         range.reshaped_ms += self.round_ms;
-        let (reads, writes) = self.rates.get(&range.id).copied().unwrap_or_default();
+        let (reads, writes) = self.rates.get(&range.id.0).copied().unwrap_or_default();
         let percent = if range.led_ms.min(range.reshaped_ms) < 3000 { 0 } else { 80 + self.below(41) };
         (range.reads, range.writes) = (reads * percent / 100, writes * percent / 100);
     }
 }
 
 fn range(id: u64, mut voters: Vec<u64>, bytes: u64) -> RangeState {
-    let leader = voters.first().copied();
+    let leader = voters.first().copied().map(NodeId);
     voters.sort_unstable();
     let assignment = Some(Assignment { voters: voters.clone(), ..Assignment::default() });
-    RangeState { id, assignment, voters, leader, bytes, reshaped_ms: HOUR_MS, led_ms: HOUR_MS, ..RangeState::default() }
+    RangeState {
+        id: RangeId(id),
+        assignment,
+        voters,
+        leader,
+        bytes,
+        reshaped_ms: HOUR_MS,
+        led_ms: HOUR_MS,
+        ..RangeState::default()
+    }
 }

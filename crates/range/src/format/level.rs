@@ -7,7 +7,7 @@
 //! level 4    members of sorted sets that are counted late
 //! level 5    SCAN cursors of 53 bits; the record of replicas that differ
 //! level 6    several ranges: shapes, plans and transactions
-//! level 7    nodes with only some ranges: the policy, assignments, and markers of dropped replicas
+//! level 7    nodes with only some ranges: the policy, assignments, and tombstones of dropped replicas
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key

@@ -1,8 +1,8 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
 //! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! `eviction.rs` sizes and scores, `load.rs` what the planner asks, `lease.rs` what I/O threads get, `home.rs` what batches get, `currency.rs` how current the state is, and `control.rs` what the
-//! node asks and sets besides.
+//! `eviction.rs` sizes and scores, `load.rs` what the planner asks, `lease.rs` what I/O threads get, `home.rs` what batches get, `currency.rs` how current the state is, and `control.rs` the
+//! work on consensus, snapshots and checks. The cluster controller sees only `status.rs` and `command.rs`.
 
 pub(crate) mod command;
 mod control;

@@ -9,8 +9,8 @@ use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Direction, EngineError, LogIndex, RangeId, Reader, WriteOp};
 
 use super::applied::Applied;
-use super::departure::Marker;
 use super::log::position;
+use super::tombstone::Tombstone;
 use crate::format::shape::{Phase, Shape};
 
 /// The operations that go with the entry that gives a range this shape. `stamp` is that entry's last.
@@ -40,7 +40,7 @@ pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Re
     Ok(ops)
 }
 
-/// Replaces a replica's own records by a marker, except those that may be another range's annex. `seal` is the entry that it has applied
+/// Replaces a replica's own records by a tombstone, except those that may be another range's annex. `seal` is the entry that it has applied
 /// last, if that is known to be its seal.
 ///
 /// # Errors
@@ -52,7 +52,7 @@ pub fn retirement(range: RangeId, seal: Option<LogIndex>, data: &dyn Reader) -> 
         let keys = keys_in(std::mem::replace(&mut start, skipped.end)..skipped.start, data)?;
         ops.extend(keys.into_iter().map(|key| WriteOp::Delete { key }));
     }
-    ops.push(Marker::Absorbed(seal).put(range));
+    ops.push(Tombstone::Absorbed(seal).put(range));
     Ok(ops)
 }
 

@@ -13,7 +13,6 @@ pub(crate) mod boundary;
 pub(crate) mod commits;
 pub(crate) mod contact;
 pub(crate) mod date;
-pub(crate) mod departure;
 pub(crate) mod leases;
 pub(crate) mod log;
 mod log_writes;
@@ -23,6 +22,7 @@ pub(crate) mod retention;
 mod snapshot;
 pub(crate) mod start;
 mod state_machine;
+pub(crate) mod tombstone;
 pub(crate) mod tracking;
 pub(crate) mod validator;
 
@@ -84,7 +84,7 @@ pub(crate) struct Replica<E> {
     writes: LogWrites,
     retention: Retention,
     installation: Installation,
-    /// Its [marker](departure), while it has one.
+    /// Its [tombstone](tombstone), while it has one.
     departed: Option<dstore_raft::EntryId>,
     members: MemberChanges,
     commits: Commits,
@@ -130,7 +130,7 @@ impl<E: Engine> Replica<E> {
             writes: LogWrites::default(),
             retention: Retention::default(),
             installation: Installation::None,
-            departed: departure::departed_at(engine, range)?,
+            departed: tombstone::departed_at(engine, range)?,
             members,
             commits: Commits::default(),
             lease_reads: limits.lease_reads,
@@ -299,7 +299,7 @@ impl<E: Engine> Replica<E> {
     }
 
     fn ignores(&self, message: &Message) -> bool {
-        self.departed.is_some_and(|departed| departure::ignores(departed, message))
+        self.departed.is_some_and(|departed| tombstone::ignores(departed, message))
     }
 
     /// The writes up to `ticket` are durable.

@@ -236,7 +236,7 @@ impl NotableRange {
         let (mut from, mut to) = (Vec::new(), Vec::new());
         if let Some(wanted) = range.destination() {
             from.extend(range.voters.iter().filter(|node| !wanted.voters.contains(node)));
-            from.extend(range.learners.iter().filter(|node| !wanted.has(**node)));
+            from.extend(range.learners.iter().filter(|node| !wanted.has(dstore_rpc::NodeId(**node))));
             to.extend(wanted.voters.iter().filter(|node| !range.voters.contains(node)));
             to.extend(wanted.learners.iter().filter(|node| !range.members().contains(node)));
         }

@@ -270,7 +270,7 @@ impl World {
             if machine.sampled.insert(range, applied) == Some(applied) {
                 continue;
             }
-            // An old disk may have the marker of a replica that its node has got again since.
+            // An old disk may have the tombstone of a replica that its node has got again since.
             let is_trusted = |machine| !self.rollbacks.runs_on_snapshot(machine);
             if is_sharded && let Some(what) = dropped_voter(&self.machines, &self.machines[number], range, is_trusted) {
                 self.fail(format!("range {range}: {what}"));

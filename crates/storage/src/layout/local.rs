@@ -109,7 +109,7 @@ pub fn is_span(key: &[u8]) -> bool {
     key.len() == PREFIX_BYTES && key[0] == tag::RANGE_LOCAL && key[PREFIX_BYTES - 1] == FIELD_SPAN
 }
 
-/// The key of the marker that a removed replica leaves.
+/// The key of the tombstone that a removed replica leaves.
 pub fn retired_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_RETIRED))
 }

@@ -38,7 +38,7 @@ const JITTER_MS: u64 = 100;
 /// What this node knows of other nodes' clocks.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
-    peers: BTreeMap<u64, PeerClock>,
+    peers: BTreeMap<NodeId, PeerClock>,
     /// The deviation of this node's clock that was last logged; 0 if none.
     logged_ms: i64,
 }
@@ -63,7 +63,7 @@ impl PeerClock {
 
 impl Clocks {
     /// Fills in the date fields of a report to a node.
-    pub(super) fn fill_report(&self, now: Now, to: u64, report: &mut Report) {
+    pub(super) fn fill_report(&self, now: Now, to: NodeId, report: &mut Report) {
         report.date_ms = now.wall_ms();
         report.sent_ms = monotonic_ms(now.mono) as u64;
         let heard = self
@@ -74,12 +74,12 @@ impl Clocks {
     }
 
     /// When the last report of each node came.
-    pub(super) fn last_reports(&self) -> impl Iterator<Item = (u64, Time)> {
+    pub(super) fn last_reports(&self) -> impl Iterator<Item = (NodeId, Time)> {
         self.peers.iter().map(|(node, clock)| (*node, clock.received_at))
     }
 
     /// Whether more time has passed for a node than here since its last report. Then this machine may have been paused.
-    pub(super) fn suggests_pause(&self, now: Now, from: u64, report: &Report) -> bool {
+    pub(super) fn suggests_pause(&self, now: Now, from: NodeId, report: &Report) -> bool {
         self.peers.get(&from).is_some_and(|other| {
             report.sent_ms.saturating_sub(other.sent_ms)
                 > now.mono.since(other.received_at).as_millis() as u64 + JITTER_MS
@@ -88,7 +88,7 @@ impl Clocks {
 
     /// Takes in the date fields of a node's report; older versions send none. True if the node should get a report at
     /// once: one of the two has just started, and an offset is known only after each has heard the other.
-    pub(super) fn handle_report(&mut self, now: Now, from: u64, report: &Report) -> bool {
+    pub(super) fn handle_report(&mut self, now: Now, from: NodeId, report: &Report) -> bool {
         let Report { date_ms, sent_ms, heard_ms, .. } = *report;
         let (Ok(date_ms), Ok(heard_ms)) = (i64::try_from(date_ms), i64::try_from(heard_ms)) else { return false };
         if date_ms == 0 || date_ms > DATE_MS_MAX {
@@ -107,10 +107,10 @@ impl Clocks {
     }
 
     /// Computes the verdict of the voters other than `me`.
-    pub(super) fn verdict(&self, now: Time, voters: &[NodeId], me: u64) -> Verdict {
-        let others = voters.iter().filter(|voter| voter.0 != me);
+    pub(super) fn verdict(&self, now: Time, voters: &[NodeId], me: NodeId) -> Verdict {
+        let others = voters.iter().filter(|voter| **voter != me);
         let epochs: Vec<(i64, i64)> =
-            others.filter_map(|voter| self.peers.get(&voter.0)).map(|other| other.epoch_at(now)).collect();
+            others.filter_map(|voter| self.peers.get(voter)).map(|other| other.epoch_at(now)).collect();
         let majority = voters.len() / 2;
         let mut earliest: Vec<i64> = epochs.iter().map(|epoch| epoch.0).collect();
         earliest.sort_unstable_by(|a, b| b.cmp(a));
@@ -125,8 +125,8 @@ impl Clocks {
     }
 
     /// The verdict for a range with fewer than three voters, by the clocks of `judges`. With `may_wait`, it is pending until one is heard.
-    pub(super) fn verdict_for_few(&self, now: Time, judges: &[NodeId], me: u64, may_wait: bool) -> Verdict {
-        let others = judges.iter().filter(|judge| judge.0 != me).filter_map(|judge| self.peers.get(&judge.0));
+    pub(super) fn verdict_for_few(&self, now: Time, judges: &[NodeId], me: NodeId, may_wait: bool) -> Verdict {
+        let others = judges.iter().filter(|judge| **judge != me).filter_map(|judge| self.peers.get(judge));
         let heard_ms = Vec::from_iter(others.map(|other| other.epoch_at(now).1).filter(|epoch| *epoch < i64::MAX));
         if heard_ms.is_empty() && may_wait {
             Verdict::pending()
@@ -158,7 +158,7 @@ impl Clocks {
     }
 
     /// Whether another node's clock agrees with most voters of a range.
-    pub(super) fn agrees(&self, now: Now, node: u64, verdict: &Verdict) -> bool {
+    pub(super) fn agrees(&self, now: Now, node: NodeId, verdict: &Verdict) -> bool {
         let date = own_epoch_ms(now) - verdict.stray_ms(now);
         let epoch = self.peers.get(&node).map(|other| other.epoch_at(now.mono));
         epoch.is_some_and(|(earliest, latest)| {
@@ -195,7 +195,7 @@ mod tests {
         }
 
         fn verdict(&self, ms: u64, voters: &[NodeId]) -> Verdict {
-            self.clocks.verdict(self.at(ms).mono, voters, self.id)
+            self.clocks.verdict(self.at(ms).mono, voters, NodeId(self.id))
         }
 
         fn stray_ms(&self, ms: u64) -> i64 {
@@ -210,8 +210,8 @@ mod tests {
     /// One node reports to the other; the report takes `delay_ms` to arrive.
     fn report(from: &Machine, to: &mut Machine, ms: u64, delay_ms: u64) {
         let mut report = Report::default();
-        from.clocks.fill_report(from.at(ms), to.id, &mut report);
-        to.clocks.handle_report(to.at(ms + delay_ms), from.id, &report);
+        from.clocks.fill_report(from.at(ms), NodeId(to.id), &mut report);
+        to.clocks.handle_report(to.at(ms + delay_ms), NodeId(from.id), &report);
     }
 
     /// Every node reports to every other, twice, starting at `ms`.
@@ -298,8 +298,8 @@ mod tests {
         {
             let reported = Report { date_ms, sent_ms, heard_ms, ..Report::default() };
             for from in [2, 3] {
-                node.clocks.handle_report(node.at(0), from, &reported);
-                node.clocks.fill_report(node.at(HOUR_MS), from, &mut Report::default());
+                node.clocks.handle_report(node.at(0), NodeId(from), &reported);
+                node.clocks.fill_report(node.at(HOUR_MS), NodeId(from), &mut Report::default());
             }
             let _any = (node.stray_ms(HOUR_MS), node.date_ms(HOUR_MS, 1));
         }

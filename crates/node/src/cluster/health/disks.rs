@@ -204,7 +204,7 @@ impl Disks {
         now: Time,
         status: &Status,
         led_since: Time,
-        name: impl Fn(u64) -> String,
+        name: impl Fn(NodeId) -> String,
     ) -> Option<Growth> {
         let own = self.space;
         let voters = status.configuration.voters();
@@ -213,7 +213,7 @@ impl Disks {
         let peers = status.peers.iter().filter(|peer| peer.is_voter && now.since(peer.heard_at) < AWAY_AFTER);
         let known = std::iter::once((status.id, own)).chain(peers.map(|peer| (peer.id, self.peer_space(now, peer.id))));
         let count = |most: Space| known.clone().filter(|(_, space)| *space <= most).count();
-        let short: Vec<u64> = known.clone().filter(|(_, space)| *space > Space::Ample).map(|(id, _)| id.0).collect();
+        let short: Vec<NodeId> = known.clone().filter(|(_, space)| *space > Space::Ample).map(|(id, _)| id).collect();
         let search = if own == Space::Critical { SEARCH_CRITICAL } else { SEARCH };
         let searching = voters.len() > 1 && now.since(led_since.max(self.short_since)) < search;
         let too_few = count(Space::Ample) < quorum && !short.is_empty();

@@ -71,7 +71,7 @@ impl Health {
     }
 
     /// The peers whose last report is not older than `age_max`.
-    pub(super) fn contacts(&self, now: Time, age_max: Duration) -> Vec<u64> {
+    pub(super) fn contacts(&self, now: Time, age_max: Duration) -> Vec<NodeId> {
         self.clocks.last_reports().filter(|(_, at)| now.since(*at) <= age_max).map(|(node, _)| node).collect()
     }
 
@@ -94,10 +94,10 @@ impl Health {
         report: &Report,
         ranges: &mut impl Store,
     ) -> Option<Output> {
-        if self.clocks.suggests_pause(now, from.0, report) {
+        if self.clocks.suggests_pause(now, from, report) {
             ranges.send_all(now, &RangeCommand::DropLease);
         }
-        let wants_report = self.clocks.handle_report(now, from.0, report);
+        let wants_report = self.clocks.handle_report(now, from, report);
         self.disks.handle_report(now.mono, from, report);
         self.balance.handle_report(now.mono, from, report);
         self.update_verdicts(now, ranges);
@@ -202,7 +202,7 @@ impl Health {
         let is_fit = |peer: &&PeerStatus| {
             let follows = now.since(peer.heard_at) <= ranges.limits().lease
                 && peer.matched.0 + BALANCE_LAG_MAX >= status.last.index.0;
-            let stays = replica.members.is_settled_voter(peer.id) && !registry.is_removed(peer.id.0);
+            let stays = replica.members.is_settled_voter(peer.id) && !registry.is_removed(peer.id);
             follows && stays && self.balance.has_offer(now, peer.id)
         };
         status.peers.iter().filter(is_fit).map(|peer| peer.id).collect()
@@ -210,7 +210,7 @@ impl Health {
 
     /// Gives each range the verdict of its voters' clocks. Fewer than three cannot outvote a clock, so other nodes judge for them.
     pub(crate) fn update_verdicts(&mut self, now: Now, ranges: &mut impl Store) {
-        let (me, mut verdicts, mut changed) = (ranges.me().0, BTreeMap::new(), Vec::new());
+        let (me, mut verdicts, mut changed) = (ranges.me(), BTreeMap::new(), Vec::new());
         let for_few = self.verdict_for_few(now.mono, ranges);
         for replica in ranges.statuses() {
             let voters = replica.members.voters();
@@ -242,7 +242,7 @@ impl Health {
         }
         // A node that decides alone on the members must come up in the end, so that the others can be removed if they are lost.
         let may_wait = core.voters() != [me] || waited < CLOCK_WAIT_MAX;
-        let verdict = self.clocks.verdict_for_few(now, &judges, me.0, may_wait);
+        let verdict = self.clocks.verdict_for_few(now, &judges, me, may_wait);
         let waits =
             |replica: ReplicaStatus<'_>| replica.verdict.is_pending() && replica.leads && replica.serving.is_none();
         if verdict.is_pending() && waited >= REPORT_INTERVAL && !self.has_told_of_wait && ranges.statuses().any(waits) {
@@ -263,7 +263,7 @@ impl Health {
 
     pub(super) fn report_to_all(&mut self, now: Now, ranges: &impl Store, out: &mut Outbox) {
         self.next_report = now.mono + REPORT_INTERVAL;
-        let others = ranges.nodes().into_iter().map(NodeId).filter(|node| *node != ranges.me());
+        let others = ranges.nodes().into_iter().filter(|node| *node != ranges.me());
         out.extend(others.map(|node| self.report_to(now, node)));
     }
 
@@ -271,7 +271,7 @@ impl Health {
     pub(super) fn report_to(&self, now: Now, to: NodeId) -> Output {
         let mut report =
             Report { space: self.disks.space() as u32, stalled: self.disks.is_stalled(), ..Report::default() };
-        self.clocks.fill_report(now, to.0, &mut report);
+        self.clocks.fill_report(now, to, &mut report);
         self.balance.fill_report(now.mono, &mut report);
         Output::Send { to, method: REPORT.number, body: REPORT.encode(&report) }
     }
@@ -288,7 +288,7 @@ impl Health {
         let eligible = |peer: &PeerStatus| {
             let answers = now.mono.since(peer.heard_at) <= ranges.limits().lease;
             // If the clock is the only reason, the successor's clock must be right.
-            answers && (for_disk || self.clocks.agrees(now, peer.id.0, replica.verdict))
+            answers && (for_disk || self.clocks.agrees(now, peer.id, replica.verdict))
         };
         let Some(to) = ranges.raft_status(range).and_then(|status| self.disks.successor(now.mono, &status, eligible))
         else {

@@ -63,7 +63,7 @@ impl Pass {
 
 /// Whether a node is or was a member. Messages from a removed node are accepted, since ranges may need them until it has left.
 pub(super) fn is_known(node: NodeId, registry: &Registry, ranges: &impl Store) -> bool {
-    registry.get(node.0).is_some() || ranges.may_belong(node)
+    registry.get(node).is_some() || ranges.may_belong(node)
 }
 
 /// Whether this node accepts messages from another. A node that was declared lost may have entries that its ranges have given up.
@@ -72,7 +72,7 @@ pub(crate) fn admits(node: NodeId, registry: &Registry, ranges: &impl Store) -> 
     if !known {
         mark!(StrangerNotHeard);
     }
-    (known && !registry.is_lost(node.0)) || planted!(ranges.bug(), HearStrangers)
+    (known && !registry.is_lost(node)) || planted!(ranges.bug(), HearStrangers)
 }
 
 #[cfg(test)]

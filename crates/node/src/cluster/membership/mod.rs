@@ -13,7 +13,7 @@ use bytes::Bytes;
 use dstore_range::SYSTEM_RANGE;
 use dstore_rpc::{Identity, NodeId, Status};
 use dstore_storage::layout::{local, system};
-use dstore_storage::{Engine, Log, RangeId, Reader};
+use dstore_storage::{Engine, Log, RangeId};
 use dstore_wire::messages::{ANNOUNCE, GREET, Greeted, NodeRecord};
 use dstore_wire::{Now, planted};
 use prost::Message as _;
@@ -40,9 +40,9 @@ pub(crate) struct Membership {
     has_left_all: bool,
     is_removal_reported: bool,
     /// Removed nodes, with the ranges that they have left.
-    departed: BTreeSet<(u64, RangeId)>,
+    departed: BTreeSet<(NodeId, RangeId)>,
     /// GREET calls in flight, and the node each is about: this one, or a removed one.
-    greetings: BTreeMap<u64, u64>,
+    greetings: BTreeMap<u64, NodeId>,
     last_call: u64,
     last_greeted: NodeId,
 }
@@ -102,31 +102,31 @@ impl Membership {
 
     /// Tells the driver which peers were added, moved or removed, and notices this node's own removal.
     pub(super) fn sync_peers(&mut self, ranges: &impl Store, out: &mut Outbox) {
-        if self.registry.is_removed(ranges.me().0) && !std::mem::replace(&mut self.is_leaving, true) {
+        if self.registry.is_removed(ranges.me()) && !std::mem::replace(&mut self.is_leaving, true) {
             tracing::warn!("this node is being removed from its cluster and accepts no more clients");
         }
-        let has_left = |range: RangeId| self.left.contains(&range) || ranges.is_stalled_without(range, ranges.me().0);
-        self.has_left_all |= ranges.known().all(has_left) || self.registry.is_lost(ranges.me().0);
+        let has_left = |range: RangeId| self.left.contains(&range) || ranges.is_stalled_without(range, ranges.me());
+        self.has_left_all |= ranges.known().all(has_left) || self.registry.is_lost(ranges.me());
         self.has_left_all |= planted!(ranges.bug(), LeaveAtOnce) && self.is_leaving;
         let mut needed = ranges.nodes();
         if ranges.statuses().any(|replica| ranges.is_everywhere(replica.id) && !replica.members.is_member(ranges.me()))
         {
             // This copy predates this node's membership, so it does not tell which nodes the range needs.
-            needed.extend(self.registry.all().map(|record| record.node));
+            needed.extend(self.registry.all().map(NodeRecord::id));
         }
         let changes = self.registry.peer_changes(&needed).into_iter();
-        out.extend(changes.map(|(node, address)| Output::Peer { node: NodeId(node), address }));
+        out.extend(changes.map(|(node, address)| Output::Peer { node: node, address }));
     }
 
     /// Ignores these nodes from now on. Greetings spread that, also while the system range has no leader.
     pub(super) fn declare_lost(
         &mut self,
         now: Now,
-        lost: &[u64],
+        lost: impl Iterator<Item = NodeId>,
         ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
-        for &node in lost {
+        for node in lost {
             if let Some(known) = self.registry.get(node).filter(|known| !known.is_lost).cloned() {
                 tracing::warn!("{} is declared lost: its messages are ignored from now on", self.registry.name(node));
                 self.registry.update(&NodeRecord { removed_at_ms: now.wall_ms().max(1), is_lost: true, ..known });
@@ -174,7 +174,7 @@ impl Membership {
     /// member's key never changes.
     pub(crate) fn record_node(&self, now: Now, record: &NodeRecord, ranges: &mut impl Store) -> Result<(), NodeError> {
         // Unapplied entries count: after a crash the data may predate the change that added the node, which may need its vote.
-        let in_a_range = ranges.statuses().any(|replica| replica.members.is_member(NodeId(record.node)));
+        let in_a_range = ranges.statuses().any(|replica| replica.members.is_member(record.id()));
         if !ranges.serves(SYSTEM_RANGE) {
             return Ok(());
         }
@@ -186,7 +186,7 @@ impl Membership {
         }
         let is_newer =
             |known: NodeRecord| known != record && known.incarnation <= record.incarnation && !known.is_removed();
-        if known.map_or(in_a_range && !self.registry.is_removed(record.node), is_newer) {
+        if known.map_or(in_a_range && !self.registry.is_removed(record.id()), is_newer) {
             ranges.write_system(now, metadata::put(key, &record));
         }
         Ok(())
@@ -195,13 +195,13 @@ impl Membership {
     /// Whether a removed node has left a range for good: the range has recorded the removal, so no leader adds the node
     /// again, and its members do not include the node. Both are applied, hence committed. So this stays true, and any
     /// copy of the range may report it, however old.
-    fn is_removal_applied(&self, node: u64, range: RangeId, ranges: &impl Store) -> Result<bool, NodeError> {
+    fn is_removal_applied(&self, node: NodeId, range: RangeId, ranges: &impl Store) -> Result<bool, NodeError> {
         let planted = planted!(ranges.bug(), LetGoUnwritten) && self.registry.is_removed(node);
-        if !planted && ranges.data().get(&local::removed_key(range, node))?.is_none() {
+        if !planted && ranges.data().get(&local::removed_key(range, node.0))?.is_none() {
             return Ok(false);
         }
         match metadata::members(ranges.data(), range)? {
-            Some(members) => Ok(!members.is_member(NodeId(node))),
+            Some(members) => Ok(!members.is_member(node)),
             None if planted => Ok(true),
             None => Err(NodeError::Members { range }),
         }
@@ -210,7 +210,7 @@ impl Membership {
     /// How many of the ranges `among` a removed node has yet to leave for good. This asks their leaders; a later call sees the answers.
     pub(super) fn ranges_to_leave(
         &mut self,
-        node: u64,
+        node: NodeId,
         among: impl IntoIterator<Item = RangeId>,
         ranges: &impl Store,
         out: &mut Outbox,
@@ -221,7 +221,7 @@ impl Membership {
         let (mut count, mut asked) = (0, BTreeSet::new());
         for range in among {
             let is_known =
-                self.departed.contains(&(node, range)) || (node == ranges.me().0 && self.left.contains(&range));
+                self.departed.contains(&(node, range)) || (node == ranges.me() && self.left.contains(&range));
             if is_known || self.is_removal_applied(node, range, ranges)? {
                 self.departed.insert((node, range));
                 continue;
@@ -244,7 +244,7 @@ impl Membership {
 
     fn greet_about(&mut self, to: NodeId, record: NodeRecord, ranges: &impl Store) -> Output {
         self.last_call += 1;
-        self.greetings.insert(self.last_call, record.node);
+        self.greetings.insert(self.last_call, record.id());
         let body = GREET.encode(&NodeRecord { proof: self.pass.proof(ranges.me(), to), ..record });
         let (token, timeout) = (Caller::Membership(self.last_call).token(), ranges.limits().request_timeout);
         Output::Call { to, token, method: GREET.number, body, timeout }
@@ -282,7 +282,7 @@ impl Membership {
     ) -> Result<(Greeted, bool), NodeError> {
         let proof = std::mem::take(&mut record.proof);
         let is_admitted = record.is_own(from)
-            && !self.registry.is_lost(from.node.0)
+            && !self.registry.is_lost(from.node)
             && (admission::is_known(from.node, &self.registry, ranges)
                 || self.pass.verify(from.node, ranges.me(), &proof)
                 || planted!(ranges.bug(), BelieveGreetings));
@@ -293,10 +293,10 @@ impl Membership {
         }
         let mut left = Vec::new();
         for range in ranges.statuses().filter(|replica| !replica.is_being_replaced).map(|replica| replica.id) {
-            left.extend(self.is_removal_applied(record.node, range, ranges)?.then_some(range.0));
+            left.extend(self.is_removal_applied(record.id(), range, ranges)?.then_some(range.0));
         }
-        let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.described().horizon());
-        let children = ranges.described().open_plans().map(|plan| plan.right);
+        let (nodes, horizon) = (self.registry.all().cloned().collect(), ranges.descriptors().horizon());
+        let children = ranges.descriptors().open_plans().map(|plan| plan.right);
         Ok((
             Greeted { left, nodes, horizon, ranges: ranges.known().map(|range| range.0).chain(children).collect() },
             is_admitted,
@@ -316,7 +316,7 @@ impl Membership {
         // A node that has left a range never sees it absorb its neighbour.
         let is_gone = |range: &u64| *range < greeted.horizon && !greeted.ranges.contains(range);
         let left = ranges.known().map(|range| range.0).filter(is_gone).chain(greeted.left.iter().copied()).map(RangeId);
-        if about == ranges.me().0 {
+        if about == ranges.me() {
             self.left.extend(left);
         } else {
             self.departed.extend(left.map(|range| (about, range)));
@@ -326,5 +326,5 @@ impl Membership {
 }
 
 fn pin_key(registry: &mut Registry, record: &NodeRecord) -> Option<Output> {
-    registry.pin_key(record).map(|key| Output::Key { node: NodeId(record.node), key })
+    registry.pin_key(record).map(|key| Output::Key { node: record.id(), key })
 }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use dstore_rpc::{NodeId, PublicKey};
+use dstore_rpc::{Incarnation, NodeId, PublicKey};
 use dstore_wire::messages::NodeRecord;
 
 /// A member of a cluster, as a starting node is told of it.
@@ -34,13 +34,13 @@ pub struct Announced {
 pub(crate) struct Registry {
     /// This node's current record. Peers are told its entry in `nodes`, which may also say that it was removed.
     own: NodeRecord,
-    nodes: BTreeMap<u64, NodeRecord>,
+    nodes: BTreeMap<NodeId, NodeRecord>,
     /// Nodes that have moved, by this node's configuration, each with its last start known at that time.
-    moved: BTreeMap<u64, u64>,
+    moved: BTreeMap<NodeId, Incarnation>,
     /// The peer addresses that the driver was last told.
-    peers: BTreeMap<u64, String>,
+    peers: BTreeMap<NodeId, String>,
     /// The keys that the driver was told: those in the system range.
-    keys: BTreeMap<u64, PublicKey>,
+    keys: BTreeMap<NodeId, PublicKey>,
 }
 
 impl Registry {
@@ -50,14 +50,14 @@ impl Registry {
         let mut registry = Registry::default();
         records.iter().for_each(|record| registry.update(record));
         for Member { node, peer_address, moved } in members {
-            let known = registry.nodes.entry(node.0).or_insert_with(|| NodeRecord {
+            let known = registry.nodes.entry(*node).or_insert_with(|| NodeRecord {
                 node: node.0,
                 peer_address: peer_address.clone(),
                 ..NodeRecord::default()
             });
             if *moved {
                 known.peer_address.clone_from(peer_address);
-                registry.moved.insert(node.0, known.incarnation);
+                registry.moved.insert(*node, Incarnation(known.incarnation));
             }
         }
         registry.update(&own);
@@ -67,7 +67,7 @@ impl Registry {
     /// Takes in a node's record, unless a newer one is known. A removed node stays removed, but its address is still
     /// updated while a range needs it.
     pub(crate) fn update(&mut self, record: &NodeRecord) {
-        let known = self.nodes.entry(record.node).or_insert_with(|| record.clone());
+        let known = self.nodes.entry(record.id()).or_insert_with(|| record.clone());
         let removed_at_ms = if known.is_removed() { known.removed_at_ms } else { record.removed_at_ms };
         let is_lost = known.is_lost || record.is_lost;
         // A node joins before it listens for clients, so one start can have two records.
@@ -78,7 +78,7 @@ impl Registry {
                 mark!(MovedNodeHeard);
             }
             known.clone_from(record);
-            if self.moved.get(&record.node).is_some_and(|start| record.incarnation <= *start) {
+            if self.moved.get(&record.id()).is_some_and(|start| record.incarnation <= start.0) {
                 known.peer_address = place;
             }
         }
@@ -97,11 +97,11 @@ impl Registry {
 
     /// Takes in the key from a peer's record in the system range. Returns it if it is new.
     pub(super) fn pin_key(&mut self, record: &NodeRecord) -> Option<PublicKey> {
-        let key = record.public_key().filter(|_| record.node != self.own.node)?;
-        (self.keys.insert(record.node, key) != Some(key)).then_some(key)
+        let key = record.public_key().filter(|_| record.id() != self.own.id())?;
+        (self.keys.insert(record.id(), key) != Some(key)).then_some(key)
     }
 
-    pub(crate) fn knows_key(&self, node: u64) -> bool {
+    pub(crate) fn knows_key(&self, node: NodeId) -> bool {
         self.keys.contains_key(&node)
     }
 
@@ -110,16 +110,16 @@ impl Registry {
         self.all().filter(|record| !record.is_removed())
     }
 
-    pub(crate) fn get(&self, node: u64) -> Option<&NodeRecord> {
+    pub(crate) fn get(&self, node: NodeId) -> Option<&NodeRecord> {
         self.nodes.get(&node)
     }
 
-    pub(crate) fn is_removed(&self, node: u64) -> bool {
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(NodeRecord::is_removed)
     }
 
     /// Whether a recovery has removed a node.
-    pub(crate) fn is_lost(&self, node: u64) -> bool {
+    pub(crate) fn is_lost(&self, node: NodeId) -> bool {
         self.nodes.get(&node).is_some_and(|record| record.is_lost)
     }
 
@@ -134,19 +134,19 @@ impl Registry {
     }
 
     /// A node's address for peers; empty if unknown.
-    pub(crate) fn address(&self, node: u64) -> &str {
+    pub(crate) fn address(&self, node: NodeId) -> &str {
         self.nodes.get(&node).map_or("", |record| &record.peer_address)
     }
 
     /// The changes to report to the driver: peers with a new address, and nodes that are no longer peers. `needed` are
     /// nodes that still belong to a range, removed or not.
-    pub(crate) fn peer_changes(&mut self, needed: &BTreeSet<u64>) -> Vec<(u64, Option<String>)> {
+    pub(crate) fn peer_changes(&mut self, needed: &BTreeSet<NodeId>) -> Vec<(NodeId, Option<String>)> {
         let is_peer = |record: &&NodeRecord| {
-            let wanted = !record.is_removed() || (needed.contains(&record.node) && !record.is_lost);
-            wanted && record.node != self.own.node && !record.peer_address.is_empty()
+            let wanted = !record.is_removed() || (needed.contains(&record.id()) && !record.is_lost);
+            wanted && record.id() != self.own.id() && !record.peer_address.is_empty()
         };
         let peers = self.nodes.values().filter(is_peer);
-        let wanted: BTreeMap<u64, String> = peers.map(|record| (record.node, record.peer_address.clone())).collect();
+        let wanted: BTreeMap<NodeId, String> = peers.map(|record| (record.id(), record.peer_address.clone())).collect();
         let gone = self.peers.keys().filter(|node| !wanted.contains_key(node)).map(|node| (*node, None));
         let new = wanted.iter().filter(|(node, address)| self.peers.get(node) != Some(address));
         let changes = gone.chain(new.map(|(node, address)| (*node, Some(address.clone())))).collect();
@@ -156,16 +156,16 @@ impl Registry {
 
     /// The nodes that the driver connects to, in ascending order.
     pub(crate) fn peers(&self) -> Vec<NodeId> {
-        self.peers.keys().copied().map(NodeId).collect()
+        self.peers.keys().copied().collect()
     }
 
     /// Describes a node for the log: its id and its peer address.
-    pub(crate) fn name(&self, node: u64) -> String {
+    pub(crate) fn name(&self, node: NodeId) -> String {
         format!("node {}", with_address(node, self.address(node)))
     }
 
     /// Describes a node for an operator: its id and its client address, or its peer address until that is known.
-    pub(crate) fn name_for_operators(&self, node: u64) -> String {
+    pub(crate) fn name_for_operators(&self, node: NodeId) -> String {
         match self.get(node).filter(|record| !record.client_address.is_empty()) {
             Some(it) => format!("node {}", with_address(node, &reachable(&it.client_address, &it.peer_address))),
             None => self.name(node),
@@ -173,8 +173,8 @@ impl Registry {
     }
 
     /// Describes a node for an error reply: its id and its client address.
-    pub(crate) fn name_for_clients(&self, node: u64) -> String {
-        let record = if node == self.own.node { Some(&self.own) } else { self.get(node) };
+    pub(crate) fn name_for_clients(&self, node: NodeId) -> String {
+        let record = if node == self.own.id() { Some(&self.own) } else { self.get(node) };
         with_address(node, record.map_or("", |record| record.address_for_client(false)))
     }
 
@@ -184,8 +184,8 @@ impl Registry {
     /// # Errors
     ///
     /// No node matches, or several do. The text is for the operator.
-    pub(crate) fn find(&self, id: u64, names: &[String]) -> Result<u64, String> {
-        let Some(shown) = names.first().filter(|_| id == 0) else { return Ok(id) };
+    pub(crate) fn find(&self, id: NodeId, names: &[String]) -> Result<NodeId, String> {
+        let Some(shown) = names.first().filter(|_| id == NodeId(0)) else { return Ok(id) };
         let fits = |record: &&NodeRecord| names.iter().any(|name| is_named(record, name));
         let (gone, mut found): (Vec<_>, Vec<_>) = self.all().filter(fits).partition(|record| record.is_removed());
         if found.is_empty() {
@@ -193,9 +193,9 @@ impl Registry {
         }
         match found[..] {
             [] => Err(format!("there is no node {shown} in this cluster")),
-            [record] => Ok(record.node),
+            [record] => Ok(record.id()),
             _ => {
-                let all: Vec<String> = found.iter().map(|record| format!("{:016x}", record.node)).collect();
+                let all: Vec<String> = found.iter().map(|record| format!("{:016x}", record.id())).collect();
                 Err(format!("{shown} may be any of the nodes {}: say which", all.join(", ")))
             }
         }
@@ -221,7 +221,7 @@ pub(crate) fn reachable(client_address: &str, peer_address: &str) -> String {
     }
 }
 
-fn with_address(node: u64, address: &str) -> String {
+fn with_address(node: NodeId, address: &str) -> String {
     if address.is_empty() { format!("{node:016x}") } else { format!("{node:016x} ({address})") }
 }
 
@@ -244,21 +244,24 @@ mod tests {
             &[record(1, 5, "a:1")],
             &[founder(1, "old:1", false), founder(2, "b:1", false)],
         );
-        assert_eq!((registry.address(1), registry.address(2), registry.address(3)), ("a:1", "b:1", ""));
+        assert_eq!(
+            (registry.address(NodeId(1)), registry.address(NodeId(2)), registry.address(NodeId(3))),
+            ("a:1", "b:1", "")
+        );
         registry.update(&record(1, 4, "before:1"));
-        assert_eq!(registry.address(1), "a:1");
+        assert_eq!(registry.address(NodeId(1)), "a:1");
         registry.update(&record(1, 6, "c:1"));
-        assert_eq!(registry.address(1), "c:1");
+        assert_eq!(registry.address(NodeId(1)), "c:1");
     }
 
     #[test]
     fn what_the_user_says_of_a_move_holds_until_the_node_says_otherwise() {
         let mut registry = Registry::new(record(9, 1, ""), &[record(1, 5, "a:1")], &[founder(1, "moved:1", true)]);
-        assert_eq!(registry.address(1), "moved:1");
+        assert_eq!(registry.address(NodeId(1)), "moved:1");
         registry.update(&record(1, 5, "a:1"));
-        assert_eq!(registry.address(1), "moved:1", "that is what was out of date");
+        assert_eq!(registry.address(NodeId(1)), "moved:1", "that is what was out of date");
         registry.update(&record(1, 6, "again:1"));
-        assert_eq!(registry.address(1), "again:1");
+        assert_eq!(registry.address(NodeId(1)), "again:1");
     }
 
     #[test]
@@ -266,19 +269,19 @@ mod tests {
         let mut registry = Registry::new(record(9, 1, ""), &[record(1, 5, "a:1")], &[]);
         registry.update(&NodeRecord { removed_at_ms: 9, ..record(1, 5, "a:1") });
         registry.update(&record(1, 7, "b:1"));
-        assert!(registry.is_removed(1));
-        assert_eq!(registry.address(1), "b:1", "who still needs it finds it");
+        assert!(registry.is_removed(NodeId(1)));
+        assert_eq!(registry.address(NodeId(1)), "b:1", "who still needs it finds it");
     }
 
     #[test]
     fn the_driver_is_told_of_changes_once_and_of_a_removed_peer_when_no_range_needs_it() {
         let mut registry = Registry::new(record(1, 1, "a:1"), &[record(2, 1, "b:1")], &[]);
-        let both = BTreeSet::from([1, 2]);
-        assert_eq!(registry.peer_changes(&both), [(2, Some("b:1".to_owned()))]);
+        let both = BTreeSet::from([1, 2].map(NodeId));
+        assert_eq!(registry.peer_changes(&both), [(NodeId(2), Some("b:1".to_owned()))]);
         assert_eq!(registry.peer_changes(&both), []);
         registry.update(&NodeRecord { removed_at_ms: 9, ..record(2, 1, "b:1") });
         assert_eq!(registry.peer_changes(&both), [], "it is still in a configuration");
-        assert_eq!(registry.peer_changes(&BTreeSet::from([1])), [(2, None)]);
+        assert_eq!(registry.peer_changes(&BTreeSet::from([NodeId(1)])), [(NodeId(2), None)]);
     }
 
     #[test]
@@ -293,9 +296,9 @@ mod tests {
         let listening = NodeRecord { client_address: "b:2".to_owned(), ..record(2, 1, "b:1") };
         let mut registry = Registry::new(record(1, 1, "a:1"), std::slice::from_ref(&listening), &[]);
         registry.update(&record(2, 1, "b:1"));
-        assert_eq!(registry.get(2), Some(&listening));
+        assert_eq!(registry.get(NodeId(2)), Some(&listening));
         registry.update(&record(2, 2, "c:1"));
-        assert_eq!(registry.get(2), Some(&record(2, 2, "c:1")));
+        assert_eq!(registry.get(NodeId(2)), Some(&record(2, 2, "c:1")));
     }
 
     #[test]

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_raft::{Configuration, NodeId};
+use dstore_raft::{Configuration, EntryId, NodeId};
 use dstore_range::{LIBRARY_RANGE, Phase, RECOVERY_TERM_LEAP, SYSTEM_RANGE, Shape};
-use dstore_storage::RangeId;
 use dstore_storage::layout::tag;
+use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
 use dstore_wire::plan::ReshapeKind;
 
-use crate::directory::Described;
+use crate::descriptors::Descriptors;
 use crate::metadata::USER_RANGE;
 
 /// How a range stands.
@@ -32,10 +32,10 @@ pub(super) enum Finding {
 #[derive(Default)]
 struct Facts<'a> {
     /// By their nodes.
-    replicas: BTreeMap<u64, &'a ReplicaReport>,
+    replicas: BTreeMap<NodeId, &'a ReplicaReport>,
     /// The newest shape, and the highest term.
     shape: Option<Shape>,
-    term: u64,
+    term: Term,
     is_unborn: bool,
 }
 
@@ -48,33 +48,33 @@ impl<'a> Facts<'a> {
     }
 
     /// The replica whose log is the most up to date, and its node.
-    fn best(&self) -> Option<(u64, &'a ReplicaReport)> {
+    fn best(&self) -> Option<(NodeId, &'a ReplicaReport)> {
         let with_data = self.replicas.iter().filter(|(_, replica)| replica.last_index > 0);
         with_data.max_by_key(|(_, replica)| last(replica)).map(|(node, replica)| (*node, *replica))
     }
 
     /// Whether a replica has the votes of a majority among the survivors.
-    fn has_majority(&self, node: u64, replica: &ReplicaReport) -> bool {
+    fn has_majority(&self, node: NodeId, replica: &ReplicaReport) -> bool {
         let members = members(replica);
         let grants = |voter: &&NodeId| {
-            self.replicas.get(&voter.0).is_some_and(|other| replica.leads || last(other) <= last(replica))
+            self.replicas.get(voter).is_some_and(|other| replica.leads || last(other) <= last(replica))
         };
         let wins = |voters: &[NodeId]| voters.is_empty() || 2 * voters.iter().filter(grants).count() > voters.len();
-        members.is_voter(NodeId(node)) && wins(members.voters()) && wins(members.outgoing())
+        members.is_voter(node) && wins(members.voters()) && wins(members.outgoing())
     }
 }
 
 /// See the [module](self).
 pub(super) struct Diagnosis<'a> {
-    replies: &'a BTreeMap<u64, Inspected>,
-    described: &'a Described,
+    replies: &'a BTreeMap<NodeId, Inspected>,
+    descriptors: &'a Descriptors,
     ranges: BTreeMap<RangeId, Facts<'a>>,
 }
 
 impl<'a> Diagnosis<'a> {
-    pub(super) fn new(replies: &'a BTreeMap<u64, Inspected>, described: &'a Described) -> Diagnosis<'a> {
+    pub(super) fn new(replies: &'a BTreeMap<NodeId, Inspected>, descriptors: &'a Descriptors) -> Diagnosis<'a> {
         let mut ranges = BTreeMap::from([SYSTEM_RANGE, USER_RANGE].map(|id| (id, Facts::default())));
-        for (id, it) in described.ranges.iter().filter(|(_, it)| !it.end.is_empty()) {
+        for (id, it) in descriptors.ranges.iter().filter(|(_, it)| !it.end.is_empty()) {
             let start = if it.start.is_empty() { Bytes::from_static(&[tag::USER]) } else { it.start.clone() };
             let shape = Shape { span: start..it.end.clone(), generation: it.generation, phase: None };
             ranges.entry(*id).or_default().note_shape(Some(shape));
@@ -83,12 +83,12 @@ impl<'a> Diagnosis<'a> {
             for heard in &reply.heard {
                 let facts = ranges.entry(RangeId(heard.range)).or_default();
                 facts.note_shape(shape(heard));
-                facts.term = facts.term.max(heard.term);
+                facts.term = facts.term.max(Term(heard.term));
             }
             for replica in &reply.replicas {
                 let facts = ranges.entry(RangeId(replica.of.range)).or_default();
                 facts.replicas.insert(*node, replica);
-                facts.term = facts.term.max(replica.of.term);
+                facts.term = facts.term.max(Term(replica.of.term));
             }
         }
         // The ends of logs come last, because they may not be committed.
@@ -101,16 +101,16 @@ impl<'a> Diagnosis<'a> {
             }
         }
         // A split may have happened without any survivor hearing from its child.
-        for plan in described.open_plans().filter(|plan| plan.right == plan.number) {
+        for plan in descriptors.open_plans().filter(|plan| plan.right == plan.number) {
             let parent = ranges.get(&RangeId(plan.left)).and_then(|facts| facts.shape.as_ref());
             let has_split = parent.is_some_and(|parent| parent.span.end == plan.cut);
-            if let Some(before) = described.ranges.get(&RangeId(plan.left)).filter(|_| has_split) {
+            if let Some(before) = descriptors.ranges.get(&RangeId(plan.left)).filter(|_| has_split) {
                 let child = Shape { span: plan.cut.clone()..before.end.clone(), generation: plan.number, phase: None };
                 ranges.entry(RangeId(plan.right)).or_default().note_shape(Some(child));
             }
         }
-        ranges.retain(|id, facts| !described.is_gone(*id) && (*id <= USER_RANGE || facts.shape.is_some()));
-        Diagnosis { replies, described, ranges }
+        ranges.retain(|id, facts| !descriptors.is_gone(*id) && (*id <= USER_RANGE || facts.shape.is_some()));
+        Diagnosis { replies, descriptors, ranges }
     }
 
     /// The finding for each range that has not been absorbed.
@@ -169,16 +169,23 @@ impl<'a> Diagnosis<'a> {
         if !electable.is_empty() || self.replies.values().any(|reply| reply.given_up.contains(&id.0)) {
             return Some(Finding::Electing);
         }
-        let order = |node| {
-            let (last_term, last_index) = facts.replicas.get(&node).map_or((0, 0), |replica| last(replica));
-            let term = facts.term.saturating_add(RECOVERY_TERM_LEAP);
-            Revival { range: id.0, node, last_term, last_index, term, ..Revival::default() }
+        let order = |node: NodeId| {
+            let end = facts.replicas.get(&node).map(|replica| last(replica)).unwrap_or_default();
+            let term = facts.term.0.saturating_add(RECOVERY_TERM_LEAP);
+            Revival {
+                range: id.0,
+                node: node.0,
+                last_term: end.term.0,
+                last_index: end.index.0,
+                term,
+                ..Revival::default()
+            }
         };
         let fits = |best: &ReplicaReport| shape(&best.of).map(|it| it.span) == wanted.clone().map(|it| it.span);
         Some(match facts.best() {
             Some((node, best)) if fits(best) => {
-                let others = members(best).members().into_iter().map(|member| member.0).filter(|other| *other != node);
-                let learners = others.filter(|other| facts.replicas.contains_key(other)).collect();
+                let others = members(best).members().into_iter().filter(|other| *other != node);
+                let learners = others.filter(|other| facts.replicas.contains_key(other)).map(|other| other.0).collect();
                 let settled = shape(&best.of).zip(wanted).and_then(|(own, it)| self.settled(id, &own, it.generation));
                 let order = Revival { learners, shape: settled.as_ref().map(Shape::encode), ..order(node) };
                 Finding::Recoverable(order, best.stamp)
@@ -211,7 +218,7 @@ impl<'a> Diagnosis<'a> {
 
     /// The shape that a replica needs, if it may have lost the entry that declined a plan. `generation` is the highest that any node knows.
     fn settled(&self, id: RangeId, own: &Shape, generation: u64) -> Option<Shape> {
-        let (open, mut new) = (self.described.plan_of(id), Shape { generation, ..own.clone() });
+        let (open, mut new) = (self.descriptors.plan_of(id), Shape { generation, ..own.clone() });
         let has_ended = |number: &u64| *number <= generation || open.is_none_or(|plan| plan.number != *number);
         let absorbing = open.filter(|it| it.kind() == ReshapeKind::Merge && it.left == id.0 && own.phase.is_none());
         if let Some(number) = unfinished_plan(own).filter(has_ended).or(absorbing.map(|plan| plan.number)) {
@@ -238,6 +245,6 @@ fn members(replica: &ReplicaReport) -> Configuration {
     Configuration::decode(&replica.members).unwrap_or_default()
 }
 
-fn last(replica: &ReplicaReport) -> (u64, u64) {
-    (replica.last_term, replica.last_index)
+fn last(replica: &ReplicaReport) -> EntryId {
+    EntryId::new(Term(replica.last_term), LogIndex(replica.last_index))
 }

@@ -9,7 +9,7 @@ mod preview;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_range::{ISOLATION, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_wire::Now;
@@ -61,7 +61,7 @@ impl Controller {
             self.inspect_all(now, wanted.id, Inspect { lost: round.request.lost, ..next }, ranges, out)?;
             return Ok(pending(""));
         }
-        let diagnosis = Diagnosis::new(&round.replies, &round.described);
+        let diagnosis = Diagnosis::new(&round.replies, &round.descriptors);
         let findings = diagnosis.findings();
         let objection = preview::objection(&diagnosis, &findings, &wanted.give_up);
         let has_objected = std::mem::replace(&mut self.recovery.has_objected, objection.is_some());
@@ -72,10 +72,11 @@ impl Controller {
             self.inspect_all(now, wanted.id, Inspect { lost: round.request.lost, ..next }, ranges, out)?;
             return Ok(pending(""));
         }
+        let named = Vec::from_iter(lost.iter().map(|node| node.0));
         let mut progress = String::new();
-        if round.request.lost == lost && wanted.is_confirmed {
+        if round.request.lost == named && wanted.is_confirmed {
             let stored = metadata::nodes(ranges.data())?;
-            let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == *node && it.is_lost));
+            let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == node.0 && it.is_lost));
             let waiting = findings.iter().find(|(_, finding)| !matches!(finding, Finding::Led));
             self.recovery.loses_library_change |= diagnosis.loses_library_change();
             progress = match waiting {
@@ -100,27 +101,32 @@ impl Controller {
             } else if !wanted.is_confirmed {
                 return Ok(done(preview::text(now, &diagnosis, &findings, &lost, self.registry())));
             }
-            tracing::info!(target: "audit", event = "recovery begun", what = format!("without the nodes {lost:016x?}"));
+            tracing::info!(target: "audit", event = "recovery begun", what = format!("without the nodes {named:016x?}"));
             self.recovery = OnlineRecovery { deadline: now.mono + DURATION_MAX, ..OnlineRecovery::default() };
         }
         self.recovery.next_round = now.mono + ROUND_INTERVAL;
-        self.inspect_all(now, wanted.id, Inspect { lost, ..next }, ranges, out)?;
+        self.inspect_all(now, wanted.id, Inspect { lost: named, ..next }, ranges, out)?;
         Ok(pending(progress))
     }
 
     /// The nodes that a request names, in ascending order.
-    fn find_lost(&self, wanted: &Recover) -> Result<Vec<u64>, Failure> {
+    fn find_lost(&self, wanted: &Recover) -> Result<Vec<NodeId>, Failure> {
         // After a restart, the entry that raised the level may wait for the very majority that is lost.
         if self.level < ISOLATION && !self.registry().all_support(ISOLATION) {
             return refuse("not all nodes run a version that can recover while it serves: use `dstore debug recover`");
         }
-        let found = wanted.nodes.iter().map(|node| self.registry().find(0, &node.names).map_err(Failure::Refused));
-        let lost = found.collect::<Result<BTreeSet<u64>, _>>()?;
-        if lost.is_empty() || lost.contains(&0) { refuse("name the lost nodes") } else { Ok(Vec::from_iter(lost)) }
+        let found =
+            wanted.nodes.iter().map(|node| self.registry().find(NodeId(0), &node.names).map_err(Failure::Refused));
+        let lost = found.collect::<Result<BTreeSet<NodeId>, _>>()?;
+        if lost.is_empty() || lost.contains(&NodeId(0)) {
+            refuse("name the lost nodes")
+        } else {
+            Ok(Vec::from_iter(lost))
+        }
     }
 
     /// Exactly the lost nodes must be silent. Any other node may have a better replica, and must learn to ignore them.
-    fn check_attendance(&self, round: &Inspection, lost: &[u64]) -> Result<(), Failure> {
+    fn check_attendance(&self, round: &Inspection, lost: &[NodeId]) -> Result<(), Failure> {
         if let Some(node) = lost.iter().find(|node| round.replies.contains_key(node)) {
             return refuse(format!("{} answers, so it is not lost", self.registry().name_for_operators(*node)));
         }
@@ -136,10 +142,10 @@ impl Controller {
     }
 
     /// Whether no survivor has heard a named node lately. One that has only just died is waited for; one that goes on talking is refused.
-    fn are_silent_everywhere(&mut self, now: Time, round: &Inspection, lost: &[u64]) -> Result<bool, Failure> {
+    fn are_silent_everywhere(&mut self, now: Time, round: &Inspection, lost: &[NodeId]) -> Result<bool, Failure> {
         let since = self.recovery.listening.take().filter(|(id, _)| *id == round.id).map_or(now, |(_, since)| since);
         for (survivor, reply) in &round.replies {
-            let Some(node) = lost.iter().find(|node| reply.contacts.contains(node)) else { continue };
+            let Some(node) = lost.iter().find(|node| reply.contacts.contains(&node.0)) else { continue };
             if round.began_at > since + CONTACT_AGE_MAX {
                 let [survivor, node] = [survivor, node].map(|it| self.registry().name_for_operators(*it));
                 return refuse(format!(

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
@@ -10,7 +11,7 @@ use dstore_wire::Now;
 
 use super::diagnosis::{Diagnosis, Finding};
 use crate::cluster::membership::Registry;
-use crate::directory::cut;
+use crate::descriptors::cut;
 
 const OFFLINE: &str = "stop all nodes and use `dstore debug recover`";
 
@@ -56,7 +57,7 @@ pub(super) fn text(
     now: Now,
     diagnosis: &Diagnosis<'_>,
     findings: &BTreeMap<RangeId, Finding>,
-    lost: &[u64],
+    lost: &[NodeId],
     registry: &Registry,
 ) -> String {
     let mut lines =
@@ -67,7 +68,10 @@ pub(super) fn text(
             Finding::Unborn => "continues as it was when it was split off".to_owned(),
             Finding::Recoverable(order, stamp) => {
                 let age_s = now.wall_ms().saturating_sub(Stamp::from_u64(*stamp).ms()) / 1000;
-                format!("continues from {}, whose last write is {age_s} s old", registry.name_for_operators(order.node))
+                format!(
+                    "continues from {}, whose last write is {age_s} s old",
+                    registry.name_for_operators(NodeId(order.node))
+                )
             }
             Finding::Lost(..) => "is given up: ALL ITS KEYS ARE LOST".to_owned(),
         };

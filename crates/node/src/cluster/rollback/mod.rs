@@ -68,7 +68,7 @@ impl RollbackGuard {
     }
 
     pub(crate) fn seen(&self, node: NodeId) -> Option<DiskPoint> {
-        self.witness.seen(node.0)
+        self.witness.seen(node)
     }
 
     /// The node has read its state. The time for that does not count as silence of its peers.
@@ -128,12 +128,12 @@ impl RollbackGuard {
     pub(crate) fn tick(
         &mut self,
         now: Time,
-        connected: &BTreeSet<u64>,
+        connected: &BTreeSet<NodeId>,
         registry: &Registry,
         ranges: &impl Store,
         out: &mut Outbox,
     ) {
-        for peer in Vec::from_iter(self.unanswered.iter().copied().filter(|peer| connected.contains(&peer.0))) {
+        for peer in Vec::from_iter(self.unanswered.iter().copied().filter(|peer| connected.contains(peer))) {
             out.push_back(self.ask(now, peer, ranges));
         }
         self.witness.retain(|node| !registry.is_removed(node));
@@ -147,7 +147,7 @@ impl RollbackGuard {
         registry: &Registry,
         out: &mut Outbox,
     ) -> Testimony {
-        let node = from.node.0;
+        let node = from.node;
         // A caller that is neither a member nor was ever seen gets no entry in the table.
         if registry.get(node).is_none() && self.witness.seen(node).is_none() {
             return Testimony::default();
@@ -194,7 +194,7 @@ fn finding(witness: NodeId, testimony: Testimony, registry: &Registry, ranges: &
     others.sort_by_key(|record| record.node != witness.0);
     let mut voted = ranges.statuses().filter(|replica| replica.members.is_voter(ranges.me()));
     RolledBack {
-        witness: registry.name(witness.0),
+        witness: registry.name(witness),
         known_at: testimony.peer_address,
         peer_address: registry.own().peer_address.clone(),
         contacts: others.iter().map(|record| record.peer_address.clone()).collect(),

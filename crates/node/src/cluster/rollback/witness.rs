@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use dstore_raft::Time;
-use dstore_rpc::Identity;
+use dstore_raft::{NodeId, Time};
+use dstore_rpc::{Identity, Incarnation};
 use dstore_wire::rollback::{DiskPoint, Witnessed};
 
 use super::history::has_passed;
@@ -19,9 +19,9 @@ pub(crate) struct Witness {
     witnessed: Witnessed,
     /// For each peer, its last start that had. Its point moves only with a Raft message: a clone that another node finds out at once
     /// must leave no trace that speaks against the original.
-    examined: BTreeMap<u64, u64>,
+    examined: BTreeMap<NodeId, Incarnation>,
     /// For each peer, its last start that had not.
-    refuted: BTreeMap<u64, u64>,
+    refuted: BTreeMap<NodeId, Incarnation>,
     is_stored: bool,
     next_store: Time,
 }
@@ -31,19 +31,19 @@ impl Witness {
         Witness { witnessed, is_stored: true, ..Witness::default() }
     }
 
-    pub(super) fn seen(&self, node: u64) -> Option<DiskPoint> {
-        self.witnessed.get(&node).copied()
+    pub(super) fn seen(&self, node: NodeId) -> Option<DiskPoint> {
+        self.witnessed.get(&node.0).copied()
     }
 
     /// Compares the starts that a peer names with what was seen of it. False if they contradict that.
     pub(super) fn examine(&mut self, peer: Identity, starts: &[DiskPoint]) -> bool {
         let Some(&running) = starts.last().filter(|start| start.incarnation == peer.incarnation.0) else { return true };
         // Messages of the running start may have overtaken the call. So only the peer can tell whether that start has gone back.
-        let is_sound = self.seen(peer.node.0).is_none_or(|seen| has_passed(starts, u64::MAX, seen));
+        let is_sound = self.seen(peer.node).is_none_or(|seen| has_passed(starts, u64::MAX, seen));
         if is_sound {
-            self.examined.insert(peer.node.0, running.incarnation);
+            self.examined.insert(peer.node, Incarnation(running.incarnation));
         } else {
-            self.refuted.insert(peer.node.0, running.incarnation);
+            self.refuted.insert(peer.node, Incarnation(running.incarnation));
         }
         is_sound
     }
@@ -51,7 +51,7 @@ impl Witness {
     /// Whether this start of a peer runs on a disk that went back in time.
     #[inline]
     pub(crate) fn has_refuted(&self, peer: Identity) -> bool {
-        self.refuted.get(&peer.node.0) == Some(&peer.incarnation.0)
+        self.refuted.get(&peer.node) == Some(&peer.incarnation)
     }
 
     /// Notes the offset in a peer's message. False if the message must be ignored, because its start has not been examined.
@@ -62,24 +62,24 @@ impl Witness {
         if log_offset == 0 {
             return true;
         }
-        let is_examined = self.seen(peer.node.0).is_none_or(|seen| seen.incarnation == peer.incarnation.0)
-            || self.examined.get(&peer.node.0) == Some(&peer.incarnation.0);
+        let is_examined = self.seen(peer.node).is_none_or(|seen| seen.incarnation == peer.incarnation.0)
+            || self.examined.get(&peer.node) == Some(&peer.incarnation);
         if is_examined {
-            self.advance(peer.node.0, DiskPoint { incarnation: peer.incarnation.0, log_offset });
+            self.advance(peer.node, DiskPoint { incarnation: peer.incarnation.0, log_offset });
         }
         is_examined
     }
 
-    fn advance(&mut self, node: u64, point: DiskPoint) {
-        let seen = self.witnessed.entry(node).or_default();
+    fn advance(&mut self, node: NodeId, point: DiskPoint) {
+        let seen = self.witnessed.entry(node.0).or_default();
         if point > *seen {
             *seen = point;
             self.is_stored = false;
         }
     }
 
-    pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
-        self.witnessed.retain(|node, _| is_member(*node));
+    pub(crate) fn retain(&mut self, is_member: impl Fn(NodeId) -> bool) {
+        self.witnessed.retain(|node, _| is_member(NodeId(*node)));
     }
 
     /// When the table is to be stored; none if it has not changed.

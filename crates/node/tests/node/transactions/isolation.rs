@@ -129,7 +129,7 @@ fn a_leader_that_hears_neither_the_library_nor_half_of_the_nodes_admits_nobody()
     let cluster = &mut cut_cluster();
     run(cluster, 1, "ACL SETUSER leaked on >secret +@all ~*");
     cluster.withholds = |_, _, method, body| {
-        method == dstore_wire::placement::NEWS.number || (method == RAFT_METHOD && body.starts_with(&[8, 2]))
+        method == dstore_wire::placement::NODE_REPORT.number || (method == RAFT_METHOD && body.starts_with(&[8, 2]))
     };
     cluster.pass(4 * ELECTION_TIMEOUT);
     assert_eq!(cluster.leader(RangeId(4)), Some(1));

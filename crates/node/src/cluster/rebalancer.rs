@@ -1,4 +1,4 @@
-//! [`Steering`]: on the leader of the system range, runs the [planner](dstore_placement) and carries out its steps.
+//! [`Rebalancer`]: on the leader of the system range, runs the [planner](dstore_placement) and carries out its steps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,13 +29,13 @@ const ORDER_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Steering {
+pub(super) struct Rebalancer {
     next_round: Time,
     /// When ranges were last told to hand over.
-    ordered_at: BTreeMap<u64, Time>,
+    ordered_at: BTreeMap<RangeId, Time>,
 }
 
-impl Steering {
+impl Rebalancer {
     /// This node has become the leader. It may have been cut off, so it first listens to who is there.
     pub(super) fn begin(&mut self, now: Time, election_timeout: Duration) {
         self.next_round = now + election_timeout * 3 / 2;
@@ -45,14 +45,14 @@ impl Steering {
 /// The cluster's policy, or the one that it would get from this node.
 pub(super) fn policy(ranges: &impl Store) -> Policy {
     let limits = ranges.limits();
-    let policy = ranges.described().policy.as_ref().unwrap_or(&limits.policy).clone();
+    let policy = ranges.descriptors().policy.as_ref().unwrap_or(&limits.policy).clone();
     let voters = u32::try_from(limits.voters_max).unwrap_or(u32::MAX).min(REPLICAS_MAX);
     Policy { replicas: if policy.replicas == 0 { voters } else { policy.replicas }, ..policy }
 }
 
 /// How many nodes vote in the ranges that every node holds.
 pub(super) fn core_voters(ranges: &impl Store) -> usize {
-    let replicas = ranges.described().policy.as_ref().map_or(0, |policy| policy.replicas);
+    let replicas = ranges.descriptors().policy.as_ref().map_or(0, |policy| policy.replicas);
     ranges.limits().voters_max.max(replicas as usize)
 }
 
@@ -60,13 +60,13 @@ pub(super) fn core_voters(ranges: &impl Store) -> usize {
 pub(super) fn is_settled(ranges: &impl Store) -> bool {
     ranges.serves(SYSTEM_RANGE)
         && ranges.status(SYSTEM_RANGE).is_some_and(|system| {
-            system.backlog.inflight_bytes == 0 && system.applied.position.index == ranges.described().index
+            system.backlog.inflight_bytes == 0 && system.applied.position.index == ranges.descriptors().index
         })
 }
 
 /// Stores a range's assignment.
 pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &mut impl Store) {
-    let Some(before) = ranges.described().ranges.get(&range).cloned() else { return };
+    let Some(before) = ranges.descriptors().ranges.get(&range).cloned() else { return };
     if before.assignment.is_some() && !ranges.is_everywhere(range) {
         tracing::info!("range {range}: assigned to the nodes {:016x?} ({:?})", assignment.voters, assignment.reason());
     }
@@ -77,15 +77,16 @@ pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &
 impl Controller {
     /// Whether the cluster places its ranges.
     pub(crate) fn is_placing(&self, ranges: &impl Store) -> bool {
-        self.level >= PLACEMENT && ranges.described().plan.is_some()
+        self.level >= PLACEMENT && ranges.descriptors().plan.is_some()
     }
 
     /// The cluster as this node sees it: the planner's input.
     pub(crate) fn survey(&self, now: Now, ranges: &impl Store) -> Cluster {
-        let (described, registry) = (ranges.described(), self.registry());
+        let (descriptors, registry) = (ranges.descriptors(), self.registry());
         let nodes =
-            registry.all().filter(|record| !record.is_removed() || ranges.has_member(SYSTEM_RANGE, record.node));
-        let mut with_keys = Vec::from_iter(described.ranges.values().filter(|range| range.range != described.core().0));
+            registry.all().filter(|record| !record.is_removed() || ranges.has_member(SYSTEM_RANGE, record.id()));
+        let mut with_keys =
+            Vec::from_iter(descriptors.ranges.values().filter(|range| range.range != descriptors.core().0));
         with_keys.sort_by_key(|range| &range.start);
         let state = |descriptor| self.range_state(now.mono, descriptor, ranges);
         let (policy, traffic) = (policy(ranges), self.traffic.of_cluster());
@@ -96,13 +97,13 @@ impl Controller {
             let crossing = traffic.between(pair[0].range, pair[1].range).filter(|_| !was_forced());
             (state.parts_prefix, state.crossing) = (policy.forbids_cut(cut), crossing.map_or(0, |it| it.load));
         }
-        let core = described.ranges.get(&described.core()).map(state).unwrap_or_default();
+        let core = descriptors.ranges.get(&descriptors.core()).map(state).unwrap_or_default();
         // All founders vote, however many they are, and a repair does not change their number.
         let voting = core.assignment.as_ref().map_or(&core.voters, |assignment| &assignment.voters).len();
         Cluster {
             now_ms: now.wall_ms(),
             policy,
-            nodes: nodes.map(|record| (record.node, self.node_state(now.mono, record))).collect(),
+            nodes: nodes.map(|record| (record.id(), self.node_state(now.mono, record))).collect(),
             cache_bytes: ranges.limits().cache_bytes_max as u64,
             core,
             core_voters: core_voters(ranges).max(voting),
@@ -113,8 +114,7 @@ impl Controller {
     }
 
     pub(super) fn node_state(&self, now: Time, record: &NodeRecord) -> NodeState {
-        let (node, disks, is_own) =
-            (NodeId(record.node), self.health.disks(), record.node == self.registry().own().node);
+        let (node, disks, is_own) = (record.id(), self.health.disks(), record.node == self.registry().own().node);
         let (silence, free_bytes) = self.gossip.last_heard(now, node);
         // A node that has joined but not announced itself has no place yet.
         let is_announced = is_own || !record.client_address.is_empty();
@@ -131,52 +131,59 @@ impl Controller {
 
     fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &impl Store) -> RangeState {
         let Descriptor { range: id, has_planned_cut, generation, .. } = *descriptor;
-        let (assignment, is_reshaping) = (descriptor.assignment.clone(), ranges.described().is_reshaping(RangeId(id)));
-        let state = RangeState { id, assignment, has_planned_cut, is_reshaping, ..RangeState::default() };
-        let Some(sighting) = ranges.atlas().get(RangeId(id)) else { return state };
-        let led_since = self.steering.ordered_at.get(&id).map_or(sighting.led_since, |at| sighting.led_since.max(*at));
-        let (news, is_busy) = (&sighting.news, sighting.shape.as_ref().is_some_and(|shape| shape.phase.is_some()));
+        let (assignment, is_reshaping) =
+            (descriptor.assignment.clone(), ranges.descriptors().is_reshaping(RangeId(id)));
+        let state = RangeState { id: RangeId(id), assignment, has_planned_cut, is_reshaping, ..RangeState::default() };
+        let Some(reported) = ranges.reports().get(RangeId(id)) else { return state };
+        let led_since =
+            self.rebalancer.ordered_at.get(&RangeId(id)).map_or(reported.led_since, |at| reported.led_since.max(*at));
+        let (report, is_busy) = (&reported.report, reported.shape.as_ref().is_some_and(|shape| shape.phase.is_some()));
         RangeState {
-            voters: news.voters.clone(),
-            learners: news.learners.clone(),
-            leader: sighting.is_current.then_some(sighting.leader.0),
-            bytes: news.bytes,
-            reads: news.reads,
-            writes: news.writes,
-            is_reshaping: is_reshaping || is_busy || sighting.generation().max(1) < generation,
-            lacks_cut: news.cut.as_ref().is_some_and(|cut| cut.is_empty())
-                || plans::has_most_ranges(ranges.described()),
-            reshaped_ms: now.since(sighting.shaped_since).as_millis() as u64,
+            voters: report.voters.clone(),
+            learners: report.learners.clone(),
+            leader: reported.is_current.then_some(reported.leader),
+            bytes: report.bytes,
+            reads: report.reads,
+            writes: report.writes,
+            is_reshaping: is_reshaping || is_busy || reported.generation().max(1) < generation,
+            lacks_cut: report.cut.as_ref().is_some_and(|cut| cut.is_empty())
+                || plans::has_most_ranges(ranges.descriptors()),
+            reshaped_ms: now.since(reported.shaped_since).as_millis() as u64,
             led_ms: now.since(led_since).as_millis() as u64,
             ..state
         }
     }
 
     /// Runs a round of the planner, if one is due here.
-    pub(super) fn steer(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) {
-        if now.mono < self.steering.next_round || !self.is_placing(ranges) || !is_settled(ranges) {
+    pub(super) fn rebalance(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) {
+        if now.mono < self.rebalancer.next_round || !self.is_placing(ranges) || !is_settled(ranges) {
             return;
         }
-        self.steering.next_round = now.mono + ROUND_INTERVAL;
-        self.steering.ordered_at.retain(|_, at| now.mono.since(*at) < ORDER_AGE_MAX);
+        self.rebalancer.next_round = now.mono + ROUND_INTERVAL;
+        self.rebalancer.ordered_at.retain(|_, at| now.mono.since(*at) < ORDER_AGE_MAX);
         let cluster = self.survey(now, ranges);
-        if ranges.described().policy.is_none() {
+        if ranges.descriptors().policy.is_none() {
             ranges.write_system(now, metadata::put(system::policy_key(), &cluster.policy));
         }
         for step in dstore_placement::plan(&cluster) {
             match step {
-                Step::Assign(range, assignment) => assign(now, RangeId(range), assignment, ranges),
+                Step::Assign(range, assignment) => assign(now, range, assignment, ranges),
                 Step::Lead(range, successor, _) => {
-                    self.steering.ordered_at.insert(range, now.mono);
-                    self.order(now, Order { range, directive: Some(Directive::HandOver(successor)) }, ranges, out);
+                    self.rebalancer.ordered_at.insert(range, now.mono);
+                    self.order(
+                        now,
+                        Order { range: range.0, directive: Some(Directive::HandOver(successor.0)) },
+                        ranges,
+                        out,
+                    );
                 }
                 Step::Split(range, reason) => {
-                    if !plans::begin_planned(now, ReshapeKind::Split, RangeId(range), ranges) {
+                    if !plans::begin_planned(now, ReshapeKind::Split, range, ranges) {
                         let directive = Some(Directive::FindCut(reason == Reason::Load));
-                        self.order(now, Order { range, directive }, ranges, out);
+                        self.order(now, Order { range: range.0, directive }, ranges, out);
                     }
                 }
-                Step::Merge(range) => _ = plans::begin_planned(now, ReshapeKind::Merge, RangeId(range), ranges),
+                Step::Merge(range) => _ = plans::begin_planned(now, ReshapeKind::Merge, range, ranges),
             }
         }
     }

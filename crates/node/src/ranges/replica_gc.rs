@@ -1,12 +1,12 @@
-//! Removes what nobody needs on this node any more: replicas of ranges that are gone, and records that belong to no replica.
+//! [`ReplicaGc`]: drops the replicas of ranges that have moved away or were merged, and deletes records that belong to no replica.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{NodeError, Range, UNSHARDED};
+use dstore_range::{NodeError, Range, Tombstone, UNSHARDED, departed_at, spans_of};
 use dstore_storage::layout::{key, local, tag};
-use dstore_storage::{Direction, Engine, EngineError, Reader, WriteOp};
+use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
 
 use super::Ranges;
@@ -15,36 +15,36 @@ use crate::cluster::store::Store;
 use crate::metadata;
 use crate::single_range::extent;
 
-/// Leftover records of one span that are deleted in a second.
-const LEFTOVERS_MAX: usize = 10_000;
+/// Records of one span that are deleted in a second.
+const DELETIONS_MAX: usize = 10_000;
 
 /// Whether the engine may have records that belong to no replica. After a start it may.
 #[derive(Debug, Default)]
-pub(super) struct Leftovers {
-    are_gone: bool,
+pub(super) struct ReplicaGc {
+    is_clean: bool,
 }
 
-impl Leftovers {
-    /// Has the next round look for them.
-    pub(super) fn expect(&mut self) {
-        self.are_gone = false;
+impl ReplicaGc {
+    /// Has the next round look for such records.
+    pub(super) fn schedule(&mut self) {
+        self.is_clean = false;
     }
 }
 
 impl<E: Engine> Ranges<E> {
     /// Runs once a second.
-    pub(crate) fn remove_leftovers(&mut self) -> Result<(), NodeError> {
+    pub(crate) fn collect_garbage(&mut self) -> Result<(), NodeError> {
         let gone = self.user_ranges().filter(|replica| self.is_gone(replica.id()) && !self.may_be_absorbed(replica));
         for id in Vec::from_iter(gone.map(Range::id)) {
             self.drop_replica(id, EntryId::default())?;
         }
-        if self.has_pending_change() || !self.key_space().has_split() || self.leftovers.are_gone {
+        if self.has_pending_change() || !self.key_space().has_split() || self.gc.is_clean {
             return Ok(());
         }
-        self.leftovers.are_gone = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;
+        self.gc.is_clean = planted!(self, KeepDroppedKeys) || !self.delete_uncovered_keys()?;
         // A replica that lags may yet copy records for a split that was cancelled.
         if self.user_ranges().any(|replica| replica.has_data() && self.lags(replica)) {
-            self.leftovers.expect();
+            self.gc.schedule();
         }
         let annexes = BTreeSet::from_iter(self.user_ranges().filter_map(|replica| replica.shape()?.annex()));
         // A snapshot has skipped the first split, which would have moved the feeds of the only range.
@@ -56,14 +56,40 @@ impl<E: Engine> Ranges<E> {
             if self.has_log(id) && !self.is_retired(id) {
                 continue;
             } else if annexes.contains(&id) {
-                self.leftovers.expect();
+                self.gc.schedule();
             } else if self.is_gone(id) && !self.has_log(id) {
-                // The marker is the last of them.
+                // The tombstone is the last of them.
                 self.delete_portion(local::span(id))?;
             } else {
                 local::annex_spans(id).into_iter().try_for_each(|span| self.delete_portion(span))?;
             }
         }
+        Ok(())
+    }
+
+    /// Replaces a replica by a tombstone, unless this is a bad moment.
+    pub(super) fn drop_replica(&mut self, id: RangeId, entry: EntryId) -> Result<(), NodeError> {
+        // Voters that have missed a merge may go on electing a leader for the absorbed range.
+        let is_spare = |replica: &&Range<E>| (!replica.leads() || self.is_gone(id)) && self.may_drop(id);
+        let Some(replica) = self.get(id).filter(is_spare) else { return Ok(()) };
+        let mut ops = Vec::new();
+        if replica.has_data() {
+            let spans = spans_of(id, replica.shape());
+            let spans = spans.iter().filter(|span| !(planted!(self, KeepDroppedKeys) && key::is_users(&span.start)));
+            ops.extend(spans.map(|span| WriteOp::DeleteRange { start: span.start.clone(), end: span.end.clone() }));
+        }
+        ops.push(
+            Tombstone::Departed(departed_at(self.engine(), id)?.map_or(entry, |before| before.max(entry))).put(id),
+        );
+        match self.engine().write(&ops) {
+            Err(EngineError::Busy(_)) => return Ok(()),
+            written => written?,
+        }
+        if replica.has_data() {
+            mark!(ReplicaDropped);
+            tracing::info!("range {id}: its keys are on other nodes now; the replica is dropped");
+        }
+        self.retire_dropped(id);
         Ok(())
     }
 
@@ -75,7 +101,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Whether a replica is not known to have applied its range's last plan.
     fn lags(&self, replica: &Range<E>) -> bool {
-        self.described().ranges.get(&replica.id()).is_none_or(|it| it.generation > replica.generation())
+        self.descriptors().ranges.get(&replica.id()).is_none_or(|it| it.generation > replica.generation())
     }
 
     /// Deletes the keys of clients between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
@@ -102,9 +128,9 @@ impl<E: Engine> Ranges<E> {
     /// Deletes the first records of a span.
     fn delete_portion(&mut self, span: std::ops::Range<Vec<u8>>) -> Result<(), NodeError> {
         let delete = |key: &[u8], _: &[u8]| Some(WriteOp::Delete { key: Bytes::copy_from_slice(key) });
-        let ops = metadata::scan(self.engine(), span, LEFTOVERS_MAX, delete)?;
+        let ops = metadata::scan(self.engine(), span, DELETIONS_MAX, delete)?;
         if !ops.is_empty() {
-            self.leftovers.expect();
+            self.gc.schedule();
             write(self.engine(), ops)?;
         }
         Ok(())

@@ -1,7 +1,7 @@
-//! [`Marker`]: what is left of a replica that was removed.
+//! [`Tombstone`]: what is left of a replica that was removed.
 //!
 //! A node may get a range again that has moved away, under the same id. It has forgotten its votes and its log by then. So until a
-//! snapshot replaces the marker, it takes no part in elections, and ignores everything from before its removal.
+//! snapshot replaces the tombstone, it takes no part in elections, and ignores everything from before its removal.
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
@@ -10,58 +10,58 @@ use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 
 /// Why a replica was removed. The length of the record tells the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Marker {
+pub enum Tombstone {
     /// Another range has its keys. With the entry that it has applied last, if that is known to be its seal.
     Absorbed(Option<LogIndex>),
     /// Its range is on other nodes. This entry is committed, and its members lack this node.
     Departed(EntryId),
 }
 
-impl Marker {
-    /// The marker of a range, if it has one.
+impl Tombstone {
+    /// The tombstone of a range, if it has one.
     ///
     /// # Errors
     ///
     /// The data cannot be read.
-    pub fn read(data: &dyn Reader, range: RangeId) -> Result<Option<Marker>, EngineError> {
-        Ok(data.get(&local::retired_key(range))?.as_deref().map(Marker::decode))
+    pub fn read(data: &dyn Reader, range: RangeId) -> Result<Option<Tombstone>, EngineError> {
+        Ok(data.get(&local::retired_key(range))?.as_deref().map(Tombstone::decode))
     }
 
     /// Decodes its record.
-    pub fn decode(stored: &[u8]) -> Marker {
+    pub fn decode(stored: &[u8]) -> Tombstone {
         match stored.as_chunks() {
             (&[term, index], []) => {
-                Marker::Departed(EntryId::new(Term(u64::from_be_bytes(term)), LogIndex(u64::from_be_bytes(index))))
+                Tombstone::Departed(EntryId::new(Term(u64::from_be_bytes(term)), LogIndex(u64::from_be_bytes(index))))
             }
-            _ => Marker::Absorbed(local::decode_count(stored).map(LogIndex)),
+            _ => Tombstone::Absorbed(local::decode_count(stored).map(LogIndex)),
         }
     }
 
     /// The operation that stores it.
     pub fn put(self, range: RangeId) -> WriteOp {
         let value = match self {
-            Marker::Absorbed(seal) => seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default(),
-            Marker::Departed(entry) => Bytes::from([entry.term.0, entry.index.0].map(u64::to_be_bytes).concat()),
+            Tombstone::Absorbed(seal) => seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default(),
+            Tombstone::Departed(entry) => Bytes::from([entry.term.0, entry.index.0].map(u64::to_be_bytes).concat()),
         };
         WriteOp::Put { key: local::retired_key(range), value }
     }
 
-    /// The entry of [`Marker::Departed`].
+    /// The entry of [`Tombstone::Departed`].
     pub fn departed_at(self) -> Option<EntryId> {
-        if let Marker::Departed(entry) = self { Some(entry) } else { None }
+        if let Tombstone::Departed(entry) = self { Some(entry) } else { None }
     }
 }
 
-/// The entry in a range's marker, if the range has moved away.
+/// The entry in a range's tombstone, if the range has moved away.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
 pub fn departed_at(data: &dyn Reader, range: RangeId) -> Result<Option<EntryId>, EngineError> {
-    Ok(Marker::read(data, range)?.and_then(Marker::departed_at))
+    Ok(Tombstone::read(data, range)?.and_then(Tombstone::departed_at))
 }
 
-/// Whether a replica with this marker must ignore a message.
+/// Whether a replica with this tombstone must ignore a message.
 pub(super) fn ignores(departed: EntryId, message: &Message) -> bool {
     message.term < departed.term
         || match &message.body {

@@ -1,4 +1,6 @@
-//! [`Described`]: the ranges as the system range describes them.
+//! [`Descriptors`]: the ranges as the system range describes them.
+//!
+//! The controller plans by the descriptors, and they are a source of the range cache. They route no request.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +17,7 @@ use crate::metadata::{self, USER_RANGE};
 
 /// The ranges and the plan in a copy of the system range.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Described {
+pub(crate) struct Descriptors {
     /// The last entry that the copy has applied.
     pub(crate) index: LogIndex,
     pub(crate) ranges: BTreeMap<RangeId, Descriptor>,
@@ -25,14 +27,14 @@ pub(crate) struct Described {
     pub(crate) policy: Option<Policy>,
 }
 
-impl Described {
-    pub(crate) fn read(data: &dyn Reader) -> Result<Described, crate::NodeError> {
+impl Descriptors {
+    pub(crate) fn read(data: &dyn Reader) -> Result<Descriptors, crate::NodeError> {
         let all =
             metadata::scan(data, system::descriptors_span(), usize::MAX, |_, value| Descriptor::decode(value).ok())?;
         let ranges = all.into_iter().map(|descriptor| (RangeId(descriptor.range), descriptor)).collect();
         let policy = metadata::decode(data.get(&system::policy_key())?);
         let index = metadata::applied(data, dstore_range::SYSTEM_RANGE)?.position.index;
-        Ok(Described { index, ranges, policy, plan: metadata::decode(data.get(&system::plan_key())?) })
+        Ok(Descriptors { index, ranges, policy, plan: metadata::decode(data.get(&system::plan_key())?) })
     }
 
     /// A range's first data key; empty for the first range.
@@ -58,11 +60,6 @@ impl Described {
     /// The open plan that a range takes part in.
     pub(crate) fn plan_of(&self, id: RangeId) -> Option<&Plan> {
         self.open_plans().find(|plan| [plan.left, plan.right].contains(&id.0))
-    }
-
-    /// The range that has a data key.
-    pub(crate) fn owner_of(&self, data_key: &[u8]) -> Option<&Descriptor> {
-        self.ranges.values().filter(|range| range.start <= data_key).max_by_key(|range| &range.start)
     }
 
     /// The plans that have not ended.
