@@ -49,6 +49,7 @@ impl MessagePaths {
         self.published = true;
     }
 
+    #[inline]
     pub(crate) fn note_work(&mut self, work: &Work) {
         if work.writes() {
             self.wrote = true;

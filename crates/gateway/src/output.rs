@@ -146,6 +146,7 @@ impl Outbox {
         self.outputs.push_back(output);
     }
 
+    #[inline]
     pub(crate) fn pop(&mut self) -> Option<Output> {
         self.outputs.pop_front()
     }

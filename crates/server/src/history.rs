@@ -8,6 +8,7 @@
 //! Both are text. The first line names the cluster and the node, each further line has decimal numbers, and the last is a checksum.
 //! A file that is missing, damaged or of another node counts as empty. The node then knows less, but nothing wrong.
 
+use std::fmt::Write as _;
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -109,13 +110,18 @@ fn heading(identity: Identity) -> String {
 }
 
 fn checksum_line(text: &str) -> String {
-    let digits: String = dstore_backup::hash(text.as_bytes())[..8].iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("checksum {digits}\n")
+    let hash = dstore_backup::hash(text.as_bytes());
+    format!("checksum {:016x}\n", u64::from_be_bytes(std::array::from_fn(|at| hash[at])))
 }
 
 fn encode<const N: usize>(identity: Identity, rows: impl Iterator<Item = [u64; N]>) -> String {
     let mut text = heading(identity);
-    text.extend(rows.map(|row| row.map(|number| number.to_string()).join(" ") + "\n"));
+    text.reserve(256);
+    for (at, number) in rows.flatten().enumerate() {
+        // Writing to a string cannot fail.
+        _ = write!(text, "{number}");
+        text.push(if at % N == N - 1 { '\n' } else { ' ' });
+    }
     let checksum = checksum_line(&text);
     text + &checksum
 }

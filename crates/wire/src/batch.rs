@@ -155,6 +155,7 @@ impl Command {
     }
 
     /// Total size of its arguments.
+    #[inline]
     pub fn bytes(&self) -> usize {
         bytes_of(&self.args)
     }
@@ -247,6 +248,7 @@ impl Work {
     }
 
     /// Total size of its arguments.
+    #[inline]
     pub fn bytes(&self) -> usize {
         match self {
             Work::One(command) => command.bytes(),
@@ -340,6 +342,7 @@ pub fn array_of(reply: &Reply) -> Option<Vec<Reply>> {
 }
 
 /// Total size of arguments.
+#[inline]
 pub fn bytes_of(args: &[Bytes]) -> usize {
     args.iter().map(Bytes::len).sum()
 }

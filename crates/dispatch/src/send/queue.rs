@@ -107,6 +107,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
+    #[inline]
     pub(super) fn push(&mut self, item: Item, transaction: Option<u64>, bytes: usize) {
         self.bytes += bytes;
         self.unsent.push_back((item, transaction));
