@@ -1,6 +1,6 @@
 //! [`Draft`]: the result of a batch over one applied state of each range. It may be stale, so it counts only once the leaders have confirmed it.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,7 +9,7 @@ use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::fetch::State;
 use dstore_transaction::messages::{Basis, Id, Part, Room, TransactionName};
-use dstore_transaction::{Locks, Member, StagedPortion, Waiter};
+use dstore_transaction::{Locks, Member, PortionQueue, Waiter};
 use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 
 /// Asks the node for a draft.
@@ -135,7 +135,7 @@ pub(crate) struct MemberResult {
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     /// One for each log entry, range by range. None if the draft was made without holds.
-    pub(crate) portions: VecDeque<(RangeId, StagedPortion)>,
+    pub(crate) portions: PortionQueue,
     /// Counts it among the node's long drafts until it is dropped. This bounds their memory.
     pub(crate) slot: Arc<()>,
 }

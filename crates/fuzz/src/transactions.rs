@@ -6,9 +6,9 @@ use dstore_range::{Shape, is_prepared, library_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::{
-    Action, Answer, Envelope, Hold, Id, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
+    Action, Answer, Envelope, Hold, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
 };
-use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
+use dstore_transaction::{KeySet, LockBag, Locks};
 use prost::Message as _;
 
 /// Decodes a message, and the locks and changes of its steps.
@@ -84,12 +84,12 @@ fn check_part(part: &Part) {
 }
 
 fn check_locks(wire: &WireLocks) {
-    let (locks, mut table, owner) = (Locks::from(wire), LockTable::default(), LockOwner::Prepared(Id::default()));
+    let (locks, mut table) = (Locks::from(wire), LockBag::default());
     assert_eq!(Locks::from(&WireLocks::from(&locks)), locks);
     assert_eq!(locks.reads.meets(&locks.writes), locks.writes.meets(&locks.reads));
-    table.lock(owner, locks.clone());
+    table.add(&locks);
     assert_eq!(table.conflicts_with(&locks), !locks.writes.is_empty());
-    table.release(owner);
+    table.remove(&locks);
     assert!(!table.conflicts_with(&locks));
 }
 

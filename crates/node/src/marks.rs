@@ -38,11 +38,6 @@ dstore_raft::list_marks! {
 
 /// The marked places of the node's core and of consensus, each with what happens there.
 pub fn all() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let below = [
-        dstore_dispatch::marks::MARKS,
-        dstore_range::marks::MARKS,
-        dstore_transaction::marks::MARKS,
-        dstore_raft::marks::MARKS,
-    ];
+    let below = [dstore_dispatch::marks::MARKS, dstore_range::marks::MARKS, dstore_raft::marks::MARKS];
     MARKS.iter().chain(below.into_iter().flatten()).copied()
 }

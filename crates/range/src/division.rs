@@ -10,6 +10,7 @@ use bytes::Bytes;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
+use crate::job::Token;
 use crate::tally::Tally;
 
 /// See the [module](self).
@@ -19,7 +20,7 @@ pub(crate) struct Division {
     /// The keys that are counted.
     span: Range<Bytes>,
     /// Names the job that counts the frozen data; none once it is done.
-    counting: Option<u64>,
+    counting: Option<Token>,
     /// That job ends when this is dropped.
     _wanted: Arc<()>,
     tally: Tally,
@@ -33,7 +34,7 @@ pub(crate) struct Changes(Tally, Vec<Bytes>);
 impl Division {
     /// Begins at frozen data. Also returns the work for the other thread, which has no result if it ends early.
     pub(crate) fn begin(
-        (range, token): (RangeId, u64),
+        (range, token): (RangeId, Token),
         span: Range<Bytes>,
         data: Box<dyn Reader + Send + Sync>,
     ) -> (Division, impl FnOnce() -> Result<Option<Tally>, EngineError>) {
@@ -43,7 +44,7 @@ impl Division {
     }
 
     /// Takes the result of that work, unless it is that of an earlier division.
-    pub(crate) fn counted(&mut self, token: u64, tally: &Tally) {
+    pub(crate) fn counted(&mut self, token: Token, tally: &Tally) {
         if self.counting.take_if(|counting| *counting == token).is_some() {
             self.tally.add(tally);
         }

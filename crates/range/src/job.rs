@@ -5,6 +5,7 @@ use dstore_cache::EngineWrites;
 use dstore_kv::{Cursors, Message, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
+use dstore_transaction::Locks;
 use dstore_wire::Done;
 
 use crate::error::NodeError;
@@ -13,7 +14,8 @@ use crate::eval::staged::Staged;
 use crate::tally::Tally;
 
 /// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
-pub(crate) type Token = u64;
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Token(pub(crate) u64);
 
 /// Work for a thread that may block on the disk. Ranges and the dispatcher both use it.
 pub struct Job<T> {
@@ -106,12 +108,15 @@ pub(crate) struct Written {
     /// None if it would read more than any work may, or if its reply waits for memory.
     pub(crate) outcome: Option<Outcome>,
     /// Changes that are logged before those in the outcome.
-    pub(crate) staged: Option<Staged>,
+    pub(crate) staged: Staged,
     /// What scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// The time that it was evaluated at; its versions start here.
     pub(crate) stamp: Stamp,
-    pub(crate) read: ReadSet,
+    /// The keys that it has read and changed.
+    pub(crate) locks: Locks,
+    /// The first deadline of a key that it has read as present.
+    pub(crate) expires_at_ms: Option<u64>,
     pub(crate) cursors: Cursors,
 }
 
@@ -138,7 +143,7 @@ impl Reading {
         from: LogIndex,
         read: impl FnOnce() -> Result<Vec<Entry>, LogError> + Send + 'static,
     ) -> Reading {
-        Job { is_for_consensus: true, ..Reading::new(range, 0, move || Ok(Read::Entries(from, read()))) }
+        Job { is_for_consensus: true, ..Reading::new(range, Token::default(), move || Ok(Read::Entries(from, read()))) }
     }
 }
 

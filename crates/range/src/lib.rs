@@ -13,12 +13,14 @@
 //! | module | holds |
 //! |---|---|
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
-//! | `leader` | the state of one term: open entry, overlay, locks, blocked clients, long writes, sweeps, eviction, splits and merges |
+//! | `leader` | the state of one term: open entry, overlay, steps of transactions, long writes, sweeps, eviction, splits and merges |
+//! | `concurrency` | the concurrency manager: locks, holds, the history of changes, blocked clients |
+//! | `context` | the parts below, as one argument |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
 //! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
 //! | `scheduler` | the table of waiting batches |
 //! | `output`, `job` | what the node must do, and what other threads do |
-//! | `eval` | evaluation over a view of the data; read sets |
+//! | [`eval`], [`blocking`] | evaluation over a view of the data, and the rules for blocked clients. The dispatcher uses both too |
 //! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
 //! | `format` | entries and records as they are stored |
 
@@ -30,6 +32,9 @@ macro_rules! mark {
     };
 }
 
+pub mod blocking;
+mod concurrency;
+mod context;
 mod division;
 mod error;
 pub mod eval;
@@ -51,8 +56,6 @@ mod tally;
 pub use error::{HandOverError, NodeError};
 pub use eval::ownership::{stored_shape, stored_span};
 pub use executor::lease_reader::{LeaseReader, is_simple_read};
-pub use executor::long_reads::SCRIPT_BYTES_MAX;
-pub use executor::loop_meter;
 pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::feeds::{LocalFeeds, covers, span_of};
@@ -64,12 +67,8 @@ pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
 pub use format::transaction_record::is_prepared;
 pub use job::{Job, ReadDone, Reading};
-pub use leader::blocked::{goes_on_waiting, has_nothing, shares};
 pub use leader::check::CheckStatus;
-pub use leader::eviction::NEAR_SHARE;
-pub use leader::eviction::{WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
-pub use leader::guests::destination;
-pub use leader::long_writes::{encoded_for, why_too_long, work_max};
+pub use leader::eviction::{NEAR_SHARE, WAIT_MAX as EVICTION_WAIT_MAX, may_grow};
 pub use output::{Event, Output};
 pub use pool::NodePool;
 pub use pool::data_size::{ClusterSize, DataSize};
@@ -91,7 +90,7 @@ pub use replica::retention::FLUSHES_MAX;
 pub use replica::start::RangeParts;
 pub use replica::tombstone::{Tombstone, departed_at};
 pub use replica::validator::STAMP_MAX;
-pub use scratch::{MemoryScratch, Scratch, ScratchFile};
+pub use scratch::{BlockAddress, MemoryScratch, Scratch, ScratchBlocks, ScratchFile};
 pub use shares::{Allowance, divide};
 
 /// A revived range skips so many terms. The lost nodes may have reached later terms than any survivor knows, and transactions name those.

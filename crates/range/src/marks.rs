@@ -62,6 +62,8 @@ dstore_raft::list_marks! {
     ClientLeftLine => "a client is gone that waited",
     LineDissolved => "a client waits while leadership is lost",
     LogDamaged => "the log does not give back what was written",
+    HoldQueued => "a hold waits for locks",
+    HoldExpired => "a hold ends because its coordinator is silent",
     BatchWaitsForLock => "a batch wants to change a key that is locked, and waits",
     LongWriteElsewhere => "work that writes is more than the loop has time for, and is done elsewhere",
     LongWriteStaged => "a part of what a long write has created is logged before the rest",

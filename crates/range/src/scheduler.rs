@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use dstore_kv::{Message, ScriptCalls};
 use dstore_raft::Time;
+use dstore_rpc::Incarnation;
 use dstore_storage::RangeId;
 use dstore_wire::{Batch, Charge, Done, Hint, Origin, Outcome, Outgoing, Refused, ReplyTo, Request, Told};
 
@@ -17,7 +18,11 @@ use crate::job::{Read, Reading, Token};
 use crate::output::Output;
 
 /// A gateway's start, and the count of its peer connections at its newest request.
-pub(crate) type Life = (u64, u64);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Life {
+    pub(crate) incarnation: Incarnation,
+    pub(crate) epoch: u64,
+}
 
 /// A batch to be executed on this node.
 #[derive(Clone, Debug)]
@@ -124,7 +129,7 @@ impl Scheduler {
     }
 
     pub(crate) fn next_token(&mut self) -> Token {
-        self.last_token += 1;
+        self.last_token.0 += 1;
         self.last_token
     }
 
@@ -167,7 +172,7 @@ impl Scheduler {
             return Vec::new();
         }
         self.cancellable
-            .range((origin, 0)..=(origin, Token::MAX))
+            .range((origin, Token(0))..=(origin, Token(u64::MAX)))
             .map(|((_, token), reason)| (*reason, *token))
             .collect()
     }

@@ -2,6 +2,10 @@
 
 use std::{fmt, io};
 
+use bytes::Bytes;
+use crc32c::crc32c;
+use dstore_kv::ViewError;
+
 /// Creates files that vanish when they are dropped, or when the process ends.
 pub trait Scratch: fmt::Debug + Send + Sync {
     /// An empty file.
@@ -27,6 +31,68 @@ pub trait ScratchFile: Send {
     ///
     /// The disk has failed, or the file is shorter.
     fn read(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()>;
+}
+
+/// A scratch file of blocks with checksums. The first write creates the file.
+#[derive(Default)]
+pub struct ScratchBlocks {
+    file: Option<Box<dyn ScratchFile>>,
+    bytes: u64,
+    /// A failed write may have left a part of its block, so no other may follow.
+    has_failed: bool,
+}
+
+/// The place of a block in its file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BlockAddress {
+    offset: u64,
+    bytes: u32,
+    checksum: u32,
+}
+
+impl ScratchBlocks {
+    /// The size of the file.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Adds a block.
+    ///
+    /// # Errors
+    ///
+    /// The file cannot be created or written, now or at an earlier call. The earlier blocks can still be read.
+    pub fn write(&mut self, block: &[u8], scratch: &dyn Scratch) -> io::Result<BlockAddress> {
+        if std::mem::replace(&mut self.has_failed, true) {
+            return Err(io::Error::other("an earlier write has failed"));
+        }
+        let bytes = u32::try_from(block.len()).map_err(io::Error::other)?;
+        let address = BlockAddress { offset: self.bytes, bytes, checksum: crc32c(block) };
+        match &mut self.file {
+            Some(file) => file.append(block)?,
+            none => none.insert(scratch.create()?).append(block)?,
+        }
+        self.bytes += u64::from(bytes);
+        self.has_failed = false;
+        Ok(address)
+    }
+
+    /// Reads and decodes a block of this file.
+    ///
+    /// # Errors
+    ///
+    /// The disk has failed, or the block is damaged: the node must stop.
+    pub fn read<T>(&self, address: BlockAddress, decode: impl FnOnce(Bytes) -> Option<T>) -> Result<T, ViewError> {
+        let mut block = vec![0; address.bytes as usize];
+        if let Some(file) = &self.file {
+            file.read(address.offset, &mut block).map_err(|error| ViewError::Unreadable(error.into()))?;
+        }
+        let intact = (crc32c(&block) == address.checksum).then(|| block.into());
+        intact.and_then(decode).ok_or_else(|| ViewError::Unreadable("a scratch file is damaged".into()))
+    }
 }
 
 /// Files in memory, for tests and the simulator.

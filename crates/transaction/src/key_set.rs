@@ -273,7 +273,7 @@ fn has_all_of(span: &Range<Bytes>, head: &[u8]) -> bool {
 }
 
 /// The record that names a key. None for internal records such as the count of scripts.
-pub(crate) fn name_of(data_key: &[u8]) -> Option<&[u8]> {
+pub fn name_of(data_key: &[u8]) -> Option<&[u8]> {
     match data_key {
         [tag::LIBRARY, _, _, ..] => Some(data_key),
         _ => key::head(data_key).ok(),

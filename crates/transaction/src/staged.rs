@@ -1,9 +1,11 @@
 //! [`StagedPortion`]: the records of one log entry of a large new value. They may wait in a file, which only another thread may read.
 
+use std::collections::VecDeque;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use dstore_kv::{Changes, ViewError};
+use dstore_storage::RangeId;
 
 /// The records of a large new value for one log entry, in memory or in a scratch file.
 #[derive(Debug)]
@@ -29,15 +31,62 @@ impl StagedPortion {
         let changes = Arc::new(OnceLock::new());
         StagedPortion { load: Some(PortionLoad { read: Box::new(read), into: changes.clone() }), changes }
     }
+}
 
-    /// The job that loads it, if that is needed and was not taken before.
-    pub fn take_load(&mut self) -> Option<PortionLoad> {
-        self.load.take()
+/// The portions of a long write or a transaction that are not logged yet, range by range. One at a time is loaded and logged.
+#[derive(Debug, Default)]
+pub struct PortionQueue {
+    left: VecDeque<(RangeId, StagedPortion)>,
+    number: u64,
+    has_begun: bool,
+}
+
+impl PortionQueue {
+    /// Adds the portions of the next range.
+    pub fn extend(&mut self, range: RangeId, portions: Vec<StagedPortion>) {
+        self.left.extend(portions.into_iter().map(|portion| (range, portion)));
     }
 
-    /// Its records, once they are in memory.
+    /// Whether no portion is left.
+    pub fn is_empty(&self) -> bool {
+        self.left.is_empty()
+    }
+
+    /// The range of the current portion.
+    pub fn range(&self) -> Option<RangeId> {
+        self.left.front().map(|(range, _)| *range)
+    }
+
+    /// How many portions that range has logged.
+    pub fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Whether any range has logged a portion.
+    pub fn has_begun(&self) -> bool {
+        self.has_begun
+    }
+
+    /// The job that loads the current portion, if that is needed and was not taken before.
+    pub fn take_load(&mut self) -> Option<PortionLoad> {
+        self.left.front_mut()?.1.load.take()
+    }
+
+    /// False while the current portion is not in memory.
+    pub fn is_loaded(&self) -> bool {
+        self.is_empty() || self.changes().is_some()
+    }
+
+    /// The records of the current portion, once they are in memory.
     pub fn changes(&self) -> Option<&Changes> {
-        self.changes.get()
+        self.left.front()?.1.changes.get()
+    }
+
+    /// The current portion is logged.
+    pub fn advance(&mut self) {
+        let logged = self.left.pop_front().map(|(range, _)| range);
+        self.number = if self.range() == logged { self.number + 1 } else { 0 };
+        self.has_begun = true;
     }
 }
 

@@ -1,18 +1,15 @@
-//! Key sets, the history and the holds, compared with plain models on seeded input.
+//! Key sets, compared with plain models on seeded input.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_raft::{NodeId, Time};
-use dstore_rpc::Incarnation;
 use dstore_storage::WriteOp;
-use dstore_storage::layout::{Stamp, key};
+use dstore_storage::layout::key;
 use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
-use dstore_transaction::messages::{Id, Subject, WireKeys};
-use dstore_transaction::{History, HoldState, Holds, KeyBag, KeySet, LockOwner, LockTable, Locks};
+use dstore_transaction::messages::WireKeys;
+use dstore_transaction::{KeyBag, KeySet};
 use prost::Message as _;
 
 /// The names in each database, ascending. Some are prefixes of others.
@@ -119,84 +116,5 @@ fn a_bag_has_the_keys_of_the_sets_that_are_left() {
         let (all, (other, in_other)) = (Model::from_iter(sets.iter().flat_map(|set| set.1.clone())), any_set(random));
         assert_eq!(Model::from_iter((0..KEYS).filter(|number| bag.has(&member(*number)))), all);
         assert_eq!((bag.is_empty(), bag.meets(&other)), (all.is_empty(), !all.is_disjoint(&in_other)));
-    }
-}
-
-#[test]
-fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
-    let (random, mut history) = (&mut Random(seed()), History::new(Stamp::from_u64(100)));
-    let (mut changed_at, mut by_others_at, mut now) = ([100; KEYS as usize], [100; KEYS as usize], 101);
-    let [known, other] = [1, 2].map(|number| Id { node: NodeId(1), incarnation: Incarnation(1), number });
-    for round in 0..30_000 {
-        now += random.below(2);
-        // Ever fewer keys change, so the last changes of the others leave the history.
-        let (op, changed) = any_op(random);
-        if changed.iter().all(|number| *number >= round / 2_000) {
-            let batch = [None, Some(&known), Some(&other)][random.below(3) as usize];
-            history.set_batch(batch.cloned());
-            history.note(Stamp::from_u64(now), &op);
-            changed.iter().for_each(|number| changed_at[*number as usize] = now);
-            changed.iter().filter(|_| batch != Some(&known)).for_each(|number| by_others_at[*number as usize] = now);
-        }
-        let (set, keys) = any_set(random);
-        let last_of = |times: &[u64]| keys.iter().map(|number| times[*number as usize]).max().unwrap_or(100);
-        let (last, recent) = (last_of(&changed_at), Stamp::from_u64(now - random.below(20)));
-        assert_eq!(history.changed_at(&set, recent, |_| false).as_u64(), last.max(recent.as_u64()));
-        let but_for_the_known = history.changed_at(&set, recent, |batch| *batch == known);
-        assert_eq!(but_for_the_known.as_u64(), last_of(&by_others_at).max(recent.as_u64()));
-        assert!(round % 50 != 0 || !history.is_unchanged(&set, Stamp::from_u64(last - 1), &[]), "{set:?}");
-    }
-    assert!(!history.is_unchanged(&KeySet::default(), Stamp::from_u64(100), &[]), "its memory is bounded");
-}
-
-struct PlainHold {
-    id: Id,
-    reads: Model,
-    writes: Model,
-    is_granted: bool,
-    renewed_ms: u64,
-}
-
-impl PlainHold {
-    fn conflicts_with(&self, other: &PlainHold) -> bool {
-        !self.writes.is_disjoint(&(&other.reads | &other.writes)) || !self.reads.is_disjoint(&other.writes)
-    }
-}
-
-#[test]
-fn a_hold_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
-    let (random, mut holds, mut table) = (&mut Random(seed()), Holds::default(), LockTable::default());
-    let mut model = Vec::<PlainHold>::new();
-    for ms in 0..10_000 {
-        let (now, at) = (Time::from_millis(ms), random.below(16) as usize);
-        if at >= model.len() {
-            let ((reads, read), (writes, written)) = (any_set(random), any_set(random));
-            let (id, locks) = (
-                Id { node: NodeId(random.below(3)), incarnation: Incarnation(1), number: ms },
-                Locks { reads, writes },
-            );
-            let new = PlainHold { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
-            assert_eq!(holds.are_awaited(&locks), model.iter().any(|old| !old.is_granted && old.conflicts_with(&new)));
-            holds.set(now, Subject { id, ..Subject::default() }, HoldState::Queued(locks));
-            model.push(new);
-        } else if random.one_in(3) {
-            holds.renew(now, model[at].id);
-            model[at].renewed_ms = ms;
-        } else {
-            assert!(holds.end(model.remove(at).id, &mut table).is_some());
-        }
-        let is_woken = table.take_released();
-        for (subject, locks) in holds.dequeue(&table) {
-            assert!(is_woken || subject.id.number == ms, "a leader looks at the queue only after a release");
-            assert!(!table.conflicts_with(&locks));
-            table.lock(LockOwner::Hold(subject.id), locks);
-            holds.set(now, subject, HoldState::Granted(Stamp::ZERO));
-            model.iter_mut().find(|hold| hold.id == subject.id).unwrap().is_granted = true;
-        }
-        let expired = holds.expired(now, Duration::from_millis(20));
-        for (at, hold) in model.iter().enumerate() {
-            assert_eq!(hold.is_granted, !model[..at].iter().any(|earlier| earlier.conflicts_with(hold)), "at {ms} ms");
-            assert_eq!(expired.contains(&hold.id), ms - hold.renewed_ms > 20);
-        }
     }
 }

@@ -16,29 +16,24 @@ use crate::draft::{Draft, Staged};
 #[derive(Debug)]
 pub(super) struct Staging {
     left: Staged,
-    /// The portions that the current range has logged.
-    logged: u64,
-    /// Whether any range has logged one.
-    has_begun: bool,
     /// When the current portion is sent, or sent again.
     sends_at: Time,
 }
 
 impl Staging {
     pub(super) fn new(left: Staged) -> Staging {
-        Staging { left, logged: 0, has_begun: false, sends_at: Time::default() }
+        Staging { left, sends_at: Time::default() }
     }
 
     /// The range of the current portion; none if all are logged.
     pub(super) fn range(&self) -> Option<RangeId> {
-        self.left.portions.front().map(|(range, _)| *range)
+        self.left.portions.range()
     }
 
     /// Has the current portion loaded for the transaction with this name, if that is needed. False until it is in memory.
     pub(super) fn load(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
-        let Some((_, portion)) = self.left.portions.front_mut() else { return true };
-        outbox.outputs.extend(portion.take_load().map(|load| Output::Load(name, load)));
-        portion.changes().is_some()
+        outbox.outputs.extend(self.left.portions.take_load().map(|load| Output::Load(name, load)));
+        self.left.portions.is_loaded()
     }
 
     /// Sends the current portion if it is due. Without an answer, it is due again after `timeout`.
@@ -50,12 +45,15 @@ impl Staging {
         holding: &Holding,
         outbox: &mut Outbox<'_>,
     ) {
-        let Some((range, portion)) = self.left.portions.front().filter(|_| self.sends_at <= now) else { return };
-        let Some(changes) = portion.changes() else { return };
-        let (_, part) = &draft.parts[range];
+        let portions = &self.left.portions;
+        let Some((range, changes)) = portions.range().zip(portions.changes()).filter(|_| self.sends_at <= now) else {
+            return;
+        };
+        let (_, part) = &draft.parts[&range];
         let (basis, changes) = (part.basis.clone(), changes.iter().cloned().map(Into::into).collect());
-        let portion = Portion { basis, since: part.since, number: self.logged, has_begun: self.has_begun, changes };
-        holding.send(*range, Action::Stage(portion.into()), outbox);
+        let portion =
+            Portion { basis, since: part.since, number: portions.number(), has_begun: portions.has_begun(), changes };
+        holding.send(range, Action::Stage(portion.into()), outbox);
         self.sends_at = now + timeout;
     }
 
@@ -66,12 +64,11 @@ impl Staging {
 
     /// A range has logged so many portions. True if the current one is the last of them.
     pub(super) fn note_logged(&mut self, range: RangeId, count: u64) -> bool {
-        if self.range() != Some(range) || count != self.logged + 1 {
+        if self.range() != Some(range) || count != self.left.portions.number() + 1 {
             return false;
         }
-        self.left.portions.pop_front();
-        self.has_begun = true;
-        (self.logged, self.sends_at) = (if self.range() == Some(range) { count } else { 0 }, Time::default());
+        self.left.portions.advance();
+        self.sends_at = Time::default();
         true
     }
 }

@@ -8,10 +8,10 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_kv::{Block, Change, Changes, Cursors, Meter, Mode, Outcome, ScriptCalls, ViewError};
-use dstore_range::eval::ownership::is_of_script;
-use dstore_range::eval::read_set::{Granularity, Recorder};
-use dstore_range::eval::{Evaluator, conclude_calls, done_of, staged};
-use dstore_range::{encoded_for, goes_on_waiting, has_nothing, loop_meter, shares};
+use dstore_range::blocking::{Found, timeout_reply};
+use dstore_range::eval::{
+    Evaluator, Granularity, NewRecords, Recorder, conclude_calls, done_of, encoded_for, is_of_script, loop_meter,
+};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
@@ -224,11 +224,9 @@ impl<'a, 'b> Run<'a, 'b> {
                 return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
             }
             match evaluated {
-                Some(Evaluated { done, .. }) if has_nothing(item, &done) => {
-                    (result.done, result.blocks) = (vec![done], true)
-                }
-                Some(Evaluated { done, .. }) if item.has_waited && goes_on_waiting(&item.work, &done) => {
-                    (result.done, result.blocks) = (vec![Done::Reply(Reply::NullArray)], true);
+                Some(Evaluated { done, .. }) if Found::of(&item.work, &done, item.has_waited).is_some() => {
+                    result.done = vec![Done::Reply(timeout_reply(&done))];
+                    result.blocks = true;
                 }
                 Some(evaluated) => has_changed |= self.add(member, evaluated, &mut result),
                 // This run counts for nothing. The later items may miss more.
@@ -278,7 +276,7 @@ impl<'a, 'b> Run<'a, 'b> {
             || meter.has_question()
             || (meter.shown_version() >= stamp.as_u64() && !planted!(sources, ShowDraftedVersions))
             || !outcome.changes.iter().all(is_plain)
-            || !staged::are_few(&outcome.changes, stamp, sources.limits())
+            || !NewRecords::are_few(&outcome.changes, stamp, sources.limits())
         {
             return Ok(None);
         }
@@ -344,7 +342,7 @@ impl<'a, 'b> Run<'a, 'b> {
             let batch = self.blocked[at].1.request.batch.clone();
             if batch.taker().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
                 && let Some(evaluated) = self.evaluate_blocked(&batch.items[0])?
-                && !has_nothing(&batch.items[0], &evaluated.done)
+                && Found::of(&batch.items[0].work, &evaluated.done, true).is_none()
             {
                 let (place, member) = self.blocked.remove(at);
                 self.results[place] = self.add_served(&member, evaluated);
@@ -379,11 +377,11 @@ impl<'a, 'b> Run<'a, 'b> {
                 continue;
             }
             let item = &waiter.member.request.batch.items[0];
-            match self.evaluate_blocked(item)? {
-                None => return Ok(false),
-                Some(Evaluated { done, .. }) if has_nothing(item, &done) && shares(&item.work) => {}
-                Some(Evaluated { done, .. }) if has_nothing(item, &done) => return Ok(true),
-                Some(evaluated) => {
+            let Some(evaluated) = self.evaluate_blocked(item)? else { return Ok(false) };
+            match Found::of(&item.work, &evaluated.done, true) {
+                Some(Found::Nothing) => return Ok(true),
+                Some(Found::NothingForItself | Found::WrongType) => {}
+                None => {
                     let result = self.add_served(&waiter.member, evaluated);
                     self.woken.push((waiter.clone(), result));
                 }

@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_kv::{Direction, Need, View, ViewError, Visitor};
-use dstore_range::eval::overflow::WorkMemory;
+use dstore_range::eval::WorkMemory;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, key};
 use dstore_transaction::messages::fetch::{Scan, Stub};

@@ -10,8 +10,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{Need, View, ViewError, Visitor};
+use dstore_range::blocking::may_serve;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Head, Kind, key};
+use dstore_storage::layout::key;
 use dstore_transaction::Waiters;
 
 /// See the [module](self).
@@ -45,8 +46,7 @@ impl<'a> Filled<'a> {
 
     /// An item has written this head, or deleted its key.
     pub(super) fn note(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
-        let kind = record.and_then(|record| Head::decode(record).ok()).map(|head| head.kind);
-        if matches!(kind, Some(Kind::List | Kind::SortedSet | Kind::Stream)) {
+        if may_serve(record) {
             self.keys.entry(data_key.clone()).or_default();
             if self.waiters.contains_key(data_key) && !self.ready.contains(data_key) {
                 self.ready.push(data_key.clone());

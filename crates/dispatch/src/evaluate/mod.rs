@@ -26,14 +26,9 @@ use std::time::Duration;
 
 use dstore_kv::{Cursors, Meter, ViewError};
 use dstore_raft::{NodeId, Time};
-use dstore_range::eval::overflow::WorkMemory;
-use dstore_range::eval::refusals::FETCHES_TOO_MUCH;
-use dstore_range::eval::view::{IoMode, OverlayView};
-use dstore_range::{
-    EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, SCRIPT_BYTES_MAX, STAMP_MAX, loop_meter, may_grow, preload_for,
-    work_max,
-};
-use dstore_storage::{Caching, Engine, Reader};
+use dstore_range::eval::{CancelOnDrop, FETCHES_TOO_MUCH, IoMode, LongWork, OverlayView, freeze_for, loop_meter};
+use dstore_range::{EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, STAMP_MAX, may_grow, preload_for};
+use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
 use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
@@ -96,8 +91,8 @@ pub(crate) struct Drafts {
     /// They wait for pages.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
-    /// They are on other threads. A thread stops when its `Arc` is dropped.
-    jobs: BTreeMap<u64, (Task, Arc<()>)>,
+    /// They are on other threads.
+    jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
     /// Each long draft has a clone, and so has each whose portions are being staged.
     slots: Arc<()>,
     last_token: u64,
@@ -279,7 +274,8 @@ impl Drafts {
             if !unasked.is_empty() {
                 return Ok(Begun::Ended(Evaluated::Missed(unasked, 0)));
             }
-            let data = long.frozen.insert((bare, freeze(engine, &task.request.batch))).1.clone();
+            let data =
+                long.frozen.insert((bare, freeze_for(&task.request.batch.items[0].work, engine).into())).1.clone();
             return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
@@ -297,7 +293,8 @@ impl Drafts {
         let evaluated = sources.evaluate(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = evaluated {
-            return Ok(Begun::Elsewhere { sources: sources.into(), data: freeze(engine, batch), is_new_moment: false });
+            let data = freeze_for(&batch.items[0].work, engine).into();
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
         } else if let (Ok(Evaluated::Drafted(_)), Some(twin)) = (&evaluated, twin) {
             self.cursors.join(twin);
         }
@@ -378,8 +375,8 @@ impl Drafts {
     /// Evaluates a task on another thread.
     fn job(&mut self, mut task: Task, sources: Sources, local: FrozenEngine) -> Job<JobDone> {
         mark!(DraftElsewhere);
-        let (batch, running) = (task.request.batch.clone(), Arc::new(()));
-        let (wanted, claim) = (Arc::downgrade(&running), task.long.as_ref().map(|long| long.claim.clone()));
+        let (batch, running) = (task.request.batch.clone(), CancelOnDrop::default());
+        let long = task.long.as_ref().map(|long| LongWork::new(&batch.items[0].work, long.claim.clone(), &running));
         let mut cursors = task.cursors(&mut self.cursors);
         let pool = self.pool.clone();
         self.last_token += 1;
@@ -387,25 +384,22 @@ impl Drafts {
         self.jobs.insert(token, (task, running));
         job(move || {
             let (work, local) = (&batch.items[0].work, OverlayView::of_node(&*local, IoMode::Blocking));
-            let memory = claim.clone().map(|claim| WorkMemory::new(claim, pool, sources.limits()));
+            let memory = long.as_ref().map(|long| long.memory(pool, sources.limits()));
             let data = AllData::new(&local, &sources).with_memory(memory.as_ref());
-            let most = match work.writes() {
-                true => work_max(work),
-                false if work.runs_script() => SCRIPT_BYTES_MAX,
-                false => u64::MAX,
+            let claim = long.as_ref().map(LongWork::claim);
+            let is_last_try = || claim.is_some_and(|claim| !claim.waits());
+            let mut evaluate = |meter: &Meter<'_>| sources.evaluate(&batch, &data, &mut cursors, meter, &is_last_try);
+            let evaluated = match &long {
+                Some(long) => long.metered(sources.limits(), memory.as_ref(), || data.is_worth_more(), evaluate)?,
+                None => evaluate(&loop_meter(sources.limits(), work))?,
             };
-            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most && data.is_worth_more();
-            let may_hold = |bytes| claim.as_ref().is_none_or(|claim| claim.hold(bytes));
-            let meter = match &memory {
-                Some(memory) => Meter::in_portions(sources.limits().portion_bytes_max, &goes_on).with_memory(memory),
-                None => loop_meter(sources.limits(), work),
-            };
-            let is_last_try = || claim.as_ref().is_some_and(|claim| !claim.waits());
-            let evaluated = match sources.evaluate(&batch, &data, &mut cursors, &meter, &is_last_try)? {
-                Evaluated::Drafted(drafted) if !may_hold(bytes_of(&drafted)) => Evaluated::TooMuch,
+            let evaluated = match evaluated {
+                Evaluated::Drafted(drafted) if claim.is_some_and(|claim| !claim.hold(bytes_of(&drafted))) => {
+                    Evaluated::TooMuch
+                }
                 evaluated => evaluated,
             };
-            Ok(JobResult::Evaluated { token, result: Box::new((evaluated, cursors)), is_long: claim.is_some() })
+            Ok(JobResult::Evaluated { token, result: Box::new((evaluated, cursors)), is_long: long.is_some() })
         })
     }
 }
@@ -413,11 +407,6 @@ impl Drafts {
 /// Whether eviction lags behind the writes to a database that this work may grow.
 fn is_throttled(request: &DraftRequest, pool: &NodePool) -> bool {
     request.batches().any(|batch| may_grow(batch, pool.size.outrun()))
-}
-
-fn freeze(engine: &impl Engine, batch: &Batch) -> FrozenEngine {
-    let walks = batch.items[0].work.commands().iter().any(|command| command.spec.walks());
-    engine.freeze(if walks { Caching::Pass } else { Caching::Keep }).into()
 }
 
 fn has_portions(drafted: &Drafted) -> bool {

@@ -4,8 +4,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_range::eval::decided::Decided;
-use dstore_range::eval::ownership::{Barrier, Ownership};
+use dstore_range::eval::{Barrier, Decided, Ownership};
 use dstore_range::{Applied, span_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::tag;

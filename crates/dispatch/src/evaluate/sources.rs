@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Cursors, Meter, Mode, Need, Outcome, View, ViewError, Visitor};
-use dstore_range::eval::overflow::WorkMemory;
-use dstore_range::eval::ownership::{is_of_code, is_of_script};
-use dstore_range::eval::read_set::{Granularity, Recorder};
-use dstore_range::eval::refusals::{CHANGES_TOO_LARGE, nothing_done};
-use dstore_range::eval::staged::NewRecords;
-use dstore_range::eval::{Evaluator, Settings, conclude_calls, done_of};
-use dstore_range::{AppliedView, LIBRARY_RANGE, encode_request_record, encoded_for, library_span, why_too_long};
+use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError, Visitor};
+use dstore_range::eval::{
+    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, is_of_code, is_of_script,
+    nothing_done, why_too_long,
+};
+use dstore_range::{AppliedView, LIBRARY_RANGE, encode_request_record, library_span};
 use dstore_resp::Group;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
@@ -213,17 +211,13 @@ impl Sources {
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
         let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.basis.stamp));
-        let (view, mode) = (Recorder::new(&all, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
-        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) = self.within_limits(
-            evaluator.unchecked(&first.work, &view, mode),
-            &first.work,
-            all_data.memory(),
-            is_last_try,
-        )?;
+        let (result, read) = evaluator.optimistic(&first.work, &all, stamp, all_data.memory());
+        let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
+            self.within_limits(result, &first.work, is_last_try)?;
         let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
-        let (ends, read, changes_library) = (view.ends(), view.finish(), changes.iter().any(needs_library_version));
+        let (ends, changes_library) = (read.ends(), changes.iter().any(needs_library_version));
         let basis = Basis {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms(),
@@ -308,15 +302,10 @@ impl Sources {
     /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
     fn within_limits(
         &self,
-        outcome: Result<Outcome, ViewError>,
+        outcome: Result<(Outcome, NewRecords), ViewError>,
         work: &Work,
-        memory: Option<&WorkMemory>,
         is_last_try: &dyn Fn() -> bool,
     ) -> Result<(Outcome, NewRecords), ViewError> {
-        let outcome = outcome.and_then(|mut outcome| {
-            let staged = NewRecords::take_from(&mut outcome, Stamp::from_u64(self.basis.stamp), self.limits(), memory)?;
-            Ok((outcome, staged))
-        });
         let why = match &outcome {
             Err(ViewError::TooMuch) if is_last_try() => why_too_long(work),
             Ok((outcome, _))

@@ -1,8 +1,7 @@
 //! Cuts a large collection or string that a draft creates into portions, which its range logs before the Prepare.
 
 use dstore_kv::{Change, ViewError};
-use dstore_range::eval::overflow::WorkMemory;
-use dstore_range::eval::staged::NewRecords;
+use dstore_range::eval::{NewRecords, WorkMemory};
 use dstore_transaction::Locks;
 use dstore_transaction::messages::Part;
 
@@ -31,9 +30,10 @@ impl Sources {
         let mut staged = Staged::default();
         // A draft without holds only tells which it needs.
         for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_holds) {
-            for portion in records.into_portions(self.limits(), memory)? {
-                staged.portions.extend(source.range().map(|range| (range, portion)));
-                part.portions += 1;
+            let portions = records.into_portions(self.limits(), memory)?;
+            part.portions += portions.len() as u64;
+            if let Some(range) = source.range() {
+                staged.portions.extend(range, portions);
             }
         }
         Ok(staged)

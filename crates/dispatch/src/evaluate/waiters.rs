@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_range::{Range, destination};
+use dstore_range::Range;
+use dstore_range::blocking::destination;
 use dstore_storage::Engine;
 use dstore_transaction::messages::Subject;
 use dstore_transaction::{Member, Waiters};

@@ -285,7 +285,7 @@ impl<E: Engine> Node<E> {
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
                 let way = if is_for_home { Way::ToHome } else { Way::Direct };
                 let asked = Request { reply_to, origin, is_remembered: true, way, batch };
-                replica.handle_remote_request(now, asked, (term, epoch), is_congested)?;
+                replica.handle_remote_request(now, asked, (dstore_storage::Term(term), epoch), is_congested)?;
                 self.drain_range(now, range);
                 return self.process.take_failure();
             }

@@ -53,6 +53,23 @@ fn what_others_change_meanwhile_is_seen_and_then_they_wait_for_its_keys_alone() 
 }
 
 #[test]
+fn the_sweep_removes_other_keys_while_a_long_write_has_locks() {
+    let mut driver = driver();
+    let (client, other) = (driver.connect(), driver.connect());
+    driver.settle(other, "SET unrelated 1 PX 50");
+    begin(&mut driver, client);
+    driver.settle(other, "INCR n");
+    driver.read_one();
+    driver.sync_all();
+    assert_eq!(driver.records(), 2);
+    driver.pass(300);
+    driver.sync_all();
+    assert_eq!((driver.records(), driver.replies(client).as_str()), (1, ""));
+    driver.read_all();
+    assert_eq!(driver.replies(client), "*4 $-1 $-1 $-1 :2");
+}
+
+#[test]
 fn a_key_that_is_only_read_counts_as_well() {
     let mut driver = driver();
     let (client, other) = (driver.connect(), driver.connect());

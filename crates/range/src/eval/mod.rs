@@ -1,13 +1,16 @@
 //! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
+//!
+//! The dispatcher evaluates work across ranges with the same evaluator, views, limits and staging. This module exports these.
 
-pub mod decided;
-pub mod overflow;
+pub(crate) mod decided;
+pub(crate) mod long_work;
+pub(crate) mod overflow;
 pub(crate) mod overlay;
-pub mod ownership;
-pub mod read_set;
-pub mod refusals;
-pub mod staged;
-pub mod view;
+pub(crate) mod ownership;
+pub(crate) mod read_set;
+pub(crate) mod refusals;
+pub(crate) mod staged;
+pub(crate) mod view;
 
 use bytes::Bytes;
 use dstore_kv::{
@@ -18,7 +21,15 @@ use dstore_resp::{Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
-use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large, nothing_done};
+pub use self::decided::Decided;
+pub use self::long_work::{CancelOnDrop, LongWork, freeze_for, loop_meter, why_too_long};
+pub use self::overflow::WorkMemory;
+pub use self::ownership::{Barrier, Ownership, is_of_code, is_of_script};
+pub use self::read_set::{Granularity, ReadSet, Recorder};
+pub use self::refusals::{CHANGES_TOO_LARGE, FETCHES_TOO_MUCH, nothing_done};
+use self::refusals::{REPLIES_TOO_LARGE, TOO_MANY_EVENTS, changes_too_large};
+pub use self::staged::NewRecords;
+pub use self::view::{IoMode, OverlayView};
 use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION, is_absent};
 
 /// Larger replies are encoded on the thread that built them: it would take too long on the loop.
@@ -77,7 +88,7 @@ pub struct Evaluator<'a> {
     meter: &'a Meter<'a>,
     /// See [`Context::spare`].
     pub(crate) spare: Changes,
-    /// Whether a block goes on behind a command that lacks data, to find all its [misses].
+    /// Whether a block goes on behind a command that lacks data, to find all its misses.
     pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -214,6 +225,23 @@ impl<'a> Evaluator<'a> {
         }
     }
 
+    /// Evaluates a long write or a transaction as of `stamp`, over data that may change meanwhile. Returns the outcome and the records that
+    /// must be staged before it. The result counts only if a leader finds the read set unchanged.
+    pub fn optimistic(
+        &mut self,
+        work: &Work,
+        view: &dyn View,
+        stamp: Stamp,
+        memory: Option<&WorkMemory>,
+    ) -> (Result<(Outcome, NewRecords), ViewError>, ReadSet) {
+        let recorder = Recorder::new(view, Granularity::Key(stamp));
+        let result = self.unchecked(work, &recorder, Mode::Write { stamp, ordinal: 0 }).and_then(|mut outcome| {
+            let new = NewRecords::take_from(&mut outcome, stamp, &self.settings.limits, memory)?;
+            Ok((outcome, new))
+        });
+        (result, recorder.finish())
+    }
+
     /// Answers a read-only piece of work off the loop, with large replies encoded. None if it needs a later time than `applied`.
     /// Adds its keyspace events to `events`.
     pub(crate) fn answer(
@@ -324,8 +352,18 @@ pub(crate) fn unmetered() -> Meter<'static> {
     Meter::new(u64::MAX)
 }
 
+/// Encodes the large replies of a piece of work.
+pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
+    match (&item.work, reply) {
+        (Work::Block { .. }, Reply::Array(replies)) => {
+            Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())
+        }
+        (_, reply) => encoded(reply, item.version),
+    }
+}
+
 /// Encodes a large reply.
-pub(crate) fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
+fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
     if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_BYTES_MAX {
         return reply;
     }

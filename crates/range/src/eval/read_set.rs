@@ -56,9 +56,10 @@ impl ReadSet {
         )
     }
 
-    /// Whether the work would read the same at `now_ms`, after these keys have changed.
-    pub(crate) fn is_valid(&self, changed: &KeySet, now_ms: u64) -> bool {
-        now_ms < self.first_deadline_ms && !changed.meets(&self.keys)
+    /// The lowest and the highest single key of clients.
+    pub fn ends(&self) -> Option<(Bytes, Bytes)> {
+        let keys = || self.keys.keys().filter(|key| key::is_users(key));
+        keys().next().cloned().zip(keys().next_back().cloned())
     }
 }
 
@@ -83,9 +84,7 @@ impl<'a> Recorder<'a> {
 
     /// The lowest and the highest single key of clients that was read so far.
     pub fn ends(&self) -> Option<(Bytes, Bytes)> {
-        let read = self.read.borrow();
-        let keys = || read.keys.keys().filter(|key| key::is_users(key));
-        keys().next().cloned().zip(keys().next_back().cloned())
+        self.read.borrow().ends()
     }
 
     /// Records the deadline of a key that was read, from its head record.

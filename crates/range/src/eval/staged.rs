@@ -1,7 +1,7 @@
-//! [`Staged`]: records that a long write logs in several entries, before the one that makes them visible.
+//! Staging: the records that a long write or a transaction logs in several entries, before the one that makes them visible.
 //!
 //! ```text
-//!  the changes of a long write ──> records of new generations ──> a portion in each entry
+//!  the changes of the work ──────> records of new generations ──> a portion in each entry
 //!                              └─> everything else, with the heads that name these generations ──> the last entry
 //! ```
 //!
@@ -9,40 +9,23 @@
 //! entry no head names the new generations, so nobody sees their records. If that entry never comes, because leadership is lost or the
 //! write begins again, the sweep removes them: the expiry index names them as orphans until then.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, Outcome, ViewError};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transaction::{PortionLoad, StagedPortion};
+use dstore_transaction::{PortionLoad, PortionQueue, StagedPortion};
 use dstore_wire::NodeLimits;
 
-use super::overflow::{WorkMemory, generation_of, named_generation, portion_bytes_max};
+use super::overflow::{WorkMemory, adopted_generation, generation_of, portion_bytes_max};
 use super::refusals::changes_too_large;
 
-/// See the [module](self).
-#[derive(Debug)]
-pub(crate) struct Staged {
-    left: VecDeque<StagedPortion>,
-    /// What names each generation in the expiry index, and whether a head will name it. If not, it stays an orphan.
-    generations: BTreeMap<Bytes, bool>,
-    /// When the sweep will take them for orphans. None before the first portion.
-    due_ms: Option<u64>,
-}
-
 /// The name of the generation that a record belongs to, if that began at `stamp` or later.
-pub(crate) fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
+fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
     generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(name, _)| name)
-}
-
-/// Whether the records of new generations among these changes fit into one portion.
-pub fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
-    let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
-    let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
-    records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
 }
 
 /// The records of new generations that must be staged.
@@ -55,8 +38,15 @@ pub struct NewRecords {
 }
 
 impl NewRecords {
+    /// Whether the records of new generations among these changes fit into one portion.
+    pub fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
+        let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
+        let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
+        records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
+    }
+
     /// Takes them out of the outcome of work that was evaluated at `stamp`, if they have spilled or are more than a portion.
-    pub fn take_from(
+    pub(super) fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
         limits: &NodeLimits,
@@ -71,7 +61,7 @@ impl NewRecords {
             return Ok(NewRecords::default());
         }
         let spilled = memory.map(|memory| memory.named_by(changes)).unwrap_or_default();
-        if spilled.is_empty() && are_few(changes, stamp, limits) {
+        if spilled.is_empty() && NewRecords::are_few(changes, stamp, limits) {
             return Ok(NewRecords::default());
         }
         let others = changes.extract_if(.., |change| new_generation(change, stamp).is_none()).collect();
@@ -108,82 +98,86 @@ impl NewRecords {
     }
 }
 
+/// The names of the generations that these records belong to. None unless all began at `stamp` or later.
+pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
+    let mut names: Vec<Bytes> = Vec::new();
+    for change in changes {
+        let name = new_generation(change, stamp)?;
+        if names.last().is_none_or(|last| last != name) {
+            names.push(Bytes::copy_from_slice(name));
+        }
+    }
+    Some(names)
+}
+
+/// The place in a range's expiry index where staged generations are filed. From that date on, the sweep removes them unless their keys are locked.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Orphans {
+    pub(crate) range: RangeId,
+    pub(crate) due_ms: u64,
+}
+
+impl Orphans {
+    pub(crate) fn file(self, name: &[u8]) -> WriteOp {
+        WriteOp::Put { key: local::expiry_key(self.range, self.due_ms, name), value: Bytes::new() }
+    }
+
+    pub(crate) fn withdraw(self, name: &[u8]) -> WriteOp {
+        WriteOp::Delete { key: local::expiry_key(self.range, self.due_ms, name) }
+    }
+}
+
+/// What a long write stages.
+#[derive(Debug, Default)]
+pub(crate) struct Staged {
+    pub(crate) portions: PortionQueue,
+    generations: BTreeSet<Bytes>,
+    /// The generations that a head will name. The others stay orphans.
+    adopted: BTreeSet<Bytes>,
+    /// None before the first portion.
+    filed: Option<Orphans>,
+}
+
 impl Staged {
-    /// Takes the [`NewRecords`] out of an outcome, and loads their first portion. May block on the disk.
-    pub(crate) fn take_from(
-        outcome: &mut Outcome,
+    /// Cuts new records into portions, and loads the first. `rest` are the other changes of the work. May block on the disk.
+    pub(crate) fn new(
+        range: RangeId,
+        new: NewRecords,
+        rest: &Changes,
         stamp: Stamp,
         limits: &NodeLimits,
         memory: &WorkMemory,
-    ) -> Result<Option<Staged>, ViewError> {
-        let new = NewRecords::take_from(outcome, stamp, limits, Some(memory))?;
-        if new.is_empty() {
-            return Ok(None);
+    ) -> Result<Staged, ViewError> {
+        let mut staged = Staged::default();
+        if !new.is_empty() {
+            let in_memory = new_generations(&new.changes, stamp).expect("the records are new");
+            staged.generations = new.spilled.iter().cloned().chain(in_memory).collect();
+            staged.adopted = rest.iter().filter_map(|change| adopted_generation(change, stamp)).collect();
+            staged.portions.extend(range, new.into_portions(limits, Some(memory))?);
+            staged.portions.take_load().map_or(Ok(()), PortionLoad::run)?;
         }
-        let mut generations = BTreeMap::from_iter(new.spilled.iter().map(|name| (name.clone(), false)));
-        let mut last: &[u8] = &[];
-        for name in new.changes.iter().filter_map(|change| new_generation(change, stamp)) {
-            if name != last {
-                generations.insert(Bytes::copy_from_slice(name), false);
-                last = name;
-            }
-        }
-        for name in outcome.changes.iter().filter_map(named_generation) {
-            generations.entry(name).and_modify(|is_named| *is_named = true);
-        }
-        let mut staged = Staged { left: new.into_portions(limits, Some(memory))?.into(), generations, due_ms: None };
-        staged.take_load().map_or(Ok(()), PortionLoad::run)?;
-        Ok(Some(staged))
+        Ok(staged)
     }
 
-    /// The job that loads the next portion, if that is needed and was not taken before.
-    pub(crate) fn take_load(&mut self) -> Option<PortionLoad> {
-        self.left.front_mut()?.take_load()
-    }
-
-    /// False while the next portion is not in memory.
-    pub(crate) fn is_loaded(&self) -> bool {
-        self.left.front().is_none_or(|portion| portion.changes().is_some())
-    }
-
-    /// The next portion, which must be [loaded](Staged::is_loaded); `None` if all have been logged.
-    pub(crate) fn next_portion(&mut self) -> Option<Changes> {
-        Some(self.left.pop_front()?.changes().expect("the portion is loaded").clone())
-    }
-
-    /// Whether a portion was logged already.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.due_ms.is_some()
-    }
-
-    /// Whether the sweep may have removed some of it already, by `now_ms`.
+    /// Whether the generations are due for the sweep by `now_ms`.
     pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
-        self.due_ms.is_some_and(|due_ms| due_ms <= now_ms)
+        self.filed.is_some_and(|filed| filed.due_ms <= now_ms)
     }
 
     /// What must be logged with a portion so that the sweep removes these generations if nothing more comes for `timeout`.
     pub(crate) fn keep(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        if self.due_ms.is_some_and(|due_ms| due_ms > now_ms.saturating_add(timeout_ms / 2)) {
+        if self.filed.is_some_and(|filed| filed.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
             return Vec::new();
         }
-        let before = self.due_ms.replace(now_ms.saturating_add(timeout_ms.max(1)));
-        let names = || self.generations.keys();
-        let gone = before.into_iter().flat_map(|due_ms| names().map(move |name| removed(range, due_ms, name)));
-        let new = self.due_ms.into_iter().flat_map(|due_ms| names().map(move |name| (due_ms, name)));
-        let new =
-            new.map(|(due_ms, name)| WriteOp::Put { key: local::expiry_key(range, due_ms, name), value: Bytes::new() });
-        gone.chain(new).collect()
+        let next = Orphans { range, due_ms: now_ms.saturating_add(timeout_ms.max(1)) };
+        let before = self.filed.replace(next);
+        let withdrawn = self.generations.iter().filter_map(|name| Some(before?.withdraw(name)));
+        withdrawn.chain(self.generations.iter().map(|name| next.file(name))).collect()
     }
 
     /// What must be logged with the heads that name these generations.
-    pub(crate) fn release(self, range: RangeId) -> impl Iterator<Item = WriteOp> {
-        let named = self.generations.into_iter().filter(|(_, is_named)| *is_named);
-        let due_ms = self.due_ms.unwrap_or_default();
-        named.map(move |(name, _)| removed(range, due_ms, &name))
+    pub(crate) fn adoptions(&self) -> impl Iterator<Item = WriteOp> {
+        self.generations.intersection(&self.adopted).filter_map(|name| Some(self.filed?.withdraw(name)))
     }
-}
-
-fn removed(range: RangeId, due_ms: u64, name: &[u8]) -> WriteOp {
-    WriteOp::Delete { key: local::expiry_key(range, due_ms, name) }
 }

@@ -21,14 +21,14 @@ use std::sync::Arc;
 
 use dstore_kv::{Meter, ViewError};
 use dstore_raft::Time;
+use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Caching, Engine};
 use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused};
 
 use super::Executor;
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
 use crate::eval::view::OverlayView;
-use crate::eval::{Evaluator, conclude_calls};
+use crate::eval::{CancelOnDrop, Evaluator, LongWork, conclude_calls, freeze_for};
 use crate::job::{Answer, Read, Token};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
@@ -39,9 +39,6 @@ const RUNNING_MAX: usize = 2;
 
 /// The read limit in the first queue, as a multiple of the loop's limit.
 const FIRST_TRY_PORTIONS: u64 = 128;
-
-/// The limit for a read-only script: about ten seconds.
-pub const SCRIPT_BYTES_MAX: u64 = 10 << 30;
 
 /// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
 #[derive(Default)]
@@ -67,8 +64,7 @@ struct LongRead {
 struct Running {
     read: LongRead,
     now_ms: u64,
-    /// The reading thread holds a weak reference: when this is dropped, it stops.
-    wanted: Arc<()>,
+    handle: CancelOnDrop,
 }
 
 impl LongReads {
@@ -109,7 +105,7 @@ impl LongReads {
         {
             mark!(LongReadElsewhere);
             let now_ms = read.as_of_ms.unwrap_or_else(|| replica.date_ms(now));
-            let running = Running { read, now_ms, wanted: Arc::new(()) };
+            let running = Running { read, now_ms, handle: CancelOnDrop::default() };
             running.spawn(absent.map(AbsentKeys::freeze), replica, executor, scheduler);
             self.running.push(running);
         }
@@ -214,39 +210,29 @@ impl Running {
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) {
-        let (batch, claim, is_endless) = (self.read.batch.clone(), self.read.claim.clone(), self.read.is_endless);
+        let (batch, is_endless) = (self.read.batch.clone(), self.read.is_endless);
         let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
-        let (settings, wanted, work) = (executor.settings.clone(), Arc::downgrade(&self.wanted), &batch.items[0].work);
-        let (portion_bytes, runs_script) = (settings.limits.portion_bytes_max, work.runs_script());
-        // The many keys of a scan are not worth caching.
-        let walks = work.commands().iter().any(|command| command.spec.walks());
-        let data = replica.state().engine().freeze(if walks { Caching::Pass } else { Caching::Keep });
-        let ownership = replica.state().ownership().cloned();
+        let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
+        let mut long = LongWork::new(work, self.read.claim.clone(), &self.handle);
+        if !is_endless {
+            long.set_limit(FIRST_TRY_PORTIONS * settings.limits.portion_bytes_max);
+        }
+        let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
         let mut cursors = executor.cursors.branch(&work.cursors());
         scheduler.spawn(range, self.read.token, move || {
-            let most = match (is_endless, runs_script) {
-                (false, _) => FIRST_TRY_PORTIONS * portion_bytes,
-                (true, true) => SCRIPT_BYTES_MAX,
-                (true, false) => u64::MAX,
-            };
-            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
-            let may_hold = |bytes| claim.hold(bytes);
-            let meter = Meter::in_portions(portion_bytes, &goes_on).with_memory(&may_hold);
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
-            let mut events = Vec::new();
-            let answer = Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(
-                &batch.items[0],
-                &view,
-                applied,
-                absent.as_ref(),
-                &mut events,
-            );
+            let (item, mut events) = (&batch.items[0], Vec::new());
+            let evaluate = |meter: &Meter<'_>| {
+                let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
+                (evaluator.answer(item, &view, applied, absent.as_ref(), &mut events), meter.take_script_calls())
+            };
+            let (answer, script_calls) = long.metered(&settings.limits, None, || true, evaluate);
             match answer {
-                Ok(Some(done)) if !claim.hold(done.bytes()) => Ok(Read::Stopped),
-                Err(ViewError::TooMuch) if claim.waits() => Ok(Read::Stopped),
-                Ok(done) => Ok(Read::Answer(Answer { done, events, script_calls: meter.take_script_calls(), cursors })),
+                Ok(Some(done)) if !long.claim().hold(done.bytes()) => Ok(Read::Stopped),
+                Err(ViewError::TooMuch) if long.claim().waits() => Ok(Read::Stopped),
+                Ok(done) => Ok(Read::Answer(Answer { done, events, script_calls, cursors })),
                 // A script may run forever; end it, since others need the thread.
-                Err(ViewError::TooMuch) if is_endless && runs_script && wanted.strong_count() > 0 => {
+                Err(ViewError::TooMuch) if is_endless && item.work.runs_script() => {
                     let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
                     Ok(Read::Answer(Answer { done, events: Vec::new(), script_calls: None, cursors }))
                 }

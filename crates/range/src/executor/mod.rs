@@ -35,7 +35,7 @@ use crate::error::NodeError;
 use crate::eval::decided::Decided;
 use crate::eval::ownership::{Guarded, library_version};
 use crate::eval::view::{IoMode, OverlayView};
-use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, unmetered};
+use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter, unmetered};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::LIBRARY_RANGE;
@@ -43,9 +43,6 @@ use crate::pool::NodePool;
 use crate::pool::absent_keys::AbsentKeys;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
-
-/// The limit for a script that may write: restarting it on another thread costs more than restarting a read.
-const SCRIPT_PORTIONS: u64 = 4;
 
 /// A batch ends early once its replies reach this size; the gateway resends the rest. Bounds the memory held for the
 /// log and for slow readers.
@@ -379,14 +376,4 @@ impl Executor {
 /// The period that load is counted in now.
 pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
     (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
-}
-
-/// The meter for a piece of work on the loop.
-pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
-    Meter::new(match work.writes() {
-        // The runtime of a script is unknown: a long one should move to another thread soon.
-        true if work.runs_script() => SCRIPT_PORTIONS * limits.portion_bytes_max,
-        true => limits.read_bytes_max,
-        false => limits.portion_bytes_max,
-    })
 }

@@ -21,10 +21,10 @@ use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_wire::{Item, Now, Work};
 
-use super::{Executor, loop_meter};
-use crate::eval::Evaluator;
+use super::Executor;
 use crate::eval::read_set::{Granularity, Recorder};
 use crate::eval::view::{IoMode, OverlayView};
+use crate::eval::{Evaluator, loop_meter};
 use crate::format::request_record;
 use crate::job::{Prefetched, Read, Token};
 use crate::replica::Replica;

@@ -68,19 +68,13 @@ impl View for LocalFeeds<'_> {
 /// Moves an operation on a record of [`feed`] into a range.
 pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
     if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
-        *key = local::feed_key(range, key);
+        *key = stored_key(range, key);
     }
     op
 }
 
-/// [`dstore_kv::sweep_feeds`]; for the local feeds of a range if one is given.
-pub(crate) fn sweep(
-    view: &dyn View,
-    range: Option<RangeId>,
-    now_ms: u64,
-    max: usize,
-) -> Result<Vec<WriteOp>, ViewError> {
-    let Some(range) = range else { return dstore_kv::sweep_feeds(view, now_ms, max) };
+/// [`dstore_kv::sweep_feeds`] for the feeds of a range.
+pub(crate) fn sweep(view: &dyn View, range: RangeId, now_ms: u64, max: usize) -> Result<Vec<WriteOp>, ViewError> {
     let ops = dstore_kv::sweep_feeds(&LocalFeeds { view, range }, now_ms, max)?;
     Ok(ops.into_iter().map(|op| localized(range, op)).collect())
 }

@@ -8,15 +8,12 @@ use bytes::Bytes;
 use dstore_kv::KnownUses;
 use dstore_raft::{NodeId, PeerStatus};
 use dstore_storage::{Caching, Engine};
-use dstore_wire::Now;
 
-use super::reshape::Around;
+use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::executor::uses::{TOLD_KEYS_MAX, send_uses};
 use crate::format::spans::LIBRARY_RANGE;
 use crate::job::{Read, Token};
-use crate::replica::Replica;
-use crate::scheduler::Scheduler;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -37,14 +34,15 @@ impl Briefing {
     }
 
     /// Reads the next portion of keys, if a member needs it. Call it at each sweep, which paces it.
-    pub(super) fn step(&mut self, at: &mut Around<'_, impl Engine>) {
-        let uses = at.executor.settings().state.uses.as_ref().filter(|_| at.replica.id() != LIBRARY_RANGE);
+    pub(super) fn step(&mut self, context: &mut Context<'_, impl Engine>) {
+        let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != LIBRARY_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
         if self.listeners.is_empty() {
-            let is_heard =
-                |peer: &PeerStatus| peer.matched.0 > 0 && at.now.mono.since(peer.heard_at) < at.election_timeout();
+            let is_heard = |peer: &PeerStatus| {
+                peer.matched.0 > 0 && context.now.mono.since(peer.heard_at) < context.election_timeout()
+            };
             let heard =
-                BTreeSet::from_iter(at.replica.raft().status().peers.into_iter().filter(is_heard).map(|it| it.id));
+                BTreeSet::from_iter(context.replica.raft().status().peers.into_iter().filter(is_heard).map(|it| it.id));
             let before = self.informed.replace(heard.clone());
             self.listeners = before.map(|before| heard.difference(&before).copied().collect()).unwrap_or_default();
             self.next = Bytes::new();
@@ -52,11 +50,11 @@ impl Briefing {
         if self.listeners.is_empty() {
             return;
         }
-        let (state, token, from) = (at.replica.state(), at.scheduler.next_token(), self.next.clone());
+        let (state, token, from) = (context.replica.state(), context.scheduler.next_token(), self.next.clone());
         let (data, owner, now_ms) =
-            (state.engine().freeze(Caching::Pass), state.owner().clone(), at.replica.date_ms(at.now));
+            (state.engine().freeze(Caching::Pass), state.owner().clone(), context.replica.date_ms(context.now));
         self.running = Some(token);
-        at.scheduler.spawn(owner.range, token, move || {
+        context.scheduler.spawn(owner.range, token, move || {
             let view = OverlayView::frozen(owner.range, &*data);
             let (known, next) = dstore_kv::known_uses((&view, &owner), (&uses, now_ms), &from, TOLD_KEYS_MAX)?;
             Ok(Read::Uses(known, next))
@@ -66,15 +64,13 @@ impl Briefing {
     /// Sends a portion that was read.
     pub(super) fn send(
         &mut self,
-        now: Now,
         token: Token,
         (known, next): (KnownUses, Option<Bytes>),
-        replica: &Replica<impl Engine>,
-        scheduler: &mut Scheduler,
+        context: &mut Context<'_, impl Engine>,
     ) {
         if self.running.take_if(|running| *running == token).is_some() {
             mark!(MemberBriefed);
-            send_uses(replica.date_ms(now), known.into_iter(), &self.listeners, scheduler);
+            send_uses(context.replica.date_ms(context.now), known.into_iter(), &self.listeners, context.scheduler);
             match next {
                 Some(next) => self.next = next,
                 None => self.listeners.clear(),

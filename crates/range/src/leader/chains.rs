@@ -7,54 +7,49 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
-use dstore_storage::Engine;
-use dstore_transaction::messages::{Part, Subject, Verdict};
-use dstore_wire::Now;
+use dstore_transaction::messages::{Part, Subject};
 
-use super::Leader;
-use super::steps::Response;
-use crate::replica::Replica;
+use crate::concurrency::ConcurrencyManager;
 
 /// The coordinator has long repeated its Finish by then.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A Finish that is not answered yet.
-pub(super) struct ChainLink {
+struct ChainLink {
     sender: (NodeId, Subject),
     /// The data keys that it has filled for blocked clients.
     keys: Vec<Bytes>,
     since: Time,
 }
 
-impl Leader {
-    /// The keys at which a part continues a chain.
-    pub(super) fn chained_keys(&self, part: &Part) -> Vec<Bytes> {
-        // A home has served its own clients.
-        if !part.has_woken || !part.guests.is_empty() || self.blocked.is_empty() {
-            return Vec::new();
-        }
-        let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
-        // A client that has its turn already may be waiting for this one.
-        filled
-            .filter(|key| !self.locks.has_turn(key))
-            .filter(|key| self.blocked.next(key, None).is_some() && !part.served.contains(key))
-            .cloned()
-            .collect()
-    }
+/// The answers to Finish that wait for the next client of a chain.
+#[derive(Default)]
+pub(super) struct Chains {
+    links: Vec<ChainLink>,
+}
 
+impl Chains {
     /// Holds the answer to a Finish back while these keys are locked.
-    pub(super) fn await_chain(&mut self, now: Now, sender: (NodeId, Subject), keys: Vec<Bytes>) -> Response {
-        self.chains.push(ChainLink { sender, keys, since: now.mono });
-        Response::Nothing
+    pub(super) fn push(&mut self, now: Time, sender: (NodeId, Subject), keys: Vec<Bytes>) {
+        self.links.push(ChainLink { sender, keys, since: now });
     }
 
-    /// Sends the answers whose keys are free.
-    pub(super) fn end_chains(&mut self, now: Now, replica: &Replica<impl Engine>) {
+    /// The senders that get their answers now.
+    pub(super) fn take_ended(&mut self, now: Time, concurrency: &ConcurrencyManager) -> Vec<(NodeId, Subject)> {
         let has_ended = |link: &mut ChainLink| {
-            now.mono.since(link.since) >= WAIT_MAX || !link.keys.iter().any(|key| self.locks.has(key))
+            now.since(link.since) >= WAIT_MAX || !link.keys.iter().any(|key| concurrency.is_locked(key))
         };
-        for link in Vec::from_iter(self.chains.extract_if(.., has_ended)) {
-            self.answer_after_commit(now, link.sender, Verdict::Finished(()), true, replica);
-        }
+        self.links.extract_if(.., has_ended).map(|link| link.sender).collect()
     }
+}
+
+/// The keys at which a part continues a chain.
+pub(super) fn chained_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+    // A home has served its own clients.
+    if !part.has_woken || !part.guests.is_empty() || concurrency.blocked().is_empty() {
+        return Vec::new();
+    }
+    let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
+    // A client that has its turn already may be waiting for this one.
+    filled.filter(|key| concurrency.would_wake(key) && !part.served.contains(key)).cloned().collect()
 }

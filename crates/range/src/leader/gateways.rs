@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use dstore_kv::View;
 use dstore_raft::NodeId;
+use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, Engine, Reader, WriteOp};
 use dstore_wire::{Now, Origin};
@@ -29,7 +30,7 @@ pub(crate) struct Gateways {
     /// Gateways heard in the current term.
     lives: BTreeMap<NodeId, Life>,
     /// Gateways that restarted: their earlier starts may have left request records.
-    restarted: BTreeMap<NodeId, u64>,
+    restarted: BTreeMap<NodeId, Incarnation>,
     /// Removed nodes whose request records are all deleted.
     forgotten: BTreeSet<NodeId>,
 }
@@ -51,9 +52,9 @@ impl Gateways {
             return false;
         }
         self.lives.insert(node, life);
-        if known.is_none_or(|known| known.0 < life.0) {
+        if known.is_none_or(|known| known.incarnation < life.incarnation) {
             // No requests from earlier starts of that node will be retried.
-            self.restarted.insert(node, life.0);
+            self.restarted.insert(node, life.incarnation);
         }
         true
     }
@@ -83,7 +84,7 @@ impl Gateways {
         proposals: &mut Proposals,
         replica: &mut Replica<impl Engine>,
     ) -> Result<(), NodeError> {
-        if !self.forgotten.contains(&node) && !forget_requests(now, node, u64::MAX, proposals, replica)? {
+        if !self.forgotten.contains(&node) && !forget_requests(now, node, Incarnation(u64::MAX), proposals, replica)? {
             self.forgotten.insert(node);
         }
         Ok(())
@@ -114,11 +115,11 @@ pub(crate) fn forget_connections(
 fn forget_requests(
     now: Now,
     node: NodeId,
-    start: u64,
+    start: Incarnation,
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<bool, NodeError> {
-    let [first, end] = [0, start].map(|start| local::request_bound(replica.id(), node.0, start));
+    let [first, end] = [0, start.0].map(|start| local::request_bound(replica.id(), node.0, start));
     let mut keys = Vec::new();
     let mut cursor = replica.state().engine().scan(&first..&end, Direction::Forward)?;
     while let Some((key, _)) = cursor.entry().filter(|_| keys.len() < PORTION) {
@@ -139,8 +140,10 @@ mod tests {
     #[test]
     fn a_request_from_an_earlier_start_or_connection_is_stale() {
         let mut gateways = Gateways::default();
-        let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)].map(|life| gateways.hear(NodeId(7), life, false));
+        let heard = [(2, 5), (2, 5), (2, 4), (3, 0), (2, 9)]
+            .map(|(start, epoch)| Life { incarnation: Incarnation(start), epoch })
+            .map(|life| gateways.hear(NodeId(7), life, false));
         assert_eq!(heard, [true, true, false, true, false]);
-        assert_eq!(gateways.restarted, [(NodeId(7), 3)].into());
+        assert_eq!(gateways.restarted, [(NodeId(7), Incarnation(3))].into());
     }
 }

@@ -14,15 +14,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{View, ViewError};
 use dstore_raft::{NodeId, Time};
-use dstore_resp::CommandId;
-use dstore_storage::layout::key::KeyBuf;
-use dstore_storage::{Engine, RangeId, WriteOp};
+use dstore_storage::{Engine, RangeId, Term, WriteOp};
 use dstore_transaction::messages::batch::{Guest, Ticket, Tickets};
-use dstore_transaction::messages::{Id, Part, Subject};
-use dstore_transaction::{LockOwner, Member, Waiter, Waiters};
+use dstore_transaction::messages::{Id, Part, Subject, Why};
+use dstore_transaction::{Member, Waiter, Waiters};
 use dstore_wire::{Batch, Now, Origin, Refused, Request, Way, joining, planted};
 
 use super::Leader;
+use super::proposals::Proposals;
+use super::steps::{Response, refusal};
+use crate::blocking::destination;
+use crate::concurrency::{ConcurrencyManager, LockOwner};
 use crate::eval::view::IoMode;
 use crate::format::request_record::{self, Record};
 use crate::job::Token;
@@ -35,7 +37,8 @@ const TICKET_LIFE: Duration = Duration::from_secs(3);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Guests {
+pub(crate) struct Guests {
+    term: Term,
     /// The valid ticket of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
     /// The hold or the prepared part of this node's latest batch, if writes of its keys should join the next one.
@@ -44,8 +47,12 @@ pub(super) struct Guests {
 }
 
 impl Guests {
+    pub(super) fn new(term: Term) -> Guests {
+        Guests { term, ..Guests::default() }
+    }
+
     pub(super) fn invite(&mut self, hold: Id) {
-        self.inviting = Some(LockOwner::Hold(hold));
+        self.inviting = Some(LockOwner::Hold(hold.into()));
     }
 
     #[inline]
@@ -55,7 +62,7 @@ impl Guests {
 
     /// A Prepare has taken the place of a hold.
     pub(super) fn note_prepared(&mut self, hold: Id, id: Id) {
-        if self.inviting == Some(LockOwner::Hold(hold)) {
+        if self.inviting == Some(LockOwner::Hold(hold.into())) {
             self.inviting = Some(LockOwner::Prepared(id));
         }
     }
@@ -68,52 +75,31 @@ impl Guests {
             self.tickets.retain(|_, (_, issued_at)| now.since(*issued_at) < timeout);
         }
     }
-}
 
-/// The data key that a blocked BLMOVE fills.
-pub fn destination(batch: &Batch) -> Option<KeyBuf> {
-    batch
-        .commands()
-        .find(|command| matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush))?
-        .data_keys()
-        .last()
-}
+    /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
+    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
+    pub(super) fn check_members(
+        &self,
+        id: Id,
+        part: &Part,
+        concurrency: &ConcurrencyManager,
+        replica: &Replica<impl Engine>,
+    ) -> Option<Response> {
+        if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
+            return Some(Response::Now(Why::Dismissed(tickets).into()));
+        }
+        let awaited = awaited_keys(id.node, part, concurrency);
+        (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
+            .then(|| refusal(Some(Why::Observed(())), awaited))
+    }
 
-impl Leader {
     /// Whether a batch should join the next batch of this home, instead of running here or waiting for locks.
-    pub(super) fn is_invited(&self, request: &Request, has_homes: bool) -> bool {
+    pub(super) fn is_invited(&self, request: &Request, has_homes: bool, concurrency: &ConcurrencyManager) -> bool {
         request.way == Way::ToHome
-            || self.guests.inviting.filter(|_| has_homes).and_then(|owner| self.locks.of(owner)).is_some_and(|locks| {
+            || self.inviting.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(|locks| {
                 let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
                 commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
             })
-    }
-
-    /// A key that a batch may write, and the home of the clients that wait for it. That serves them in the transaction of the write.
-    pub(super) fn awaited_at_home(
-        &self,
-        batch: &Batch,
-        own: RangeId,
-        scheduler: &Scheduler,
-    ) -> Option<(Bytes, RangeId)> {
-        if !self.blocked.has_guests() || !batch.writes() || !batch.may_join() {
-            return None;
-        }
-        // The first client that waits here may move the element to such a key.
-        let home_behind = |data_key: &[u8]| {
-            let first = scheduler.waiting(Reason::Key).get(&self.blocked.line(data_key).next()?)?;
-            self.blocked.home_of(&destination(first.task.batch())?).filter(|home| *home == own)
-        };
-        batch.data_keys().find_map(|key| {
-            self.blocked.home_of(&key).or_else(|| home_behind(&key)).map(|home| (Bytes::copy_from_slice(&key), home))
-        })
-    }
-
-    /// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.
-    pub(super) fn is_home_of_script(&self, batch: &Batch) -> bool {
-        let (work, ownership) = (&batch.items[0].work, self.proposals.shard().0.span());
-        let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
-        work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
     }
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
@@ -131,26 +117,51 @@ impl Leader {
     }
 
     fn issue(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
-        self.guests.tickets.insert(origin, (token, now.mono));
+        self.tickets.insert(origin, (token, now.mono));
         self.ticket(token)
     }
 
-    fn ticket(&self, number: Token) -> Ticket {
-        Ticket { term: self.proposals.term(), number }
+    fn ticket(&self, token: Token) -> Ticket {
+        Ticket { term: self.term, number: token.0 }
     }
 
     fn is_valid(&self, origin: Origin, ticket: Ticket) -> bool {
-        self.guests.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
+        self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
     }
 
     /// Ends the ticket of a connection.
     #[inline]
     pub(crate) fn dismiss(&mut self, origin: Origin) {
-        if !self.guests.tickets.is_empty() {
-            self.guests.tickets.remove(&origin);
+        if !self.tickets.is_empty() {
+            self.tickets.remove(&origin);
         }
     }
 
+    /// Keeps the ticket of a guest that waits for data. False if it has ended.
+    pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
+        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+        self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
+    }
+
+    /// Ends the tickets of another node's clients. If it lives, it sends their requests again.
+    pub(super) fn dismiss_node(&mut self, node: NodeId) {
+        self.tickets.retain(|origin, _| origin.node != node);
+    }
+
+    /// Whether a guest that has not run may go on in this range. Its ticket ends.
+    pub(crate) fn takes_back(&mut self, Member { request, ticket }: &Member) -> bool {
+        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
+        is_valid && self.tickets.remove(&request.origin).is_some()
+    }
+
+    /// The guests of a part that must not run, if there are any.
+    fn dismissed(&self, part: &Part) -> Option<Tickets> {
+        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin, guest.ticket));
+        Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
+    }
+}
+
+impl Leader {
     /// A connection is closed.
     pub(crate) fn forget_guest(&mut self, origin: Origin) {
         self.participant.forget_guest(origin);
@@ -163,29 +174,21 @@ impl Leader {
         guest: impl Fn(Subject) -> Option<Waiter>,
         scheduler: &Scheduler,
     ) -> Option<Waiters> {
-        let waiter = |token| match self.blocked.remote(token) {
+        let waiter = |token| match self.concurrency.blocked().remote(token) {
             Some((subject, ..)) => guest(subject),
             None => {
                 let request = scheduler.waiting(Reason::Key).get(&token)?.task.request.clone();
-                Some(Waiter { member: Member { request, ticket: Some(self.ticket(token)) }, transaction: None })
+                Some(Waiter { member: Member { request, ticket: Some(self.guests.ticket(token)) }, transaction: None })
             }
         };
-        self.blocked.next(data_key, None).map(|_| Waiters::of(self.blocked.line(data_key).map(waiter)))
-    }
-
-    /// Keeps the ticket of a guest that waits for data. False if it has ended.
-    pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
-        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
-        self.guests.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
-    }
-
-    /// Ends the tickets of another node's clients. If it lives, it sends their requests again.
-    pub(super) fn dismiss_node(&mut self, node: NodeId) {
-        self.guests.tickets.retain(|origin, _| origin.node != node);
+        self.concurrency
+            .blocked()
+            .next(data_key, None)
+            .map(|_| Waiters::of(self.concurrency.blocked().line(data_key).map(waiter)))
     }
 
     pub(crate) fn has_blocked_clients(&self) -> bool {
-        !self.blocked.is_empty()
+        !self.concurrency.blocked().is_empty()
     }
 
     /// Makes guests of the blocked clients that a draft has served. Does nothing and returns false unless all of them still wait.
@@ -193,57 +196,77 @@ impl Leader {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
         let waits = |ticket: Ticket| {
-            ticket == self.ticket(ticket.number) && scheduler.waiting(Reason::Key).contains_key(&ticket.number)
+            ticket == self.guests.ticket(Token(ticket.number))
+                && scheduler.waiting(Reason::Key).contains_key(&Token(ticket.number))
         };
         if !tickets().all(|(_, ticket)| waits(ticket)) {
             return false;
         }
         for (origin, ticket) in tickets() {
             mark!(ClientServedInBatch);
-            self.blocked.take(ticket.number, scheduler);
-            self.issue(now, origin, ticket.number);
+            self.concurrency.blocked_mut().take(Token(ticket.number), scheduler);
+            self.guests.issue(now, origin, Token(ticket.number));
         }
         true
     }
+}
 
-    /// Whether a guest that has not run may go on in this range. Its ticket ends.
-    pub(crate) fn takes_back(&mut self, Member { request, ticket }: &Member) -> bool {
-        let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
-        is_valid && self.guests.tickets.remove(&request.origin).is_some()
+/// A key that a batch may write, and the home of the clients that wait for it. That serves them in the transaction of the write.
+pub(super) fn awaited_at_home(
+    batch: &Batch,
+    own: RangeId,
+    concurrency: &ConcurrencyManager,
+    scheduler: &Scheduler,
+) -> Option<(Bytes, RangeId)> {
+    if !concurrency.blocked().has_guests() || !batch.writes() || !batch.may_join() {
+        return None;
     }
+    // The first client that waits here may move the element to such a key.
+    let home_behind = |data_key: &[u8]| {
+        let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().line(data_key).next()?)?;
+        concurrency.blocked().home_of(&destination(first.task.batch())?).filter(|home| *home == own)
+    };
+    batch.data_keys().find_map(|key| {
+        concurrency
+            .blocked()
+            .home_of(&key)
+            .or_else(|| home_behind(&key))
+            .map(|home| (Bytes::copy_from_slice(&key), home))
+    })
+}
 
-    /// The guests of a part that must not run, if there are any.
-    pub(super) fn dismissed(&self, part: &Part) -> Option<Tickets> {
-        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin, guest.ticket));
-        Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
-    }
+/// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.
+pub(super) fn is_home_of_script(batch: &Batch, proposals: &Proposals) -> bool {
+    let (work, ownership) = (&batch.items[0].work, proposals.shard().span());
+    let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
+    work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
+}
 
-    /// The keys of a part on which the batch of this node has passed a blocked client.
-    pub(super) fn awaited_keys(&self, node: NodeId, part: &Part) -> Vec<Bytes> {
-        let is_of_node = |token| self.blocked.remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
-        let is_its_guest = |token| is_of_node(token) && self.blocked.home(token) == part.home.map(RangeId);
-        let has_others = |key: &&Bytes| !self.blocked.line(key).all(is_its_guest);
-        let reused = part.reused.iter().filter(|key| self.blocked.next(key, None).is_some());
-        reused.chain(part.served.iter().filter(has_others)).cloned().collect()
-    }
+/// The keys of a part on which the batch of this node has passed a blocked client.
+fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
+    let is_of_node = |token| concurrency.blocked().remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
+    let is_its_guest = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
+    let has_others = |key: &&Bytes| !concurrency.blocked().line(key).all(is_its_guest);
+    let reused = part.reused.iter().filter(|key| concurrency.blocked().next(key, None).is_some());
+    reused.chain(part.served.iter().filter(has_others)).cloned().collect()
+}
 
-    /// Stores the request records of a committed part.
-    pub(super) fn remember_guests(
-        &mut self,
-        now: Now,
-        guests: &[Guest],
-        replica: &mut Replica<impl Engine>,
-    ) -> Result<(), ViewError> {
-        for Guest { origin, end, record, .. } in guests {
-            let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
-            let key = request_record::key(replica.id(), *origin);
-            // Its client had its reply before this Finish, and may have gone on.
-            let stored = self.proposals.view(IoMode::Blocking, replica).get(&key)?;
-            if stored.is_none_or(|stored| Record::first_of(&stored) < Some(*end)) {
-                self.proposals.make_room_for_cleanup(replica);
-                self.proposals.put(now, WriteOp::Put { key, value }, replica);
-            }
+/// Stores the request records of a committed part.
+pub(super) fn remember_guests(
+    now: Now,
+    guests: &[Guest],
+    proposals: &mut Proposals,
+    replica: &mut Replica<impl Engine>,
+) -> Result<(), ViewError> {
+    for Guest { origin, end, record, .. } in guests {
+        let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
+        let key = request_record::key(replica.id(), *origin);
+        // Its client had its reply before this Finish, and may have gone on.
+        let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
+        if stored.is_none_or(|stored| Record::first_of(&stored) < Some(*end)) {
+            proposals.make_room_for_cleanup(replica);
+            proposals.put(now, WriteOp::Put { key, value }, replica);
         }
-        Ok(())
     }
+    Ok(())
 }

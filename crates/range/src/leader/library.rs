@@ -2,32 +2,25 @@
 
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, WriteOp};
-use dstore_wire::Now;
 
-use super::Leader;
+use super::proposals::Proposals;
+use crate::context::Context;
 use crate::error::NodeError;
-use crate::executor::Executor;
-use crate::replica::Replica;
 
-impl Leader {
-    /// Logs the version of this node's library, if that is higher. Had the range taken part in that change, it would have its prepared part.
-    pub(super) fn follow_library(
-        &mut self,
-        now: Now,
-        replica: &mut Replica<impl Engine>,
-        executor: &mut Executor,
-    ) -> Result<(), NodeError> {
-        let Some(own) = self.proposals.ownership().filter(|it| !it.shape().is_sealed() && !it.is_library_locked())
-        else {
-            return Ok(());
-        };
-        executor.load_library(executor.pool().latest_library(), replica)?;
-        if own.library_version() < executor.library_version() {
-            let (key, value) =
-                (local::library_version_key(replica.id()), local::encode_count(executor.library_version()));
-            self.proposals.make_room_for_cleanup(replica);
-            self.proposals.put(now, WriteOp::Put { key, value }, replica);
-        }
-        Ok(())
+/// Logs the version of this node's library, if that is higher. Had the range taken part in that change, it would have its prepared part.
+pub(super) fn follow_library(
+    proposals: &mut Proposals,
+    context: &mut Context<'_, impl Engine>,
+) -> Result<(), NodeError> {
+    let Some(own) = proposals.ownership().filter(|it| !it.shape().is_sealed() && !it.is_library_locked()) else {
+        return Ok(());
+    };
+    context.executor.load_library(context.executor.pool().latest_library(), context.replica)?;
+    if own.library_version() < context.executor.library_version() {
+        let (key, value) =
+            (local::library_version_key(context.replica.id()), local::encode_count(context.executor.library_version()));
+        proposals.make_room_for_cleanup(context.replica);
+        proposals.put(context.now, WriteOp::Put { key, value }, context.replica);
     }
+    Ok(())
 }

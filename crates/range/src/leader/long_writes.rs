@@ -1,49 +1,48 @@
-//! Writes that are too long for the loop: another thread evaluates them while other work continues.
+//! [`LongWrites`]: writes that are too long for the loop. Each is an optimistic transaction whose only participant is this range.
 //!
 //! ```text
-//!  a piece of work that writes ── too much for the loop ──> what is logged before it is applied ──> the data is frozen ──> Output::Read
-//!                                                                                                                            │
-//!    its changes are logged <── nothing that it read was changed meanwhile <── handle_read <── evaluated over it, elsewhere <┘
-//!                               └── else: its keys are locked, and it begins again
+//!  the log is applied ──> evaluated over frozen data, on another thread ──> validated ──> portions ──> one entry
+//!          ^                                                                    │ conflict
+//!          └───────────────── granted <── a hold waits in the queue <───────────┘
 //! ```
 //!
-//! If it creates a large collection or string, the records of that are logged first, in [portions](crate::eval::staged). Its keys are locked
-//! meanwhile.
-//!
-//! Work that changes a locked key waits, in order. Other keys are unaffected, and locked keys can still be read. A range
-//! runs one long write at a time.
+//! It is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no record: it commits in
+//! one phase. A large new value is [staged](crate::eval::staged) first, under a hold. A range runs one long write at a time.
 //!
 //! Invariants:
 //!
 //! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
 //!    changed or expired between the frozen state and that moment.
-//! 2. No starvation. The keys that it read are locked for the second attempt, including other keys that it reads then; for the
-//!    [third](LOCKS_ALL_FROM) all keys are locked. Work that waits for a lock waits for one piece of work, which is bounded.
-//! 3. All of this is only in the leader's memory. When leadership is lost, the locks are gone and nothing was logged:
-//!    gateways send their batches to the next leader.
-//! 4. The work ends when its client no longer waits for it (`Range::leave`: CLIENT KILL, or a closed connection).
+//! 2. No starvation. The second attempt holds the keys of the first, and the [third](LOCKS_ALL_FROM) holds all keys.
+//! 3. Only the first write has a hold, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
+//! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
+//! 5. The work ends when its client no longer waits for it (`Range::leave`: CLIENT KILL, or a closed connection).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use dstore_kv::{Change, Meter, Mode, Outcome, ViewError};
+use dstore_kv::{Change, Meter, Outcome, ViewError};
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Reply};
+use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Caching, Engine, LogIndex};
-use dstore_transaction::{KeySet, LockOwner, LockTable, Locks};
-use dstore_wire::{Batch, Claim, Done, Item, NodeLimits, Now, Work, planted};
+use dstore_storage::{Engine, LogIndex};
+use dstore_transaction::{KeySet, Locks};
+use dstore_wire::{Batch, Claim, Done, Refused, Work, planted};
 
 use super::proposals::Proposals;
-use crate::eval::overflow::WorkMemory;
-use crate::eval::read_set::{Granularity, ReadSet, Recorder};
-use crate::eval::refusals::{EXPIRES_TOO_FAST, LOADS_TOO_LONG, READS_TOO_MUCH, RUNS_TOO_LONG, nothing_done};
+use super::{waking, watch};
+use crate::blocking::{Found, timeout_reply};
+use crate::concurrency::{ConcurrencyManager, HoldStatus, Holder, Validation};
+use crate::context::Context;
+use crate::eval::refusals::{EXPIRES_TOO_FAST, nothing_done};
 use crate::eval::staged::Staged;
-use crate::eval::view::OverlayView;
-use crate::eval::{Evaluator, encoded};
+use crate::eval::view::{IoMode, OverlayView};
+use crate::eval::{
+    CancelOnDrop, Evaluator, LongWork, conclude_calls, done_of, encoded_for, freeze_for, unmetered, why_too_long,
+};
 use crate::executor::Executor;
 use crate::job::{Read, Token, Written};
-use crate::replica::Replica;
+use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
 /// From this attempt on all keys are locked.
@@ -55,19 +54,6 @@ const TRIES_MAX: u32 = 8;
 /// If nothing follows a portion for this many request timeouts, the sweep removes what was staged.
 const STAGED_FOR: u32 = 2;
 
-/// Maximum bytes read. Bounds its time and its scratch file.
-const READ_BYTES_MAX: u64 = 2 << 30;
-
-/// Maximum work of a script: what Redis does in a few seconds. Other long writes wait that long for one that never ends.
-const SCRIPT_WORK_MAX: u64 = 8 << 30;
-
-/// The limit of the meter.
-pub fn work_max(work: &Work) -> u64 {
-    let loads = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
-    let only_loads = work.commands().iter().all(|command| loads(command.spec.id));
-    if work.runs_script() && !only_loads { SCRIPT_WORK_MAX } else { READ_BYTES_MAX }
-}
-
 /// The progress of the batches that wait with [`Reason::LongWrite`]. See the [module](self).
 #[derive(Default)]
 pub(super) struct LongWrites {
@@ -75,6 +61,8 @@ pub(super) struct LongWrites {
     queue: VecDeque<LongWrite>,
     /// Of the first.
     phase: Phase,
+    /// The current attempt reads a state that has all changes up to this stamp.
+    since: Stamp,
 }
 
 struct LongWrite {
@@ -90,10 +78,10 @@ struct LongWrite {
 enum Phase {
     #[default]
     Idle,
-    /// Starts once everything up to this entry is applied. Changes by others are recorded from here on.
+    /// Starts once everything up to this entry is applied.
     Draining(LogIndex),
     /// Running on another thread, which stops when this is dropped.
-    Running { _wanted: Arc<()> },
+    Running { _handle: CancelOnDrop },
     /// Evaluated, and being logged in portions. The next one follows when it is loaded and this entry is applied.
     Staging(Box<Written>, LogIndex),
 }
@@ -102,16 +90,14 @@ enum Phase {
 pub(super) enum Step {
     /// Nothing.
     Wait,
-    /// [`LongWrites::spawn`], unless the batch can be answered without an evaluation.
-    Start(Arc<Batch>),
     /// [`LongWrites::validate`].
     Validate(Box<Written>),
     /// Log its changes, in a new entry.
     Commit(Box<Written>),
     /// Answer it. It has changed nothing.
     Refuse(Done),
-    /// Return it, to run as a transaction.
-    Elsewhere,
+    /// Return it to its gateway.
+    Return(Refused),
 }
 
 impl LongWrites {
@@ -142,97 +128,208 @@ impl LongWrites {
         self.queue.iter().any(|write| write.claim.waits())
     }
 
-    /// Ends a write and releases its locks. Its thread stops.
+    /// Ends a write and its hold. Its thread stops.
     pub(super) fn take(
         &mut self,
         token: Token,
-        locks: &mut LockTable,
-        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
         scheduler: &mut Scheduler,
     ) -> Task {
         if self.first() == Some(token) {
             self.phase = Phase::Idle;
-            proposals.take_changes();
+            concurrency.end_hold(Holder::LongWrite(token));
         }
         self.queue.retain(|write| write.token != token);
-        locks.release(LockOwner::LongWrite(token));
         scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
     }
 
-    /// The next step, as far as it depends on memory and on applied entries.
+    /// Goes on with the first write, as far as its hold, its memory and the applied entries allow.
     pub(super) fn poll(
         &mut self,
         proposals: &mut Proposals,
-        replica: &mut Replica<impl Engine>,
-        scheduler: &mut Scheduler,
-    ) -> Step {
-        if matches!(self.phase, Phase::Idle)
-            && let Some(at) = self.queue.iter().position(|write| write.claim.try_grant())
-        {
-            // It passes those that wait for memory, which hold no locks.
-            self.queue.make_contiguous()[..=at].rotate_right(1);
-            proposals.seal(replica);
-            proposals.track_changes();
-            self.phase = Phase::Draining(replica.state().last());
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Step, ViewError> {
+        if matches!(self.phase, Phase::Idle) {
+            let next = match concurrency.status(Holder::LongWrite(self.queue[0].token)) {
+                HoldStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Elsewhere)),
+                HoldStatus::Waiting(None) => None,
+                HoldStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
+                // A write passes those that wait for memory.
+                HoldStatus::Ended => self.queue.iter().position(|write| write.claim.try_grant()),
+            };
+            let Some(next) = next else { return Ok(Step::Wait) };
+            self.queue.make_contiguous()[..=next].rotate_right(1);
+            proposals.seal(context.replica);
+            self.since = context.replica.state().last_stamp();
+            concurrency.pin_history(self.since);
+            self.phase = Phase::Draining(context.replica.state().last());
         }
         if let Phase::Staging(written, _) = &mut self.phase
-            && let Some(staged) = &mut written.staged
-            && !staged.is_loaded()
+            && let Some(load) = written.staged.portions.take_load()
         {
-            if let Some(load) = staged.take_load() {
-                scheduler.spawn(replica.id(), self.queue[0].token, move || Ok(load.run().map(|()| Read::Nothing)?));
-            }
-            return Step::Wait;
+            let load = move || Ok(load.run().map(|()| Read::Nothing)?);
+            context.scheduler.spawn(context.replica.id(), self.queue[0].token, load);
         }
-        let applied = replica.state().applied().position.index;
+        let applied = context.replica.state().applied().position.index;
         match std::mem::take(&mut self.phase) {
-            Phase::Draining(last) if last <= applied => Step::Start(self.queue[0].batch.clone()),
-            Phase::Staging(written, last) if last <= applied => Step::Validate(written),
+            Phase::Draining(last) if last <= applied => self.start(proposals, concurrency, context),
+            Phase::Staging(written, last) if last <= applied && written.staged.portions.is_loaded() => {
+                Ok(Step::Validate(written))
+            }
             phase => {
                 self.phase = phase;
-                Step::Wait
+                Ok(Step::Wait)
             }
         }
     }
 
-    /// Evaluates the first write on another thread, over the data as it is now.
-    pub(super) fn spawn(
+    /// Hands the first write to its thread, unless it needs no evaluation.
+    fn start(
         &mut self,
-        now: Now,
-        replica: &Replica<impl Engine>,
-        executor: &mut Executor,
-        scheduler: &mut Scheduler,
-    ) {
+        proposals: &mut Proposals,
+        concurrency: &ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Step, ViewError> {
+        let work = &self.queue[0].batch.items[0].work;
+        if let Some(refusal) = context.executor.settings().has_no_room(work) {
+            return Ok(Step::Refuse(refusal));
+        }
+        if let Work::Block { watched, .. } = work {
+            let reading = (IoMode::Blocking, &unmetered());
+            match watch::are_unchanged(context.now, watched, reading, proposals, concurrency, context.replica) {
+                Ok(true) => {}
+                Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
+                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Step::Return(Refused::Elsewhere)),
+                Err(error) => return Err(error),
+            }
+        }
+        self.phase = Phase::Running { _handle: self.queue[0].spawn(context) };
+        Ok(Step::Wait)
+    }
+
+    /// Checks that the first write would read the same now. If so, logs its next portion or lets it commit; else it begins again.
+    pub(super) fn validate(
+        &mut self,
+        mut written: Box<Written>,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Step, ViewError> {
+        self.phase = Phase::Idle;
+        let (holder, write) = (Holder::LongWrite(self.queue[0].token), &mut self.queue[0]);
+        if write.claim.waits() {
+            mark!(ReplyWaitsForMemory);
+            concurrency.end_hold(holder);
+            return Ok(Step::Wait);
+        }
+        #[cfg(feature = "planted")]
+        super::planted::report_kill(context.replica.planted, &write.batch.items[0].work, &mut written.outcome);
+        let Some(Outcome { versions_used, .. }) = written.outcome else {
+            return Ok(refusal(why_too_long(&write.batch.items[0].work)));
+        };
+        // It gets an entry of its own, which has the full size available, and comes after the time of the open one.
+        proposals.seal(context.replica);
+        let next_ms = context.replica.next_stamp(context.now).ms();
+        let Written { locks, staged, expires_at_ms, stamp, .. } = &mut *written;
+        // From its first portion on, the write holds all its keys.
+        let is_current = staged.portions.has_begun() || {
+            let Validation { is_unchanged, was_held } = concurrency.validate(holder, &locks.reads, self.since, &[]);
+            (is_unchanged || planted!(context.replica, MissChangesMeanwhile)) && concurrency.may_lock(locks, was_held)
+        };
+        if !is_current || expires_at_ms.is_some_and(|at_ms| at_ms <= next_ms) || staged.is_overdue(next_ms) {
+            return Ok(write.retry(written.locks, concurrency));
+        } else if staged.portions.is_empty() {
+            return Ok(Step::Commit(written));
+        } else if !staged.portions.has_begun() {
+            concurrency.grant_to_long_write(write.token, locks.clone());
+        }
+        mark!(LongWriteStaged);
+        let mut changes = staged.portions.changes().expect("the portion is loaded").clone();
+        staged.portions.advance();
+        if planted!(context.replica, LoseStaged) {
+            changes.clear();
+        }
+        let mut portion = Outcome { changes, versions_used, ..Outcome::unchanged(Reply::Null) };
+        proposals.append_evaluated(context.now, &mut portion, *stamp, concurrency, context.replica)?;
+        if matches!(portion.reply, Reply::Error(_)) {
+            return Ok(Step::Refuse(Done::Reply(portion.reply)));
+        }
+        let timeout = STAGED_FOR * context.executor.settings().limits.request_timeout;
+        for op in staged.keep(context.replica.id(), next_ms, timeout) {
+            proposals.put(context.now, op, context.replica);
+        }
+        self.phase = Phase::Staging(written, context.replica.state().last().next());
+        Ok(Step::Wait)
+    }
+
+    /// Logs the changes of the first write, which is validated, and ends it.
+    pub(super) fn commit(
+        &mut self,
+        written: Written,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), ViewError> {
+        let mut task = self.take(self.queue[0].token, concurrency, context.scheduler);
+        let Written { outcome, staged, script_calls, stamp, cursors, .. } = written;
+        let (mut outcome, state) = (outcome.expect("it is validated"), context.replica.state());
+        context.executor.cursors().join(cursors);
+        concurrency.note_late_changes(&outcome.changes, stamp, state.last_stamp(), state.applied().stamp);
+        proposals.set_writer(Some(Author::Client(task.origin())));
+        let has_changed = proposals.append_evaluated(context.now, &mut outcome, stamp, concurrency, context.replica)?;
+        proposals.set_writer(None);
+        for op in staged.adoptions().filter(|_| has_changed) {
+            proposals.put(context.now, op, context.replica);
+        }
+        let mut done = done_of(&task.batch().items[0].work, outcome.reply);
+        task.script_calls = script_calls.map(|calls| conclude_calls(calls, &mut done));
+        if Found::of(&task.batch().items[0].work, &done, false).is_some() {
+            waking::block(task, timeout_reply(&done), proposals, concurrency, context);
+        } else {
+            proposals.sign_messages(&task, 0);
+            proposals.answer_one(task, (done, has_changed), context);
+        }
+        Ok(())
+    }
+}
+
+impl LongWrite {
+    /// Evaluates the write on another thread, over the data as it is now.
+    fn spawn(&self, context: &mut Context<'_, impl Engine>) -> CancelOnDrop {
         mark!(LongWriteElsewhere);
-        let (write, running) = (&self.queue[0], Arc::new(()));
-        let (batch, claim, wanted) = (write.batch.clone(), write.claim.clone(), Arc::downgrade(&running));
+        let Context { now, replica, executor, scheduler } = context;
+        let (batch, work, handle) = (self.batch.clone(), &self.batch.items[0].work, CancelOnDrop::default());
         #[cfg(feature = "planted")]
         let batch = super::planted::hide_kill(replica.planted, batch);
-        let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(now));
+        let (long, pool) = (LongWork::new(work, self.claim.clone(), &handle), executor.pool().clone());
+        let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(*now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
-        let data = replica.state().engine().freeze(Caching::Keep);
-        let ownership = replica.state().ownership().cloned();
-        let mut cursors = executor.cursors().branch(&batch.items[0].work.cursors());
-        let pool = executor.pool().clone();
-        self.phase = Phase::Running { _wanted: running };
-        scheduler.spawn(range, write.token, move || {
-            let (limits, work) = (&settings.limits, &batch.items[0].work);
-            let most = work_max(work);
-            let goes_on = |read_bytes| wanted.strong_count() > 0 && read_bytes <= most;
-            let memory = WorkMemory::new(claim.clone(), pool, limits);
-            let meter = Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&memory);
+        let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
+        let mut cursors = executor.cursors().branch(&work.cursors());
+        scheduler.spawn(range, self.token, move || {
+            let (limits, item, claim) = (&settings.limits, &batch.items[0], long.claim());
+            let memory = long.memory(pool, limits);
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
-            let (recorder, mode) = (Recorder::new(&view, Granularity::Key(stamp)), Mode::Write { stamp, ordinal: 0 });
-            let outcome = Evaluator::new(now_ms, &settings, &mut cursors, &meter).unchecked(work, &recorder, mode);
-            let check = |outcome: Outcome| {
-                ownership.iter().try_for_each(|own| own.check_changes(&outcome.changes)).map(|()| outcome)
+            let evaluate = |meter: &Meter<'_>| {
+                let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
+                (evaluator.optimistic(&item.work, &view, stamp, Some(&memory)), meter.take_script_calls())
             };
-            let mut staged = None;
-            let outcome = match outcome.and_then(check) {
-                Ok(outcome) if !claim.hold(outcome.reply.bytes_len()) => None,
-                Ok(mut outcome) => {
-                    outcome.reply = encoded_for(&batch.items[0], outcome.reply);
-                    staged = Staged::take_from(&mut outcome, stamp, limits, &memory)?;
+            let ((result, read), script_calls) = long.metered(limits, Some(&memory), || true, evaluate);
+            let expires_at_ms = read.first_deadline_ms();
+            let (mut locks, mut staged) = (Locks::shared(read.into_keys()), Staged::default());
+            let are_foreign = |changes: &[Change]| ownership.iter().any(|own| own.check_changes(changes).is_err());
+            let outcome = match result {
+                Ok((outcome, new)) if are_foreign(&outcome.changes) || are_foreign(&new.changes) => {
+                    return Ok(Read::Elsewhere);
+                }
+                Ok((outcome, _)) if !claim.hold(outcome.reply.bytes_len()) => None,
+                Ok((mut outcome, new)) => {
+                    outcome.reply = encoded_for(item, outcome.reply);
+                    for change in &outcome.changes {
+                        locks.writes.add_change(change);
+                    }
+                    staged = Staged::new(range, new, &outcome.changes, stamp, limits, &memory)?;
                     // The evaluation may have needed much more memory than its result does.
                     claim.clear();
                     claim.hold(bytes_of(&outcome)).then_some(outcome)
@@ -241,99 +338,23 @@ impl LongWrites {
                 Err(ViewError::NotHere | ViewError::Locked) => return Ok(Read::Elsewhere),
                 Err(error) => return Err(error.into()),
             };
-            let (script_calls, read) = (meter.take_script_calls(), recorder.finish());
-            Ok(Read::Written(Box::new(Written { outcome, staged, script_calls, stamp, read, cursors })))
+            Ok(Read::Written(Box::new(Written { outcome, staged, script_calls, stamp, locks, expires_at_ms, cursors })))
         });
+        handle
     }
 
-    /// Checks that nothing has changed that the first write has read. If so, logs its next portion or lets it commit; else it begins again.
-    pub(super) fn validate(
-        &mut self,
-        now: Now,
-        mut written: Box<Written>,
-        limits: &NodeLimits,
-        locks: &mut LockTable,
-        proposals: &mut Proposals,
-        replica: &mut Replica<impl Engine>,
-    ) -> Result<Step, ViewError> {
-        self.phase = Phase::Idle;
-        let (write, mut changed) = (&mut self.queue[0], proposals.take_changes());
-        if write.claim.waits() {
-            mark!(ReplyWaitsForMemory);
-            locks.release(write.owner());
-            return Ok(Step::Wait);
-        }
-        #[cfg(feature = "planted")]
-        super::planted::report_kill(replica.planted, &write.batch.items[0].work, &mut written.outcome);
-        let Some(outcome) = &written.outcome else {
-            return Ok(refusal(why_too_long(&write.batch.items[0].work)));
-        };
-        // Only holds can win against transactions.
-        if locks.forbids(Some(write.owner()), &outcome.changes)
-            || proposals.ownership().is_some_and(|own| own.locked().meets(written.read.keys()))
-        {
-            return Ok(Step::Elsewhere);
-        }
-        // It gets an entry of its own, which has the full size available, and comes after the time of the open one.
-        proposals.seal(replica);
-        let next_ms = replica.next_stamp(now).ms();
-        let trusts_locks = planted!(replica, IgnoreLocks) && write.tries > 0;
-        if trusts_locks || planted!(replica, MissChangesMeanwhile) {
-            changed = KeySet::default();
-        }
-        if !written.read.is_valid(&changed, next_ms)
-            || written.staged.as_ref().is_some_and(|staged| staged.is_overdue(next_ms))
-        {
-            return Ok(write.retry(&written.read, locks));
-        }
-        let Some(staged) = &mut written.staged else { return Ok(Step::Commit(written)) };
-        let Some(mut changes) = staged.next_portion() else { return Ok(Step::Commit(written)) };
-        mark!(LongWriteStaged);
-        if planted!(replica, LoseStaged) {
-            changes.clear();
-        }
-        let mut portion = Outcome { changes, versions_used: outcome.versions_used, ..Outcome::unchanged(Reply::Null) };
-        proposals.append_evaluated(now, &mut portion, written.stamp, replica)?;
-        if matches!(portion.reply, Reply::Error(_)) {
-            return Ok(Step::Refuse(Done::Reply(portion.reply)));
-        }
-        if !staged.has_begun() {
-            locks.lock(write.owner(), Locks::shared(written.read.keys().clone()));
-        }
-        for op in staged.keep(replica.id(), next_ms, STAGED_FOR * limits.request_timeout) {
-            proposals.put(now, op, replica);
-        }
-        proposals.track_changes();
-        self.phase = Phase::Staging(written, replica.state().last().next());
-        Ok(Step::Wait)
-    }
-}
-
-impl LongWrite {
-    fn owner(&self) -> LockOwner {
-        LockOwner::LongWrite(self.token)
-    }
-
-    /// Its input has changed: it runs again, with its keys locked.
-    fn retry(&mut self, read: &ReadSet, locks: &mut LockTable) -> Step {
+    /// The attempt that needed these locks has met a conflict. The next one runs under a hold.
+    fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
         self.tries += 1;
-        match self.tries {
+        let locks = match self.tries {
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
-            LOCKS_ALL_FROM.. => locks.lock(self.owner(), Locks::shared(KeySet::everything())),
-            _ => locks.lock(self.owner(), Locks::shared(read.keys().clone())),
-        }
+            LOCKS_ALL_FROM.. => Locks { reads: KeySet::everything(), writes: KeySet::everything() },
+            _ => locks,
+        };
+        concurrency.request_for_long_write(self.token, locks);
         Step::Wait
-    }
-}
-
-/// The error for work that exceeds [`work_max`].
-pub fn why_too_long(work: &Work) -> &'static str {
-    match work {
-        Work::One(command) if command.spec.id == CommandId::FunctionLoad => LOADS_TOO_LONG,
-        work if work.runs_script() => RUNS_TOO_LONG,
-        _ => READS_TOO_MUCH,
     }
 }
 
@@ -345,14 +366,4 @@ fn bytes_of(outcome: &Outcome) -> usize {
 
 fn refusal(why: &str) -> Step {
     Step::Refuse(Done::Reply(nothing_done(why)))
-}
-
-/// Encodes the large replies of a piece of work.
-pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
-    match (&item.work, reply) {
-        (Work::Block { .. }, Reply::Array(replies)) => {
-            Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())
-        }
-        (_, reply) => encoded(reply, item.version),
-    }
 }

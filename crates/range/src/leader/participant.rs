@@ -1,22 +1,34 @@
 //! [`Participant`]: the parts of transactions that a leader has logged, those that it will never log, and the answers that wait for a commit.
+//!
+//! It answers the steps that follow a Prepare: Probe, Revoke, Confirm, Finish and Forget.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use dstore_kv::{View, ViewError};
 use dstore_raft::{NodeId, Time};
-use dstore_storage::Engine;
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, local};
+use dstore_storage::{Engine, WriteOp};
 use dstore_transaction::messages::batch::Guest;
-use dstore_transaction::messages::{Answer, Id, InDoubt, Record};
-use dstore_transaction::{LockOwner, LockTable, Locks, Overdue, PreparedPart};
-use dstore_wire::{Origin, planted};
+use dstore_transaction::messages::{Action, Answer, Id, InDoubt, Part, Record, Subject, Verdict, Why};
+use dstore_transaction::{Locks, Overdue, PreparedPart};
+use dstore_wire::{Now, Origin, planted};
+use prost::Message as _;
 
+use super::execute::SHARED_BYTES_MAX;
+use super::proposals::Proposals;
+use super::steps::{Response, answer};
+use super::{guests, portions};
+use crate::concurrency::ConcurrencyManager;
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::ownership::stored_transactions;
+use crate::eval::view::IoMode;
+use crate::format::transaction_record;
 use crate::output::Output;
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Scheduler, Task};
 
 /// More coordinators than a term sees: a peer that names more is faulty.
 const FENCES_MAX: usize = 100_000;
@@ -46,13 +58,13 @@ impl Participant {
     pub(super) fn inherit(
         &mut self,
         now: Time,
-        locks: &mut LockTable,
+        concurrency: &mut ConcurrencyManager,
         replica: &Replica<impl Engine>,
     ) -> Result<(), NodeError> {
         for (id, record) in stored_transactions(replica.id(), replica.state().engine())? {
             if !record.is_committed && !planted!(replica, ForgetPrepared) {
                 mark!(PreparedInherited);
-                locks.lock(LockOwner::Prepared(id), Locks::of(&record.part));
+                concurrency.lock_prepared(id, Locks::of(&record.part));
             }
             self.insert(now, id, record);
         }
@@ -77,7 +89,7 @@ impl Participant {
         self.records.get(&id).map(|(record, _)| record)
     }
 
-    pub(super) fn insert(&mut self, now: Time, id: Id, record: Record) {
+    fn insert(&mut self, now: Time, id: Id, record: Record) {
         let overdue_at = now + Duration::from_millis(record.part.timeout_ms);
         self.put(id, record, overdue_at);
     }
@@ -89,7 +101,7 @@ impl Participant {
 
     /// Whether a prepared part has a request of this connection, with the item of this number or a later one.
     #[inline]
-    pub(super) fn has_guest(&self, origin: Origin, number: u64) -> bool {
+    fn has_guest(&self, origin: Origin, number: u64) -> bool {
         let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
         let mut guests = prepared.chain(self.aborting.iter().map(|(_, guest)| guest));
         guests.any(|guest| guest.origin == origin && number < guest.end)
@@ -104,7 +116,7 @@ impl Participant {
     }
 
     /// The entry with this stamp aborts a part with these guests.
-    pub(super) fn note_aborted(&mut self, stamp: Stamp, guests: Vec<Guest>) {
+    fn note_aborted(&mut self, stamp: Stamp, guests: Vec<Guest>) {
         self.aborting.extend(guests.into_iter().map(|guest| (stamp, guest)));
     }
 
@@ -113,7 +125,7 @@ impl Participant {
         self.woke_at <= applied && self.records.get(&id).is_some_and(|(record, _)| record.is_committed)
     }
 
-    pub(super) fn note_woken(&mut self, stamp: Stamp) {
+    fn note_woken(&mut self, stamp: Stamp) {
         self.woke_at = stamp;
     }
 
@@ -123,12 +135,12 @@ impl Participant {
     }
 
     /// Puts a record back that could not be finished. It is in doubt.
-    pub(super) fn put_back(&mut self, now: Time, id: Id, record: Record) {
+    fn put_back(&mut self, now: Time, id: Id, record: Record) {
         self.put(id, record, now);
     }
 
     /// Removes a record if it is in this state.
-    pub(super) fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
+    fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
         self.hosting.retain(|hosting| *hosting != id);
         self.records.remove(&id).map(|(record, _)| record)
@@ -139,7 +151,7 @@ impl Participant {
         prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
 
-    pub(super) fn is_ahead_of_fence(&self, id: Id) -> bool {
+    fn is_ahead_of_fence(&self, id: Id) -> bool {
         self.fences.get(&id.node).map_or(self.fences.len() < FENCES_MAX, |fence| *fence < id)
     }
 
@@ -163,14 +175,13 @@ impl Participant {
         in_doubt
     }
 
-    /// An overdue transaction that these locks would wait for.
-    pub(super) fn in_doubt(&self, wanted: &Locks, locks: &LockTable) -> Option<InDoubt> {
-        let id = locks.in_doubt_before(wanted)?;
-        Some(InDoubt { id, parties: self.records.get(&id)?.0.part.parties.clone() })
+    /// The refusal for work that meets the locks of this overdue transaction.
+    pub(super) fn in_doubt(&self, id: Id) -> Option<Why> {
+        Some(Why::InDoubt(InDoubt { id, parties: self.get(id)?.part.parties.clone() }))
     }
 
     /// Holds an answer back until the entry with this stamp is applied.
-    pub(super) fn answer_at(&mut self, stamp: Stamp, to: NodeId, answer: Box<Answer>, is_awaited: bool) {
+    fn answer_at(&mut self, stamp: Stamp, to: NodeId, answer: Box<Answer>, is_awaited: bool) {
         if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back((stamp, to, answer));
     }
 
@@ -191,5 +202,194 @@ impl Participant {
                 scheduler.push(Output::Answer(to, answer));
             }
         }
+    }
+
+    #[inline]
+    pub(super) fn is_in_prepared_part(&self, task: &Task) -> bool {
+        task.remembered().is_some_and(|origin| self.has_guest(origin, task.batch().first))
+    }
+
+    /// Whether a step asks for a vote that may be forgotten, so that a No would be wrong. Records do not wait for a coordinator that is removed.
+    pub(super) fn may_be_forgotten(
+        &self,
+        from: NodeId,
+        id: Id,
+        action: &Action,
+        proposals: &Proposals,
+        replica: &Replica<impl Engine>,
+    ) -> Result<bool, ViewError> {
+        let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_ahead_of_fence(id);
+        if from != id.node || is_first_vote || self.has(id) {
+            return Ok(false);
+        }
+        Ok(proposals.view(IoMode::Blocking, replica).get(&local::removed_key(replica.id(), from.0))?.is_some())
+    }
+
+    pub(super) fn respond(
+        &mut self,
+        (from, subject): (NodeId, Subject),
+        response: Response,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        match response {
+            Response::Nothing => {}
+            Response::Now(verdict) => context.scheduler.push(answer(from, subject, verdict)),
+            Response::AfterCommit(verdict) => {
+                self.answer_after_commit(context.now, (from, subject), verdict, true, proposals, context.replica)
+            }
+            Response::Receipt(verdict) => {
+                self.answer_after_commit(context.now, (from, subject), verdict, false, proposals, context.replica)
+            }
+        }
+    }
+
+    fn answer_after_commit(
+        &mut self,
+        now: Now,
+        (to, subject): (NodeId, Subject),
+        verdict: Verdict,
+        is_awaited: bool,
+        proposals: &mut Proposals,
+        replica: &Replica<impl Engine>,
+    ) {
+        proposals.keep_time(now, replica);
+        let answer = Box::new(Answer::new(subject, verdict));
+        self.answer_at(proposals.stamp(now, replica), to, answer, is_awaited);
+    }
+
+    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
+    pub(super) fn probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
+        if !planted!(replica, PrepareBehindFence) {
+            self.raise_fence(id);
+        }
+        Response::AfterCommit(if self.has(id) { Verdict::YES } else { Verdict::CONFLICT })
+    }
+
+    /// Aborts a part, unless recovery may have decided to commit it.
+    pub(super) fn revoke(
+        &mut self,
+        id: Id,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Response, ViewError> {
+        let is_final = |record: &Record| {
+            record.is_committed
+                || !record.part.is_revocable
+                || (record.is_confirmed && !planted!(context.replica, RevokeConfirmed))
+        };
+        if self.get(id).is_some_and(is_final) {
+            return Ok(Response::AfterCommit(Verdict::Confirmed(())));
+        }
+        self.finish(id, false, proposals, concurrency, context)?;
+        Ok(Response::AfterCommit(Verdict::CONFLICT))
+    }
+
+    /// Logs that a part can no longer be revoked.
+    pub(super) fn confirm(
+        &mut self,
+        id: Id,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Response {
+        let Some(record) = self.get(id) else { return self.probe(id, context.replica) };
+        if !record.is_confirmed
+            && let Some(record) = self.take(id, false)
+        {
+            if proposals.open_bytes() + record.encoded_len()
+                > SHARED_BYTES_MAX.min(context.executor.settings().limits.entry_bytes_max)
+            {
+                proposals.seal(context.replica);
+            }
+            self.store(context.now, id, Some(Record { is_confirmed: true, ..record }), proposals, context.replica);
+        }
+        Response::AfterCommit(Verdict::Confirmed(()))
+    }
+
+    pub(super) fn forget_record(
+        &mut self,
+        now: Now,
+        id: Id,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) -> Response {
+        if self.take(id, true).is_some() {
+            proposals.make_room_for_cleanup(replica);
+            self.store(now, id, None, proposals, replica);
+        }
+        Response::Receipt(Verdict::Forgotten(()))
+    }
+
+    /// Writes or drops the changes of a prepared part, and releases its locks.
+    pub(super) fn finish(
+        &mut self,
+        id: Id,
+        commits: bool,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<Response, ViewError> {
+        self.raise_fence(id);
+        let Some(record) = self.take(id, false) else {
+            return Ok(Response::Receipt(Verdict::Finished(())));
+        };
+        proposals.make_room_for_cleanup(context.replica);
+        concurrency.set_finishing(record.part.basis.is_batch.then_some(id));
+        let bytes_max = context.executor.settings().limits.entry_bytes_max;
+        let drops_changes = !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.basis.is_batch);
+        let is_written = drops_changes
+            || portions::write_changes(context.now, &record.part, bytes_max, proposals, concurrency, context.replica)?;
+        concurrency.set_finishing(None);
+        if !is_written {
+            tracing::warn!(
+                "range {}: the keys of transaction {id} stay locked, because a member is too long for a log entry; \
+                 raise value_bytes_max and log_segment_bytes to what they were",
+                context.replica.id()
+            );
+            self.put_back(context.now.mono, id, record);
+            return Ok(Response::Nothing);
+        }
+        let part = record.part;
+        concurrency.release_prepared(id);
+        if commits {
+            proposals.name_writers(&part.writers, context.replica);
+            guests::remember_guests(context.now, &part.guests, proposals, context.replica)?;
+            let view = proposals.view(IoMode::Blocking, context.replica);
+            let op = transaction_record::add_to_balance(context.replica.id(), id, &part.parties, &view)?;
+            proposals.put(context.now, op, context.replica);
+        }
+        let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
+        let keeps_record = commits && !planted!(context.replica, ForgetAtFinish);
+        self.store(
+            context.now,
+            id,
+            keeps_record.then_some(Record { part: left, is_committed: true, is_confirmed: false }),
+            proposals,
+            context.replica,
+        );
+        if concurrency.blocked().has_ready_keys() {
+            self.note_woken(proposals.stamp(context.now, context.replica));
+        }
+        let (finished, frees_guests) = (Verdict::Finished(()), !commits && !part.guests.is_empty());
+        if frees_guests {
+            self.note_aborted(proposals.stamp(context.now, context.replica), part.guests);
+        }
+        Ok(if part.is_awaited || frees_guests { Response::AfterCommit(finished) } else { Response::Receipt(finished) })
+    }
+
+    /// Logs the record of a part, or its deletion.
+    pub(super) fn store(
+        &mut self,
+        now: Now,
+        id: Id,
+        record: Option<Record>,
+        proposals: &mut Proposals,
+        replica: &mut Replica<impl Engine>,
+    ) {
+        let key = transaction_record::key(replica.id(), id);
+        let Some(record) = record else { return proposals.put(now, WriteOp::Delete { key }, replica) };
+        proposals.put(now, WriteOp::Put { key, value: record.encode_to_vec().into() }, replica);
+        self.insert(now.mono, id, record);
     }
 }

@@ -15,22 +15,20 @@
 //!    no other node leads. An entry proposed earlier is not enough: its acknowledgements may predate another leader's
 //!    election, and the evaluated state may have been stale.
 
-use std::ops::Range;
-
-use bytes::Bytes;
 use dstore_cache::Cached;
 use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
-use dstore_transaction::messages::Id;
 use dstore_transaction::messages::batch::Writer;
-use dstore_transaction::{History, KeySet};
+use dstore_transaction::name_of;
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
-use super::blocked::BlockedClients;
 use super::results::{Pending, PendingResults};
 use super::sizes::Sizes;
+use super::unsplit;
 use super::versions::FeedVersions;
+use crate::concurrency::ConcurrencyManager;
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::overlay::Overlay;
 use crate::eval::ownership::Ownership;
@@ -61,12 +59,8 @@ pub(crate) struct Proposals {
     writer: Option<Author>,
     /// The watched prefixes; see [`Feeds::add`].
     feeds: Feeds,
-    /// Those with new changes, and swept keys: clients may wait for them.
-    to_signal: Vec<Bytes>,
-    /// Keys changed since [`Proposals::track_changes`].
-    changed: Option<KeySet>,
-    /// If the key space is cut: what the range owns in log order, and what it has changed lately.
-    shard: Option<Box<(Ownership, History)>>,
+    /// What the range owns in log order. None in an unsplit range.
+    shard: Option<Box<Ownership>>,
     /// If it is cut: no key, change in a feed or prepared part has a higher version.
     last_version: u64,
     /// Set while the changes of a prepared part are appended.
@@ -128,8 +122,7 @@ impl Proposals {
             effects: Vec::new(),
             writer: None,
             feeds: Feeds::default(),
-            to_signal: Vec::new(),
-            changed: None,
+
             shard: None,
             last_version: 0,
             prepared_versions: None,
@@ -141,19 +134,19 @@ impl Proposals {
         self.term
     }
 
-    /// Begins to follow the ownership and the changes, from the applied state on.
-    pub(super) fn follow(&mut self, ownership: Ownership, history: History, last: Stamp) {
+    /// Begins to follow the ownership , from the applied state on.
+    pub(super) fn follow(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
-        self.shard = Some(Box::new((ownership, history)));
+        self.shard = Some(Box::new(ownership));
     }
 
     #[inline]
     pub(crate) fn ownership(&self) -> Option<&Ownership> {
-        self.shard.as_deref().map(|(ownership, _)| ownership)
+        self.shard.as_deref()
     }
 
-    /// Both, for the steps of transactions.
-    pub(super) fn shard(&self) -> &(Ownership, History) {
+    /// The ownership, for the steps of transactions.
+    pub(super) fn shard(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
 
@@ -267,19 +260,6 @@ impl Proposals {
         self.prepared_versions = versions;
     }
 
-    /// Drafts that have read these keys so far are no longer current.
-    pub(super) fn outdate(&mut self, now: Now, Range { start, end }: Range<Bytes>, replica: &Replica<impl Engine>) {
-        let stamp = self.stamp(now, replica);
-        if let Some((_, history)) = self.shard.as_deref_mut() {
-            history.note(stamp, &WriteOp::DeleteRange { start, end });
-        }
-    }
-
-    /// Names the batch across ranges that the next effects finish, or ends that.
-    pub(super) fn set_finishing(&mut self, batch: Option<Id>) {
-        self.shard.iter_mut().for_each(|shard| shard.1.set_batch(batch));
-    }
-
     /// The current writer has changed these keys for other connections.
     pub(super) fn name_writers(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last().next();
@@ -295,10 +275,27 @@ impl Proposals {
 
     /// Moves the changes and messages of an outcome to the open entry. Returns whether there were any; none if they need a new entry.
     /// If they exceed the size of any entry, the reply becomes an error. Unless it returns true, nothing has changed.
+    #[inline]
     pub(super) fn append(
+        &mut self,
+        now: Now,
+        outcome: &mut Outcome,
+        io: IoMode,
+        concurrency: &mut ConcurrencyManager,
+        replica: &mut Replica<impl Engine>,
+    ) -> Result<Option<bool>, ViewError> {
+        if !outcome.changes.is_empty() {
+            concurrency.note_changes(&outcome.changes, self.stamp(now, replica), replica.state().applied().stamp);
+        }
+        self.append_unseen(outcome, io, concurrency, replica)
+    }
+
+    /// [`Proposals::append`] without telling WATCH and the clients that are blocked on the keys.
+    pub(super) fn append_unseen(
         &mut self,
         outcome: &mut Outcome,
         io: IoMode,
+        concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
     ) -> Result<Option<bool>, ViewError> {
         let stamp = self.open.as_ref().expect("the evaluation has opened an entry").stamp;
@@ -316,7 +313,7 @@ impl Proposals {
         }
         let mut delta = None;
         self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id());
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id(), concurrency);
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
@@ -327,6 +324,7 @@ impl Proposals {
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
         self.sizes.note_delta(delta.as_ref());
+        concurrency.note_effects(stamp, &effects);
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
         open.unsigned = outcome.messages.len();
@@ -346,6 +344,7 @@ impl Proposals {
         now: Now,
         outcome: &mut Outcome,
         done_at: Stamp,
+        concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_open(), "work that was done elsewhere has an entry of its own");
@@ -353,7 +352,8 @@ impl Proposals {
         let used =
             replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
         self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
-        let has_changed = self.append(outcome, IoMode::Blocking, replica)?.expect("a new entry has room");
+        let has_changed =
+            self.append_unseen(outcome, IoMode::Blocking, concurrency, replica)?.expect("a new entry has room");
         if has_changed {
             self.last_version = self.last_version.max(used);
         }
@@ -386,17 +386,21 @@ impl Proposals {
         &mut self,
         mut effects: Vec<WriteOp>,
         messages: Vec<Message>,
+        concurrency: &mut ConcurrencyManager,
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         let mut delta = None;
         self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, 0, replica.id());
+        let (versions, bytes) = self.feed(&mut effects, 0, replica.id(), concurrency);
         let fits = bytes <= self.entry_bytes_max;
         if fits {
             // A consumer that is blocked on an expired stream must get its error.
-            let removed =
-                effects.iter().filter_map(|op| if let WriteOp::Delete { key } = op { Some(key) } else { None });
-            self.to_signal.extend(removed.cloned());
+            for op in &effects {
+                if let WriteOp::Delete { key } = op {
+                    concurrency.blocked_mut().signal(key);
+                }
+            }
+            concurrency.note_effects(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
             self.sizes.note_delta(delta.as_ref());
             self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
         }
@@ -428,13 +432,20 @@ impl Proposals {
 
     /// Adds an operation that does not come from a command to the open entry.
     pub(crate) fn put(&mut self, now: Now, op: WriteOp, replica: &mut Replica<impl Engine>) {
+        debug_assert!(op.key().is_none_or(|key| name_of(key).is_none()), "validation would miss {op:?}");
         self.open(now, replica);
         self.add(std::iter::once(op), 0, replica);
     }
 
     /// Adds records for the change feeds to the effects. Returns the versions and the bytes that all of them use.
     #[inline]
-    fn feed(&mut self, effects: &mut Vec<WriteOp>, mut versions: u64, range: RangeId) -> (u64, usize) {
+    fn feed(
+        &mut self,
+        effects: &mut Vec<WriteOp>,
+        mut versions: u64,
+        range: RangeId,
+        concurrency: &mut ConcurrencyManager,
+    ) -> (u64, usize) {
         if let Some(open) = self.open.as_ref().filter(|_| !self.feeds.is_empty()) {
             let first = open.next_version + versions;
             let (more, prefixes) = match &self.prepared_versions {
@@ -442,7 +453,9 @@ impl Proposals {
                 None if self.shard.is_some() => FeedVersions::starting_at(first).add(&self.feeds, range, effects),
                 None => self.feeds.add(effects, first),
             };
-            self.to_signal.extend(prefixes);
+            for prefix in &prefixes {
+                concurrency.blocked_mut().signal(prefix);
+            }
             versions += more;
         }
         (versions, effects.iter().map(entry::encoded_len).sum())
@@ -458,15 +471,14 @@ impl Proposals {
         let index = replica.state().last().next();
         open.next_version += versions;
         for op in effects {
-            if let Some(changed) = &mut self.changed {
-                changed.add_op(&op);
-            }
-            if let Some((ownership, history)) = self.shard.as_deref_mut() {
+            if let Some(ownership) = self.shard.as_deref_mut() {
                 if versions > 0 {
                     self.last_version = open.next_version - 1;
                 }
                 self.sizes.note_op(&op);
-                if Ownership::follows(&op) { ownership.note(&op) } else { history.note(open.stamp, &op) }
+                if Ownership::follows(&op) {
+                    ownership.note(&op);
+                }
             }
             replica.state_mut().tracking().note(&op, index, &self.writer);
             open.bytes += entry::encoded_len(&op);
@@ -485,31 +497,9 @@ impl Proposals {
 
     /// Reads which prefixes are watched.
     pub(super) fn read_feeds(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
-        let (view, range) = (&self.view(IoMode::Blocking, replica), replica.id());
-        self.feeds = if replica.state().span().is_some() {
-            Feeds::read(&LocalFeeds { view, range })
-        } else {
-            Feeds::read(view)
-        }?;
+        let view = &self.view(IoMode::Blocking, replica);
+        self.feeds = Feeds::read(&LocalFeeds { view, range: unsplit::range_of_feeds(replica) })?;
         Ok(())
-    }
-
-    /// Marks the watched prefixes with new changes, and swept keys, as ready for their blocked clients.
-    #[inline]
-    pub(super) fn signal_feeds(&mut self, blocked: &mut BlockedClients) {
-        if !self.to_signal.is_empty() {
-            self.to_signal.drain(..).for_each(|prefix| blocked.signal(&prefix));
-        }
-    }
-
-    /// Begins to record which keys change, to validate a read set against them.
-    pub(super) fn track_changes(&mut self) {
-        self.changed = Some(KeySet::default());
-    }
-
-    /// Ends that, and returns the keys.
-    pub(super) fn take_changes(&mut self) -> KeySet {
-        self.changed.take().unwrap_or_default()
     }
 
     /// Ends the open entry and proposes it. Returns its position, if it had to be logged.
@@ -577,19 +567,15 @@ impl Proposals {
 
     /// Sends the result of a batch, or holds it until the open entry is applied.
     #[inline]
-    pub(super) fn answer(
-        &mut self,
-        now: Now,
-        mut result: Pending,
-        replica: &mut Replica<impl Engine>,
-        scheduler: &mut Scheduler,
-    ) {
-        let is_applied = !self.has_open() && !replica.state().has_unapplied();
-        if (is_applied && replica.is_latest(now, self.term)) || planted!(replica, AnswerBeforeCommit) {
-            return scheduler.finish(result.task, result.done);
+    pub(super) fn answer(&mut self, mut result: Pending, context: &mut Context<'_, impl Engine>) {
+        let is_applied = !self.has_open() && !context.replica.state().has_unapplied();
+        if (is_applied && context.replica.is_latest(context.now, self.term))
+            || planted!(context.replica, AnswerBeforeCommit)
+        {
+            return context.scheduler.finish(result.task, result.done);
         }
         // See invariant 2.
-        self.keep_time(now, replica);
+        self.keep_time(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
             result.task.charge = Some(self.replies.charge(bytes).into());
@@ -600,17 +586,15 @@ impl Proposals {
     /// The same for the first piece of a batch alone, with its request record if it `has_changed` anything.
     pub(super) fn answer_one(
         &mut self,
-        now: Now,
         task: Task,
         (done, has_changed): (Done, bool),
-        replica: &mut Replica<impl Engine>,
-        scheduler: &mut Scheduler,
+        context: &mut Context<'_, impl Engine>,
     ) {
         let done = vec![done];
         if has_changed {
-            self.remember(now, &task, &done, replica);
+            self.remember(context.now, &task, &done, context.replica);
         }
-        self.answer(now, Pending { begun: None, task, done }, replica, scheduler);
+        self.answer(Pending { begun: None, task, done }, context);
     }
 
     /// Writes the request record for the finished part of a batch into the entry with its effects.
@@ -654,7 +638,9 @@ mod tests {
     use dstore_wire::NodeLimits;
 
     use super::*;
+    use crate::concurrency::History;
     use crate::pool::NodePool;
+    use crate::pool::absent_keys::AbsentKeys;
     use crate::replica::start::RangeParts;
 
     /// Otherwise the leader's stamp would be ahead of the log, and it would refuse the entries of the next leader.
@@ -665,6 +651,8 @@ mod tests {
             Cached::new(MemoryEngine::new(), 1 << 20, WriteBufferLimits { records: 0, bytes: 0, written_bytes: 0 }, 0);
         let (pool, log) = (NodePool::new(&limits, ReplyBudget::new(&limits)), Arc::new(MemoryLog::new()));
         let mut proposals = Proposals::new(Term(1), 1 << 20, pool.replies.clone());
+        let absent = AbsentKeys::new(pool.key_turnover.clone(), Term(1));
+        let concurrency = &mut ConcurrencyManager::new(History::on_demand(), absent);
         let parts = RangeParts {
             range: RangeId(1),
             me: NodeId(1),
@@ -677,7 +665,8 @@ mod tests {
             seed: 0,
         };
         let (mut replica, mut outcome) = (Replica::open(&parts, now).unwrap(), Outcome::unchanged(Reply::OK));
-        let has_changed = proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), &mut replica).unwrap();
+        let has_changed =
+            proposals.append_evaluated(now, &mut outcome, Stamp::from_ms(5000), concurrency, &mut replica).unwrap();
         assert_eq!((outcome.reply, has_changed), (Reply::OK, false));
         assert!(proposals.stamp(now, &replica) > Stamp::from_ms(5000) && !proposals.has_open());
         assert_eq!(replica.state().last_stamp(), Stamp::ZERO);

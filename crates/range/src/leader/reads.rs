@@ -11,18 +11,18 @@ use dstore_kv::{View, ViewError, Visitor};
 use dstore_resp::{ProtocolVersion, Reply, encode, resolve};
 use dstore_storage::layout::{Head, Stamp, key};
 use dstore_storage::{Direction, Engine};
+use dstore_transaction::KeyBag;
 use dstore_transaction::messages::Verdict;
 use dstore_transaction::messages::read::{OUTDATED, REFUSED, Read, Reads, Replies};
-use dstore_transaction::{ChangedKeys, KeyBag};
 use dstore_wire::{Batch, Command, DATABASES, Done, Item, Now, Tracks, Work, planted};
 
-use super::Leader;
+use super::proposals::Proposals;
 use super::steps::Response;
+use crate::concurrency::{ChangedKeys, ConcurrencyManager};
+use crate::context::Context;
 use crate::eval::Tried;
 use crate::eval::ownership::{Barrier, Guarded};
 use crate::eval::view::IoMode;
-use crate::executor::Executor;
-use crate::replica::Replica;
 
 /// The replies of one step take about so much. Further commands are sent again, and larger ones need a draft, which can wait for memory.
 const BYTES_MAX: usize = 256 << 10;
@@ -42,64 +42,6 @@ struct Expiring<'a> {
     /// From the millisecond behind the named stamp to the one behind the applied stamp.
     lately_ms: Range<u64>,
     unsteady: &'a Unsteady<'a>,
-}
-
-impl Leader {
-    pub(super) fn read(
-        &mut self,
-        now: Now,
-        Reads { since, commands }: Reads,
-        replica: &mut Replica<impl Engine>,
-        executor: &mut Executor,
-    ) -> Result<Response, ViewError> {
-        let (ownership, history) = self.proposals.shard();
-        let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
-        let (items, elements): (Vec<_>, Vec<_>) = commands.into_iter().map_while(|read| item_of(now, read)).unzip();
-        if items.is_empty() || since > applied || !executor.has_library(ownership.library_version()) {
-            return Ok(Response::Now(Verdict::Replies(Replies::default())));
-        }
-        let batch = Batch { first: 0, items };
-        executor.note_batch(now, &batch, replica);
-        executor.begin_batch(&batch, replica);
-        let changed = history.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
-        let unsteady = Unsteady { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
-        let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
-        for (item, wants_elements) in batch.items.iter().zip(elements) {
-            let spent = executor.pool().turn.read_bytes() - read_before;
-            if data.len() > BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
-                replies.counts.push(OUTDATED);
-                continue;
-            }
-            let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
-                let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
-                let below = &Expiring { below: &state, lately_ms, unsteady: &unsteady };
-                executor.read_over(
-                    now,
-                    &item.work,
-                    (&Guarded { below, ownership, barrier: &unsteady }, meter),
-                    None,
-                    replica,
-                )
-            })?;
-            let (has_events, is_outdated) = (executor.take_read_events().is_some(), unsteady.is_outdated.take());
-            let pieces = match &tried {
-                Tried::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
-                Tried::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
-                Tried::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
-                _ => &[],
-            };
-            for piece in pieces {
-                let before = data.len();
-                encode(piece, item.version, &mut data);
-                replies.lengths.push((data.len() - before) as u32);
-            }
-            let refusal = if is_outdated { OUTDATED } else { REFUSED };
-            replies.counts.push(if pieces.is_empty() { refusal } else { pieces.len() as i32 });
-        }
-        let verdict = Verdict::Replies(Replies { data: data.into(), ..replies });
-        let is_latest = replica.is_latest(now, self.proposals.term());
-        Ok(if is_latest { Response::Now(verdict) } else { Response::AfterCommit(verdict) })
-    }
 }
 
 /// A command with whether its elements are wanted. None unless a coordinator may send it.
@@ -160,4 +102,60 @@ impl View for Expiring<'_> {
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::NotHere)
     }
+}
+
+pub(super) fn read(
+    Reads { since, commands }: Reads,
+    proposals: &Proposals,
+    concurrency: &ConcurrencyManager,
+    context: &mut Context<'_, impl Engine>,
+) -> Result<Response, ViewError> {
+    let (now, Context { replica, executor, .. }) = (context.now, context);
+    let ownership = proposals.shard();
+    let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
+    let (items, elements): (Vec<_>, Vec<_>) = commands.into_iter().map_while(|read| item_of(now, read)).unzip();
+    if items.is_empty() || since > applied || !executor.has_library(ownership.library_version()) {
+        return Ok(Response::Now(Verdict::Replies(Replies::default())));
+    }
+    let batch = Batch { first: 0, items };
+    executor.note_batch(now, &batch, replica);
+    executor.begin_batch(&batch, replica);
+    let changed = concurrency.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);
+    let unsteady = Unsteady { locked: ownership.locked(), changed, is_outdated: Cell::new(false) };
+    let (mut replies, mut data, read_before) = (Replies::default(), Vec::new(), executor.pool().turn.read_bytes());
+    for (item, wants_elements) in batch.items.iter().zip(elements) {
+        let spent = executor.pool().turn.read_bytes() - read_before;
+        if data.len() > BYTES_MAX || spent > executor.settings().limits.read_bytes_max {
+            replies.counts.push(OUTDATED);
+            continue;
+        }
+        let tried = executor.metered(now, &item.work, replica, |executor, replica, meter| {
+            let (state, lately_ms) = (replica.state().view(IoMode::NonBlocking), since.ms() + 1..applied.ms() + 1);
+            let below = &Expiring { below: &state, lately_ms, unsteady: &unsteady };
+            executor.read_over(
+                now,
+                &item.work,
+                (&Guarded { below, ownership, barrier: &unsteady }, meter),
+                None,
+                replica,
+            )
+        })?;
+        let (has_events, is_outdated) = (executor.take_read_events().is_some(), unsteady.is_outdated.take());
+        let pieces = match &tried {
+            Tried::Done(done, _) if has_events || done.bytes() > BYTES_MAX => &[],
+            Tried::Done(Done::Reply(Reply::Array(elements)), _) if wants_elements => &elements[..],
+            Tried::Done(Done::Reply(reply), _) if !wants_elements => std::slice::from_ref(reply),
+            _ => &[],
+        };
+        for piece in pieces {
+            let before = data.len();
+            encode(piece, item.version, &mut data);
+            replies.lengths.push((data.len() - before) as u32);
+        }
+        let refusal = if is_outdated { OUTDATED } else { REFUSED };
+        replies.counts.push(if pieces.is_empty() { refusal } else { pieces.len() as i32 });
+    }
+    let verdict = Verdict::Replies(Replies { data: data.into(), ..replies });
+    let is_latest = replica.is_latest(now, proposals.term());
+    Ok(if is_latest { Response::Now(verdict) } else { Response::AfterCommit(verdict) })
 }

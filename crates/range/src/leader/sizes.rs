@@ -7,16 +7,15 @@ use dstore_kv::{PerDatabase, View, ViewError};
 use dstore_storage::layout::local;
 use dstore_storage::{Caching, Engine, RangeId, WriteOp};
 
+use super::Leader;
+use super::census::Census;
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::stored_size::StoredSize;
 use crate::job::{Read, Token};
 use crate::replica::Replica;
 use crate::tally::{Delta, Tally};
-
-use super::Leader;
-use super::census::Census;
-use super::reshape::Around;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -86,41 +85,43 @@ impl Sizes {
 impl Leader {
     /// Begins or ends the census, and stores the number of keys with an expiry once it is known.
     #[inline]
-    pub(super) fn keep_census(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        let (sizes, state) = (self.proposals.sizes_mut(), &at.executor.settings().state);
-        let lacks_expiring = !sizes.has_expiring && state.features.has_quotas && !at.replica.is_system();
+    pub(super) fn keep_census(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+        let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);
+        let lacks_expiring = !sizes.has_expiring && state.features.has_quotas && !context.replica.is_system();
         if lacks_expiring || (state.shared.has_limit() && sizes.stored.is_none()) {
-            return self.take_census(lacks_expiring, at);
+            return self.take_census(lacks_expiring, context);
         }
         sizes.census = None;
         Ok(())
     }
 
     #[inline(never)]
-    fn take_census(&mut self, lacks_expiring: bool, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        let (range, census) = (at.replica.id(), self.proposals.sizes().census.as_ref());
-        if lacks_expiring && self.serves(at.replica) {
+    fn take_census(&mut self, lacks_expiring: bool, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+        let (range, census) = (context.replica.id(), self.proposals.sizes().census.as_ref());
+        if lacks_expiring && self.serves(context.replica) {
             let counted = match census {
                 Some(census) => census.tally().map(Tally::expiring),
                 // A new cluster needs no census.
-                None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, at.replica), range, 0)?
+                None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
                     .then(PerDatabase::default)
-                    .filter(|_| at.replica.state().shape().is_none_or(|shape| shape.annex().is_none())),
+                    .filter(|_| context.replica.state().shape().is_none_or(|shape| shape.annex().is_none())),
             };
             if let Some(counts) = counted {
                 let op = WriteOp::Put { key: local::expiring_key(range), value: local::encode_counts(&counts) };
-                self.proposals.put(at.now, op, at.replica);
+                self.proposals.put(context.now, op, context.replica);
                 self.proposals.sizes_mut().has_expiring = true;
-                return self.keep_census(at);
+                return self.keep_census(context);
             }
         }
         if census.is_none()
-            && let Some(unapplied) = self.proposals.unapplied(at.replica)?
+            && let Some(unapplied) = self.proposals.unapplied(context.replica)?
         {
-            let (state, token) = (at.replica.state(), at.scheduler.next_token());
+            let (state, token) = (context.replica.state(), context.scheduler.next_token());
             let (wanted, count) = Tally::count(state.engine().freeze(Caching::Pass), state.owner().span.clone());
-            at.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(tally.into()))));
+            context
+                .scheduler
+                .spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(tally.into()))));
             self.proposals.sizes_mut().census = Some(Census::new(token, wanted, unapplied).into());
         }
         Ok(())

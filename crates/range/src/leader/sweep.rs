@@ -9,17 +9,16 @@ use dstore_kv::{Direction, SweepPosition, View, ViewError, Visitor};
 use dstore_raft::Time;
 use dstore_storage::Engine;
 use dstore_storage::layout::{Stamp, local};
-use dstore_transaction::LockTable;
-use dstore_wire::{NodeLimits, Now, planted};
+use dstore_wire::{NodeLimits, planted};
 
 use super::proposals::Proposals;
-use crate::executor::Executor;
+use super::unsplit;
+use crate::concurrency::ConcurrencyManager;
+use crate::context::Context;
 use crate::executor::prefetch::Prefetches;
 use crate::format::feeds;
 use crate::job::Token;
 use crate::pool::removals::expired_by;
-use crate::replica::Replica;
-use crate::scheduler::Scheduler;
 
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -94,34 +93,32 @@ impl Sweeper {
     /// Removes expired keys, in a new entry. Returns whether there are more; none if it could not sweep.
     pub(super) fn sweep_keys(
         &mut self,
-        now: Now,
-        executor: &Executor,
-        locks: &LockTable,
         proposals: &mut Proposals,
-        replica: &mut Replica<impl Engine>,
-        scheduler: &mut Scheduler,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<Option<bool>, ViewError> {
-        proposals.seal(replica);
-        let settings = executor.settings();
-        let stamp = proposals.stamp(now, replica);
-        let stamp = if planted!(replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
+        proposals.seal(context.replica);
+        let settings = context.executor.settings();
+        let stamp = proposals.stamp(context.now, context.replica);
+        let stamp = if planted!(context.replica, SweepEarly) { Stamp::from_ms(stamp.ms() + 1000) } else { stamp };
         let (from, io, records_max) = (self.from.clone(), self.prefetches.io(), records_max(&settings.limits));
         let mut resume = from.clone();
         for records in [records_max, 1] {
             let view = Unlocked {
-                view: &proposals.view(io, replica),
-                locks,
-                end: &replica.state().owner().span.end,
+                view: &proposals.view(io, context.replica),
+                concurrency,
+                end: &context.replica.state().owner().span.end,
                 skipped_ms: Cell::new(u64::MAX),
             };
-            let sweep = match dstore_kv::sweep(&view, replica.state().owner(), stamp, from.clone(), records) {
+            let sweep = match dstore_kv::sweep(&view, context.replica.state().owner(), stamp, from.clone(), records) {
                 Err(ViewError::NotInMemory) => {
                     mark!(ColdSweep);
-                    let (owner, stamp) = (replica.state().owner().clone(), Stamp::from_ms(now.wall_ms()));
-                    self.prefetches.start(replica, scheduler, move |view| {
+                    let (owner, stamp) =
+                        (context.replica.state().owner().clone(), Stamp::from_ms(context.now.wall_ms()));
+                    self.prefetches.start(context.replica, context.scheduler, move |view| {
                         dstore_kv::sweep(view, &owner, stamp, from, records_max).map(drop)
                     });
-                    self.hurry(now.mono);
+                    self.hurry(context.now.mono);
                     return Ok(None);
                 }
                 sweep => sweep?,
@@ -131,13 +128,14 @@ impl Sweeper {
             }
             resume = sweep.resume.min(view.skipped_ms.get().into());
             let expired = expired_by(&sweep.effects);
-            if proposals.append_swept(sweep.effects, settings.state.shared.events.messages(&sweep.happened), replica)? {
+            let messages = settings.state.shared.events.messages(&sweep.happened);
+            if proposals.append_swept(sweep.effects, messages, concurrency, context.replica)? {
                 self.prefetches.succeeded();
                 self.from = resume;
-                if sweep.more && proposals.uncommitted(replica).sealed_entries <= BULK_ENTRIES_MAX {
-                    self.deadline = now.mono + SWEEP_BULK_INTERVAL;
+                if sweep.more && proposals.uncommitted(context.replica).sealed_entries <= BULK_ENTRIES_MAX {
+                    self.deadline = context.now.mono + SWEEP_BULK_INTERVAL;
                 }
-                executor.pool().removals().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
+                context.executor.pool().removals().expired.iter_mut().zip(expired).for_each(|(sum, more)| *sum += more);
                 return Ok(Some(sweep.more));
             }
         }
@@ -145,9 +143,9 @@ impl Sweeper {
         tracing::warn!(
             "range {}: the space of a deleted or expired member is not freed, because the member is too long for a log entry; \
              raise value_bytes_max to what it was",
-            replica.id()
+            context.replica.id()
         );
-        proposals.keep_time(now, replica);
+        proposals.keep_time(context.now, context.replica);
         self.prefetches.succeeded();
         self.from = resume.max((from.ms + 1).into());
         Ok(None)
@@ -156,19 +154,17 @@ impl Sweeper {
     /// Deletes outdated changes of watched keys, if it is time. True if there may be more.
     pub(super) fn sweep_feeds(
         &mut self,
-        now: Now,
         proposals: &mut Proposals,
-        replica: &mut Replica<impl Engine>,
-        scheduler: &mut Scheduler,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, ViewError> {
-        if now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
+        if context.now.mono < self.feeds_deadline || self.feed_prefetches.is_running() {
             return Ok(false);
         }
-        let (now_ms, local) = (replica.date_ms(now), replica.state().span().map(|_| replica.id()));
+        let (now_ms, local) = (context.replica.date_ms(context.now), unsplit::range_of_feeds(context.replica));
         let sweep = move |view: &dyn View| feeds::sweep(view, local, now_ms, FEED_RECORDS_MAX);
-        let ops = match sweep(&proposals.view(self.feed_prefetches.io(), replica)) {
+        let ops = match sweep(&proposals.view(self.feed_prefetches.io(), context.replica)) {
             Err(ViewError::NotInMemory) => {
-                self.feed_prefetches.start(replica, scheduler, move |view| sweep(view).map(drop));
+                self.feed_prefetches.start(context.replica, context.scheduler, move |view| sweep(view).map(drop));
                 return Ok(true);
             }
             ops => ops?,
@@ -176,11 +172,11 @@ impl Sweeper {
         self.feed_prefetches.succeeded();
         let has_more = ops.len() >= FEED_RECORDS_MAX;
         if !ops.is_empty() {
-            ops.into_iter().for_each(|op| proposals.put(now, op, replica));
-            proposals.read_feeds(replica)?;
+            ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
+            proposals.read_feeds(context.replica)?;
         }
         if !has_more {
-            self.feeds_deadline = now.mono + FEED_SWEEP_INTERVAL;
+            self.feeds_deadline = context.now.mono + FEED_SWEEP_INTERVAL;
         }
         Ok(has_more)
     }
@@ -189,7 +185,7 @@ impl Sweeper {
 /// A view whose expiry index lacks the locked keys, so that a sweep passes them by.
 struct Unlocked<'a> {
     view: &'a dyn View,
-    locks: &'a LockTable,
+    concurrency: &'a ConcurrencyManager,
     /// The end of the range's keys. Just after a split, the index still names later ones.
     end: &'a [u8],
     /// The first deadline that was left out.
@@ -204,7 +200,7 @@ impl View for Unlocked<'_> {
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut skipped = 0;
         self.view.scan(span, direction, &mut |key, value| match local::decode_expiry(key) {
-            Some((deadline_ms, data_key)) if self.locks.has(data_key) || data_key >= self.end => {
+            Some((deadline_ms, data_key)) if self.concurrency.is_locked(data_key) || data_key >= self.end => {
                 mark!(SweepPassesLock);
                 self.skipped_ms.update(|ms| ms.min(deadline_ms));
                 skipped += 1;

@@ -70,7 +70,7 @@ impl<E: Engine> Range<E> {
 
     /// Keeps the ticket of a guest that waits for data. False if it has ended.
     pub fn renew_ticket(&mut self, now: Now, guest: &Member) -> bool {
-        self.leader.as_mut().is_some_and(|leader| leader.renew_ticket(now.mono, guest))
+        self.leader.as_mut().is_some_and(|leader| leader.guests_mut().renew_ticket(now.mono, guest))
     }
 
     /// Hands the blocked clients that a draft has served to the coordinator. Does nothing and returns false unless all of them still wait.
@@ -84,7 +84,7 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn take_back(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
-        if self.leader.as_mut().is_some_and(|leader| leader.takes_back(&woken)) {
+        if self.leader.as_mut().is_some_and(|leader| leader.guests_mut().takes_back(&woken)) {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };

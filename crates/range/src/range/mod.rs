@@ -20,14 +20,14 @@ use dstore_raft::{Leadership, Ready, Role, Time};
 use dstore_storage::{Engine, Term};
 use dstore_wire::{CLAIM_INTERVAL, Now, Refused, Told};
 
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::executor::Executor;
 use crate::executor::long_reads::LongReads;
-use crate::leader::Leader;
-use crate::leader::reshape::Around;
+use crate::job::Token;
 use crate::leader::results::Unresolved;
+use crate::leader::{Leader, unsplit};
 use crate::output::{Event, Output};
-use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
 use crate::replica::start::RangeParts;
@@ -99,8 +99,9 @@ impl<E: Engine> Range<E> {
         if self.replica.raft().deadline() <= now.mono {
             self.replica.raft_mut().tick(now.mono);
         }
-        if let Some(leader) = serving(&mut self.leader, &self.replica) {
-            leader.handle_timeout(now, holds_sweeps, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
+        let Range { replica, leader, executor, scheduler, .. } = self;
+        if let Some(leader) = serving(leader, replica) {
+            leader.handle_timeout(holds_sweeps, &mut Context { now, replica, executor, scheduler })?;
         }
         self.long_reads.cancel_overdue(now.mono, &mut self.scheduler);
         Ok(())
@@ -142,11 +143,11 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn end_turn(&mut self, now: Now, seals: bool) -> Result<bool, NodeError> {
         self.resume_writes(now)?;
-        if let Some(leader) = &mut self.leader {
-            leader.wake_blocked(now, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
-            let (replica, executor, scheduler) = (&mut self.replica, &mut self.executor, &mut self.scheduler);
-            leader.evict(&mut Around { now, replica, executor, scheduler })?;
-            leader.proposals_mut().seal_or_keep(seals, &mut self.replica);
+        if let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {
+            let context = &mut Context { now, replica, executor, scheduler };
+            leader.wake_blocked(context)?;
+            leader.evict(context)?;
+            leader.proposals_mut().seal_or_keep(seals, replica);
         }
         self.tell_writers();
         let mut has_more = self.pump(now)?;
@@ -154,11 +155,9 @@ impl<E: Engine> Range<E> {
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         executor.refresh_settings(replica)?;
         long_reads.start(now, leader.as_deref().map(Leader::absent), replica, executor, scheduler);
-        match leader {
-            Some(leader) => has_more |= leader.end_turn(now, replica, executor, scheduler)?,
-            None if replica.state().ownership().is_some() => {}
-            // Only the leader knows the size.
-            None => executor.set_full_by(|_| DataSize::default()),
+        unsplit::set_full(leader.as_deref(), replica, executor);
+        if let Some(leader) = leader {
+            has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;
         }
         executor.tell_uses(now, replica, scheduler);
         tell_applied(replica, scheduler);
@@ -215,13 +214,13 @@ impl<E: Engine> Range<E> {
             self.apply()?;
             self.maybe_serve(now.mono)?;
             for read in reads {
-                if let Some(waiter) = self.scheduler.take(Reason::Quorum, read.id.0) {
+                if let Some(waiter) = self.scheduler.take(Reason::Quorum, Token(read.id.0)) {
                     self.resume(now, waiter, Reason::Quorum)?;
                 }
             }
             for id in reads_dropped {
                 mark!(ReadHandedBack);
-                self.scheduler.cancel(Reason::Quorum, id.0, Refused::NotLeader);
+                self.scheduler.cancel(Reason::Quorum, Token(id.0), Refused::NotLeader);
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.tell(Event::SnapshotWanted(node)));
         }

@@ -11,12 +11,14 @@ use std::time::Duration;
 use dstore_kv::ViewError;
 use dstore_raft::{NodeId, ReadId, Time};
 use dstore_resp::Reply;
+use dstore_rpc::Incarnation;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED};
 use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Way, Work, planted};
 
 use super::{Range, serving};
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::Tried;
 use crate::eval::decided::Decided;
@@ -29,6 +31,7 @@ use crate::replica::Replica;
 use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
 
 /// If the key space is cut, a batch waits so long for locks. Then it runs as a transaction, whose holds are granted in order.
+/// It cannot queue here by itself: its evaluation has stopped at the first lock, so its keys are unknown, and a follower has no queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
@@ -60,11 +63,11 @@ impl<E: Engine> Range<E> {
         &mut self,
         now: Now,
         request: Request,
-        (term, epoch): (u64, u64),
+        (term, epoch): (Term, u64),
         is_congested: bool,
     ) -> Result<(), NodeError> {
         let origin = request.origin;
-        match self.admit(term, origin.node, (origin.incarnation.0, epoch)) {
+        match self.admit(term, origin.node, Life { incarnation: origin.incarnation, epoch }) {
             Err(why) => self.scheduler.refuse(Task::new(request), why),
             Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
             Ok(()) => {
@@ -91,7 +94,7 @@ impl<E: Engine> Range<E> {
         let is_stalled = leader.check_stall(now.mono, replica, executor);
         match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
             Some(refusal) => scheduler.push(refusal),
-            None => leader.handle_step(now, (from, step), replica, executor, scheduler)?,
+            None => leader.handle_step((from, step), &mut Context { now, replica, executor, scheduler })?,
         }
         Ok(())
     }
@@ -113,8 +116,8 @@ impl<E: Engine> Range<E> {
         Ok(!applied.shape().is_sealed() && self.executor.load_library(version, &self.replica)?)
     }
 
-    fn admit(&mut self, term: u64, node: NodeId, life: Life) -> Result<(), Refused> {
-        self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(Term(term), node, life, &self.replica)
+    fn admit(&mut self, term: Term, node: NodeId, life: Life) -> Result<(), Refused> {
+        self.leader.as_mut().ok_or(Refused::NotLeader)?.admit(term, node, life, &self.replica)
     }
 
     /// Whether the lease proves that the applied state is the latest.
@@ -127,7 +130,7 @@ impl<E: Engine> Range<E> {
     fn ask_quorum(&mut self, now: Now, task: Task, resume: Resume) {
         mark!(ReadWithoutLease);
         let token = self.scheduler.park(now.mono, task, Reason::Quorum, resume);
-        if self.replica.raft_mut().read(ReadId(token)).is_err() {
+        if self.replica.raft_mut().read(ReadId(token.0)).is_err() {
             self.scheduler.cancel(Reason::Quorum, token, Refused::NotLeader);
         }
     }
@@ -156,7 +159,7 @@ impl<E: Engine> Range<E> {
             let watches_ahead = planted!(replica, WatchAhead) && matches!(work, Work::Watch { .. });
             let tried = match leader {
                 Some(leader) if watches_ahead || planted!(replica, ReadUncommitted) => {
-                    leader.try_work(now, work, &task, task.io(), replica, executor)
+                    leader.try_work(work, &task, task.io(), &mut Context { now, replica, executor, scheduler })
                 }
                 _ => executor.read(now, work, task.io(), leader.as_deref().map(Leader::absent), replica),
             };
@@ -219,12 +222,15 @@ impl<E: Engine> Range<E> {
             scheduler.refuse(task, Refused::NotLeader);
             return Ok(());
         };
+        let context = &mut Context { now, replica, executor, scheduler };
         if is_busy {
             mark!(BatchPutOff);
-            leader.park(now, task, Reason::NextTurn, replica, executor, scheduler);
-        } else if waited != Some(Reason::Eviction) && leader.is_outrun_by(task.batch(), replica, executor) {
-            leader.park(now, task, Reason::Eviction, replica, executor, scheduler);
-        } else if let Some(long_read) = leader.execute(now, task, replica, executor, scheduler)? {
+            leader.park(task, Reason::NextTurn, context);
+        } else if waited != Some(Reason::Eviction)
+            && leader.is_outrun_by(task.batch(), context.replica, context.executor)
+        {
+            leader.park(task, Reason::Eviction, context);
+        } else if let Some(long_read) = leader.execute(task, context)? {
             if self.is_latest(now) {
                 self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
             } else {
@@ -255,7 +261,7 @@ impl<E: Engine> Range<E> {
 
     /// Resumes the batches that need no longer wait for locks or for eviction, in order.
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
-        let has_released = self.leader.as_deref_mut().is_some_and(Leader::take_released_locks);
+        let has_released = self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released());
         if self.replica.state_mut().take_unlocked() || has_released {
             // Each once: it may meet the locks of another owner.
             for _ in 0..self.scheduler.waiting(Reason::Lock).len() {
@@ -263,12 +269,10 @@ impl<E: Engine> Range<E> {
                 self.resume(now, waiter, Reason::Lock)?;
             }
         }
-        if has_released
-            && self.span().is_some()
-            && let Some(leader) = &mut self.leader
-        {
-            leader.wake_blocked(now, &mut self.replica, &mut self.executor, &mut self.scheduler)?;
-            leader.grant_holds(now, &self.replica, &mut self.scheduler);
+        if has_released && let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {
+            let context = &mut Context { now, replica, executor, scheduler };
+            leader.wake_blocked(context)?;
+            leader.grant_holds(context);
         }
         while self.lock_deadline().is_some_and(|at| at <= now.mono)
             && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
@@ -332,7 +336,7 @@ impl<E: Engine> Range<E> {
                     division.counted(token, tally);
                 }
                 if let Some(leader) = leader {
-                    leader.handle_read(now, token, read, replica, executor, scheduler)?;
+                    leader.handle_read(token, read, &mut Context { now, replica, executor, scheduler })?;
                 }
             }
         }
@@ -359,7 +363,7 @@ impl<E: Engine> Range<E> {
     /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
     /// Work that has not started must not be executed any more.
     pub fn leave(&mut self, origin: Origin) {
-        self.leader.iter_mut().for_each(|leader| leader.dismiss(origin));
+        self.leader.iter_mut().for_each(|leader| leader.guests_mut().dismiss(origin));
         for (reason, token) in self.scheduler.of_connection(origin) {
             self.cancel(reason, token);
         }
@@ -380,7 +384,7 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub fn forget(&mut self, now: Now, node: NodeId, forget: &Forget) -> Result<(), NodeError> {
         let Forget { term, epoch, incarnation, .. } = *forget;
-        if self.admit(term, node, (incarnation, epoch)).is_err() {
+        if self.admit(Term(term), node, Life { incarnation: Incarnation(incarnation), epoch }).is_err() {
             return Ok(());
         }
         let origins =
@@ -403,10 +407,11 @@ impl<E: Engine> Range<E> {
 
     /// Ends a client's wait early: CLIENT UNBLOCK.
     pub fn unblock(&mut self, now: Now, client: (NodeId, LaneId), with_error: bool) {
-        let Some(leader) = serving(&mut self.leader, &self.replica) else { return };
-        for token in self.scheduler.select(Reason::Key, |of| (of.node, of.lane) == client) {
+        let Range { replica, leader, executor, scheduler, .. } = self;
+        let Some(leader) = serving(leader, replica) else { return };
+        for token in scheduler.select(Reason::Key, |of| (of.node, of.lane) == client) {
             let error = with_error.then(|| Reply::error(UNBLOCKED));
-            leader.unblock(now, token, error, &mut self.replica, &mut self.scheduler);
+            leader.unblock(token, error, &mut Context { now, replica, executor, scheduler });
         }
     }
 

@@ -6,9 +6,9 @@ use dstore_wire::Now;
 use dstore_wire::plan::Plan;
 
 use super::Range;
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::format::shape::Shape;
-use crate::leader::reshape::Around;
 use crate::output::Output;
 
 impl<E: Engine> Range<E> {
@@ -36,7 +36,7 @@ impl<E: Engine> Range<E> {
     /// The engine failed: the node must stop.
     pub(super) fn follow_plan(&mut self, now: Now, plan: &Plan, left: Option<&Shape>) -> Result<bool, NodeError> {
         let Range { replica, leader: Some(leader), executor, scheduler, .. } = self else { return Ok(false) };
-        leader.follow_plan(plan, left, &mut Around { now, replica, executor, scheduler })
+        leader.follow_plan(plan, left, &mut Context { now, replica, executor, scheduler })
     }
 
     /// The shape in the next committed entry, if that moves the boundary. It is applied only by [`Range::cross_boundary`].

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Group, Reply};
+use dstore_range::blocking::{Awaited, Found, is_move, timeout_reply};
+use dstore_resp::Reply;
 use dstore_storage::RangeId;
-use dstore_storage::layout::Kind;
 use dstore_transaction::messages::batch::Ticket;
 use dstore_transaction::messages::{Action, Part, Party, Refusal, Verdict, Wait, Why};
 use dstore_transaction::{Member, awaited_keys};
@@ -90,11 +90,8 @@ impl BlockingClient {
             }
             Event::Confirmed { .. } => {
                 if let Some(draft) = transaction.draft.as_mut().filter(|draft| self.has_nothing(draft)) {
-                    if self.fails {
-                        draft.done = vec![Done::Reply(Reply::error(UNBLOCKED))];
-                    } else if matches!(draft.done[0], Done::Reply(Reply::Error(_))) {
-                        draft.done = vec![Done::Reply(Reply::NullArray)];
-                    }
+                    let reply = if self.fails { Reply::error(UNBLOCKED) } else { timeout_reply(&draft.done[0]) };
+                    draft.done = vec![Done::Reply(reply)];
                 }
                 self.single.handle(event, transaction, context);
             }
@@ -120,20 +117,10 @@ impl BlockingClient {
 
     /// Whether the command has found no data.
     fn has_nothing(&self, draft: &Draft) -> bool {
-        let Some(command) = self.single.request.batch.waiting_command() else {
-            return false;
-        };
+        let batch = &self.single.request.batch;
         // With data in its source, the wrong type of a move is that of its destination.
-        let stays_on_wrong_type = match command.spec.id {
-            CommandId::BLMove | CommandId::BRPopLPush => !self.was_offered,
-            id => id != CommandId::XReadGroup,
-        };
-        match &draft.done[0] {
-            Done::Reply(Reply::Error(text)) => {
-                self.has_found_nothing && stays_on_wrong_type && text.starts_with(b"WRONGTYPE")
-            }
-            done => matches!(done, Done::Reply(Reply::Null | Reply::NullArray)),
-        }
+        let blames_destination = self.was_offered && batch.waiting_command().is_some_and(is_move);
+        Found::of(&batch.items[0].work, &draft.done[0], self.has_found_nothing && !blames_destination).is_some()
     }
 
     pub(super) fn goes_on_waiting(&self, draft: &Draft, context: &Context<'_>) -> bool {
@@ -208,12 +195,7 @@ impl BlockingClient {
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
         transaction.holding.end_turn(&mut context.outbox);
-        let kind = match command.spec.group {
-            Group::List => Kind::List as u32,
-            Group::SortedSet => Kind::SortedSet as u32,
-            _ if command.spec.id == CommandId::XRead => Kind::Stream as u32,
-            _ => 0,
-        };
+        let kind = Awaited::by(command).encode();
         let claim_interval_ms =
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
         let waited_us = context.now.since(self.single.request.batch.items[0].arrived).as_micros() as u64;

@@ -9,7 +9,7 @@ use dstore_storage::layout::{Head, Kind, key};
 use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Stub, Value};
 
 use crate::evaluate::misses::record_bytes;
-use dstore_range::eval::ownership::Barrier;
+use dstore_range::eval::Barrier;
 
 /// A value up to this size is sent although a stub would do. It costs about as much as its key.
 const TINY_VALUE_BYTES_MAX: usize = 32;

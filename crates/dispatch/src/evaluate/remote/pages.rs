@@ -8,9 +8,7 @@ use std::time::Duration;
 
 use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
-use dstore_range::eval::decided::Decided;
-use dstore_range::eval::ownership::Ownership;
-use dstore_range::eval::view::{IoMode, OverlayView};
+use dstore_range::eval::{Decided, IoMode, OverlayView, Ownership};
 use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, Scan, State};

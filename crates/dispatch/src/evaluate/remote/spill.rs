@@ -10,9 +10,9 @@ use std::{fmt, io};
 use bytes::Bytes;
 use crc32c::crc32c;
 use dstore_kv::{Direction, ViewError};
+use dstore_range::{BlockAddress, Scratch, ScratchBlocks};
 
 use super::layer::Layer;
-use dstore_range::{Scratch, ScratchFile};
 
 /// Each read of a record decodes a block of about this size.
 const BLOCK_BYTES: u64 = 8 << 10;
@@ -32,12 +32,9 @@ pub(super) struct Spill(Arc<Mutex<SpillFile>>);
 
 #[derive(Default)]
 struct SpillFile {
-    /// None until the first write.
-    file: Option<Box<dyn ScratchFile>>,
-    bytes: u64,
+    file: ScratchBlocks,
     index_bytes: usize,
-    /// By offset.
-    cache: BTreeMap<u64, Arc<Layer>>,
+    cache: BTreeMap<BlockAddress, Arc<Layer>>,
     cache_bytes: u64,
 }
 
@@ -56,9 +53,7 @@ pub(super) struct SpilledLayer {
 #[derive(Debug)]
 struct BlockHandle {
     start: Bytes,
-    offset: u64,
-    bytes: usize,
-    checksum: u32,
+    address: BlockAddress,
     has_spans: bool,
     /// One for each key. Layers of single records overlap, and most lack a given key.
     fingerprints: Box<[u16]>,
@@ -67,29 +62,16 @@ struct BlockHandle {
 impl Spill {
     pub(super) fn write(&self, layer: Layer, scratch: &dyn Scratch) -> io::Result<SpilledLayer> {
         let spill = &mut *self.lock();
-        let file = match &mut spill.file {
-            Some(file) => file,
-            none => none.insert(scratch.create()?),
-        };
         let hull = layer.hull().map(|hull| hull.start.to_vec()..hull.end.to_vec()).unwrap_or_default();
         let (mut blocks, index_bytes_before) = (Vec::new(), spill.index_bytes);
         for (start, block) in layer.into_blocks(BLOCK_BYTES) {
             let fingerprints: Box<[u16]> = block.keys().map(|key| fingerprint(key)).collect();
-            let (has_spans, stored, offset) = (block.hull().is_some(), block.encode(), spill.bytes);
-            spill.bytes += stored.len() as u64;
+            let (has_spans, stored) = (block.hull().is_some(), block.encode());
             spill.index_bytes += size_of::<BlockHandle>() + start.len() + size_of_val(&*fingerprints);
-            if spill.bytes > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
+            if spill.file.bytes() + stored.len() as u64 > FILE_BYTES_MAX || spill.index_bytes > INDEX_BYTES_MAX {
                 return Err(io::ErrorKind::FileTooLarge.into());
             }
-            file.append(&stored)?;
-            blocks.push(BlockHandle {
-                start,
-                offset,
-                bytes: stored.len(),
-                checksum: crc32c(&stored),
-                has_spans,
-                fingerprints,
-            });
+            blocks.push(BlockHandle { start, address: spill.file.write(&stored, scratch)?, has_spans, fingerprints });
         }
         blocks.reverse();
         blocks.shrink_to_fit();
@@ -98,17 +80,14 @@ impl Spill {
 
     fn read(&self, block: &BlockHandle) -> Result<Arc<Layer>, ViewError> {
         let spill = &mut *self.lock();
-        if let Some(layer) = spill.cache.get(&block.offset) {
+        if let Some(layer) = spill.cache.get(&block.address) {
             return Ok(layer.clone());
         } else if spill.cache_bytes >= CACHE_BYTES_MAX {
             (spill.cache, spill.cache_bytes) = Default::default();
         }
-        let (file, mut stored) = (spill.file.as_ref().expect("the block was written"), vec![0; block.bytes]);
-        file.read(block.offset, &mut stored).map_err(|error| ViewError::Unreadable(error.into()))?;
-        let layer = Some(Bytes::from(stored)).filter(|stored| crc32c(stored) == block.checksum).and_then(Layer::decode);
-        let layer = layer.ok_or_else(|| ViewError::Unreadable("a scratch file is damaged".into()))?;
+        let layer = spill.file.read(block.address, Layer::decode)?;
         spill.cache_bytes += layer.bytes();
-        Ok(spill.cache.entry(block.offset).or_insert(Arc::new(layer)).clone())
+        Ok(spill.cache.entry(block.address).or_insert(Arc::new(layer)).clone())
     }
 
     /// One job at a time uses the file, so this never waits.

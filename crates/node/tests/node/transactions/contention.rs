@@ -83,3 +83,22 @@ fn a_pipeline_that_meets_a_hot_key_sends_only_that_command_alone() {
     assert!(entries(cluster) - before <= 17, "{} entries", entries(cluster) - before);
     assert_nothing_is_left(cluster);
 }
+
+#[test]
+fn a_long_write_waits_in_the_queue_for_a_transaction_that_has_read_its_key() {
+    let cluster = &mut cut_cluster();
+    let add = "EVAL for\ti=1,30000\tdo\tredis.call('incr',KEYS[1])end\treturn(1) 1 a";
+    assert_eq!(run(cluster, 1, add), ":1");
+    cluster.pass(10);
+    withhold_steps(cluster);
+    begin(cluster, 3, "COPY a z");
+    let prepares = take_steps(cluster);
+    deliver(cluster, 1, &prepares[..1]);
+    begin(cluster, 1, add);
+    cluster.pass(10);
+    assert!(cluster.take_replies(1).is_empty());
+    deliver(cluster, 1, &prepares[1..]);
+    heal(cluster);
+    assert_eq!(replies(cluster, 1, 1), [":1"]);
+    assert_eq!(run(cluster, 1, "MGET a z"), "*2 $5 60000 $5 30000");
+}

@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use dstore_kv::{CHANGE_OVERHEAD_BYTES, Change, Changes, Direction, Memory, Overflow, ViewError, Visitor};
-use dstore_storage::layout::{Generation, Head, key};
+use dstore_storage::layout::{Generation, Head, Stamp, key};
 use dstore_transaction::StagedPortion;
 use dstore_transaction::messages::WireChange;
 use dstore_wire::{Claim, NodeLimits};
@@ -61,10 +61,11 @@ pub(super) fn generation_of(data_key: &[u8]) -> Option<(&[u8], u64)> {
     Some((&data_key[..data_key.len() - rest.len()], generation.number))
 }
 
-/// The name of the generation that a changed head refers to.
-pub(super) fn named_generation(change: &Change) -> Option<Bytes> {
+/// The name of the generation that a changed head refers to, if that began at `stamp` or later.
+pub(crate) fn adopted_generation(change: &Change, stamp: Stamp) -> Option<Bytes> {
     let Change::Key { key, record: Some(record), .. } = change else { return None };
-    Some(Head::decode(record).ok()?.sub_records()?.prefix(key).into())
+    let generation = Head::decode(record).ok()?.sub_records()?;
+    (generation.number >= stamp.as_u64()).then(|| generation.prefix(key).into())
 }
 
 /// The bytes of a portion under these limits.
@@ -74,7 +75,7 @@ pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
 
 impl WorkMemory {
     /// Creates the memory of one piece of long work.
-    pub fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
+    pub(super) fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
         // In a MULTI, values that stay in the buffer count against the size of an entry.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
         let (records, bytes) = (limits.staged_records_max, portion_bytes_max(limits).min(SPILLED_PORTION_BYTES_MAX));
@@ -91,7 +92,11 @@ impl WorkMemory {
 
     /// The names of the spilled generations that the heads among these changes refer to. The others were replaced or given up.
     pub(super) fn named_by(&self, changes: &Changes) -> Vec<Bytes> {
-        changes.iter().filter_map(named_generation).filter(|name| self.number_of(name).is_some()).collect()
+        changes
+            .iter()
+            .filter_map(|change| adopted_generation(change, Stamp::ZERO))
+            .filter(|name| self.number_of(name).is_some())
+            .collect()
     }
 
     /// Adds the spilled records to the changes. False if they exceed `bytes_max`.

@@ -11,9 +11,9 @@ use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, LogIndex};
 use dstore_wire::eviction::{ScoreStep, Scores};
 
+use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::job::{Read, Token};
-use crate::leader::reshape::Around;
 use crate::leader::sweep::SWEEP_INTERVAL;
 use crate::shares::{Allowance, divide};
 
@@ -234,72 +234,72 @@ impl Evictor {
     }
 
     /// Whether the range is too large for one survey to keep its share of candidates. Its first lap then takes long.
-    pub(super) fn is_large(&self, at: &Around<'_, impl Engine>) -> bool {
-        self.candidates_wanted(at) > (candidates_bytes_max(at) / CANDIDATE_BYTES) as u64
+    pub(super) fn is_large(&self, context: &Context<'_, impl Engine>) -> bool {
+        self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
     }
 
     fn survey_factor(&self) -> u64 {
         if self.quota.policy == Policy::VolatileTtl { TTL_SURVEY_FACTOR } else { 1 }
     }
 
-    fn candidates_wanted(&self, at: &Around<'_, impl Engine>) -> u64 {
+    fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
         let seen = self.eligible().min(self.stock.applied_keys);
-        (self.survey_factor() * seen / at.executor.settings().limits.commands.maxmemory_samples as u64)
+        (self.survey_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
             .max(CANDIDATES_MIN)
     }
 
     /// Whether the last lap no longer describes the range.
-    fn is_outdated(&self, at: &Around<'_, impl Engine>) -> bool {
+    fn is_outdated(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(Surveyed { sample, began, fresh_until, evicted, .. }) = &self.surveyed else { return true };
-        let is_written = at.replica.state().applied().position.index > began.index;
+        let is_written = context.replica.state().applied().position.index > began.index;
         let changes_max = self.survey_factor() * began.keys / CHANGED_SHARE;
         let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > changes_max;
-        let is_old = at.now.mono >= *fresh_until && !self.is_large(at);
+        let is_old = context.now.mono >= *fresh_until && !self.is_large(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
     /// Begins a survey if the candidates run out while the range `has_work`, or if the last lap is outdated. Nodes tell the lowest
     /// score only while the data `is_near` its limit.
-    pub(super) fn maybe_survey(&mut self, has_work: bool, is_near: bool, at: &mut Around<'_, impl Engine>) {
+    pub(super) fn maybe_survey(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
-        let is_idle = self.running.is_none() && (self.has_evicted || at.now.mono >= self.pauses_until);
+        let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
         let is_due = is_idle
             && !(self.lacks_floor && is_near)
             && self.stock.eligible != Some(0)
-            && ((is_low && has_work) || self.is_outdated(at));
+            && ((is_low && has_work) || self.is_outdated(context));
         // Before a burst is applied, the survey would find only the older keys, and take even the best of them.
         let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
         self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
-            self.survey(is_low, at);
+            self.survey(is_low, context);
         }
     }
 
-    fn survey(&mut self, is_low: bool, at: &mut Around<'_, impl Engine>) {
-        let (uses, now_ms) = (at.executor.settings().state.uses.clone(), at.replica.date_ms(at.now));
+    fn survey(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
+        let (uses, now_ms) = (context.executor.settings().state.uses.clone(), context.replica.date_ms(context.now));
         let Allowance { floor, ceiling, .. } =
             self.allowance.unwrap_or_else(|| divide(&[&self.scores(uses.as_deref(), now_ms).steps], 0)[0]);
         // Without a sample, nobody knows which scores are low.
         let has_sample = self.surveyed.as_ref().is_some_and(|surveyed| !surveyed.sample.is_empty());
-        let ceiling = (is_low && has_sample && self.is_large(at)).then_some(ceiling);
+        let ceiling = (is_low && has_sample && self.is_large(context)).then_some(ceiling);
         // The other ranges have evicted up to the same score since the floor was told.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {
                 policy: self.quota.policy,
-                seed: at.now.mono.as_nanos() ^ at.replica.id().0.rotate_right(16),
+                seed: context.now.mono.as_nanos() ^ context.replica.id().0.rotate_right(16),
                 floor,
             };
             Lap::new(self.quota.databases, ranking, self.eligible() < self.stock.keys / INDEX_SHARE)
         });
-        let bytes_max = candidates_bytes_max(at);
-        let limits = SurveyLimits { keys_max: self.candidates_wanted(at) as usize, bytes_max, ceiling };
-        let (state, token, wanted) = (at.replica.state(), at.scheduler.next_token(), Arc::new(()));
+        let bytes_max = candidates_bytes_max(context);
+        let limits = SurveyLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
+        let (state, token, wanted) = (context.replica.state(), context.scheduler.next_token(), Arc::new(()));
         let (data, owner, is_wanted) =
             (state.engine().freeze(Caching::Pass), state.owner().clone(), Arc::downgrade(&wanted));
-        let began = Began { at: at.now.mono, index: state.applied().position.index, keys: self.eligible() };
+        let began = Began { at: context.now.mono, index: state.applied().position.index, keys: self.eligible() };
         self.running = Some(Running { token, _wanted: wanted, began, is_whole: ceiling.is_none() });
-        at.scheduler.spawn(owner.range, token, move || {
+        context.scheduler.spawn(owner.range, token, move || {
             let view = OverlayView::frozen(owner.range, &*data);
             let found =
                 lap.survey((&view, &owner), (uses.as_deref(), now_ms), limits, &|| is_wanted.strong_count() > 0)?;
@@ -336,10 +336,10 @@ impl Evictor {
     }
 }
 
-fn candidates_bytes_max(at: &Around<'_, impl Engine>) -> usize {
-    let settings = at.executor.settings();
+fn candidates_bytes_max(context: &Context<'_, impl Engine>) -> usize {
+    let settings = context.executor.settings();
     let quotas = settings.state.shared.quotas().filter(Quota::evicts).count().max(1);
     // Small nodes have a small cache.
     let all = CANDIDATES_BYTES_MAX.min(settings.limits.cache_bytes_max / 4);
-    (all / at.executor.pool().log_cache.shares() / quotas).max(CANDIDATES_BYTES_MIN.min(all)).max(CANDIDATE_BYTES)
+    (all / context.executor.pool().log_cache.shares() / quotas).max(CANDIDATES_BYTES_MIN.min(all)).max(CANDIDATE_BYTES)
 }

@@ -17,8 +17,11 @@ use dstore_wire::eviction::Scores;
 use dstore_wire::{Batch, Command, planted};
 
 use self::evictor::{Evictor, Stock};
-use super::Leader;
-use super::reshape::Around;
+use super::proposals::Proposals;
+use super::sweep::Sweeper;
+use super::{Leader, unsplit};
+use crate::concurrency::ConcurrencyManager;
+use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unmetered};
 use crate::executor::Executor;
@@ -86,6 +89,11 @@ impl Eviction {
         self.evictors.iter().map(|evictor| evictor.told_scores(applied, uses, now_ms)).collect()
     }
 
+    /// The databases of each quota that has nothing left to evict.
+    pub(super) fn exhausted(&self) -> impl Iterator<Item = DatabaseSet> {
+        self.evictors.iter().filter(|evictor| evictor.is_exhausted()).map(|evictor| evictor.quota.databases)
+    }
+
     /// Sets what the range may evict for a quota.
     pub(crate) fn allow(&mut self, quota: &Quota, allowance: Allowance) {
         self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.allow(allowance));
@@ -103,133 +111,90 @@ impl Eviction {
             self.evictors.push(evictor);
         }
     }
-}
-
-impl Leader {
-    /// The size of the cluster's databases, with all that this leader has logged. Data of unknown size counts as empty.
-    pub(super) fn data_size(&self, replica: &Replica<impl Engine>, executor: &Executor) -> DataSize {
-        let logged = self.proposals.sizes().bytes().unwrap_or_default();
-        if self.proposals.ownership().is_none() {
-            let exhausted = self.eviction.evictors.iter().filter(|evictor| evictor.is_exhausted());
-            return DataSize { bytes: logged, exhausted: exhausted.map(|evictor| evictor.quota.databases).collect() };
-        }
-        let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
-        // The node adds up the applied sizes after the turn, so its sum may lack a part of this range's.
-        for (db, sum) in size.bytes.iter_mut().enumerate() {
-            *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
-        }
-        size
-    }
-
-    /// Whether a batch has to wait, because eviction does not keep up with the writes to its database.
-    #[inline]
-    pub(crate) fn is_outrun_by(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
-        let shared = &executor.settings().state.shared;
-        shared.has_limit() && may_grow(batch, self.data_size(replica, executor).outrun(shared))
-    }
-
-    /// Evicts keys if a database is too large.
-    #[inline]
-    pub(crate) fn evict(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
-        if self.eviction.evictors.is_empty() && !at.executor.settings().state.shared.has_limit() {
-            self.eviction.has_looked = true;
-            return Ok(());
-        }
-        self.evict_for_all_quotas(at)
-    }
 
     #[inline(never)]
-    fn evict_for_all_quotas(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
-        if !self.serves(at.replica) {
-            return Ok(());
-        }
-        let (size, is_cut) = (self.data_size(at.replica, at.executor), self.proposals.ownership().is_some());
-        self.eviction.follow(at.executor.settings().state.shared.quotas(), &size, is_cut);
-        let is_held = self.eviction.is_held || at.replica.state().is_behind() || self.locks.has_long_write();
-        for place in 0..self.eviction.evictors.len() {
-            let quota = self.eviction.evictors[place].quota;
+    fn evict_for_all_quotas(
+        &mut self,
+        sweeper: &mut Sweeper,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), ViewError> {
+        let (size, is_cut) =
+            (unsplit::data_size(self, proposals, context.replica, context.executor), proposals.ownership().is_some());
+        self.follow(context.executor.settings().state.shared.quotas(), &size, is_cut);
+        // A long write may hold all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
+        let is_held = self.is_held || context.replica.state().is_behind() || concurrency.is_held_by_long_write();
+        for place in 0..self.evictors.len() {
+            let quota = self.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);
-            let bytes = self.eviction.evictors[place].bytes_wanted(excess);
-            if bytes > 0 && !is_held && !self.eviction.prefetches.is_running() && self.has_logged_quotas(at)? {
-                self.evict_some(place, bytes, at)?;
+            let bytes = self.evictors[place].bytes_wanted(excess);
+            if bytes > 0 && !is_held && !self.prefetches.is_running() && unsplit::has_logged_quotas(proposals, context)?
+            {
+                self.evict_some(place, bytes, proposals, concurrency, context)?;
             }
-            let (stock, evictor) = (self.stock(&quota, at.replica)?, &mut self.eviction.evictors[place]);
+            let (stock, evictor) = (stock(&quota, proposals, context.replica)?, &mut self.evictors[place]);
             evictor.set_stock(stock);
             let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_SHARE) > 0;
-            if is_near || evictor.is_large(at) {
-                evictor.maybe_survey(bytes > 0, is_near, at);
+            if is_near || evictor.is_large(context) {
+                evictor.maybe_survey(bytes > 0, is_near, context);
             }
             if excess > 0
                 && !evictor.is_exhausted()
-                && quota.excess(&self.data_size(at.replica, at.executor).bytes, 0) > 0
+                && quota.excess(&unsplit::data_size(self, proposals, context.replica, context.executor).bytes, 0) > 0
             {
-                self.sweeper.hurry(at.now.mono);
+                sweeper.hurry(context.now.mono);
             }
         }
         Ok(())
     }
 
-    /// Whether the settings in use have the quotas that the log asks for. Older ones may evict keys that must now stay.
-    fn has_logged_quotas(&self, at: &Around<'_, impl Engine>) -> Result<bool, ViewError> {
-        match self.proposals.ownership() {
-            Some(ownership) => Ok(at.executor.has_library(ownership.library_version())),
-            None => {
-                at.executor.settings().state.shared.has_quotas_of(&self.proposals.view(IoMode::Blocking, at.replica))
-            }
-        }
-    }
-
-    fn stock(&self, quota: &Quota, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
-        let (sizes, view) = (self.proposals.sizes().bytes(), self.proposals.view(IoMode::Blocking, replica));
-        let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
-        let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
-        for db in used {
-            keys += view.key_count(db)?;
-            applied_keys += applied.key_count(db)?;
-        }
-        let eligible = match quota.policy.is_volatile() && keys > 0 {
-            true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
-            false => Some(keys),
-        };
-        Ok(Stock { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
-    }
-
     /// Evicts an evictor's next candidates, up to so many bytes; or reads them into memory.
-    fn evict_some(&mut self, place: usize, bytes: u64, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
-        let Some((left, ranking, spares_used)) = self.eviction.evictors[place].next() else { return Ok(()) };
-        let (settings, now_ms) = (at.executor.settings().clone(), at.replica.date_ms(at.now));
+    fn evict_some(
+        &mut self,
+        place: usize,
+        bytes: u64,
+        proposals: &mut Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), ViewError> {
+        let Some((left, ranking, spares_used)) = self.evictors[place].next() else { return Ok(()) };
+        let (settings, now_ms) = (context.executor.settings().clone(), context.replica.date_ms(context.now));
         let candidates = first_step(left, settings.limits.entry_bytes_max / ENTRY_SHARE, bytes);
-        let is_locked = |data_key: &[u8]| self.locks.has(data_key) && !planted!(at.replica, EvictLocked);
+        let is_locked = |data_key: &[u8]| concurrency.is_locked(data_key) && !planted!(context.replica, EvictLocked);
         let wanted = Wanted { candidates, ranking, spares_used, is_locked: &is_locked, bytes };
-        let (mode, io) = (self.proposals.mode(at.now, at.replica), self.eviction.prefetches.io());
-        let view = self.proposals.view(io, at.replica);
+        let (mode, io) = (proposals.mode(context.now, context.replica), self.prefetches.io());
+        let view = proposals.view(io, context.replica);
         let evicted = Evaluator::new(now_ms, &settings, &mut Cursors::new(0), &unmetered()).evict(&view, mode, wanted);
-        match evicted.and_then(|mut done| Ok((self.append(at.now, &mut done.outcome, io, at.replica)?, done))) {
+        match evicted.and_then(|mut done| {
+            Ok((proposals.append(context.now, &mut done.outcome, io, concurrency, context.replica)?, done))
+        }) {
             Ok((Some(has_changed), mut done)) => {
                 if has_changed {
                     mark!(KeysEvicted);
                 } else {
                     done.keys.clear();
                 }
-                self.eviction.prefetches.succeeded();
-                self.eviction.evictors[place].note_evicted(at.now.mono, &done);
-                at.executor.pool().removals().count_evicted(&done.keys);
+                self.prefetches.succeeded();
+                self.evictors[place].note_evicted(context.now.mono, &done);
+                context.executor.pool().removals().count_evicted(&done.keys);
             }
             // The next turn has a new entry.
             Ok((None, _)) => {}
-            Err(ViewError::NotInMemory) => self.prefetch_candidates(place, at),
+            Err(ViewError::NotInMemory) => self.prefetch_candidates(place, context),
             Err(error) => return Err(error),
         }
         Ok(())
     }
 
-    fn prefetch_candidates(&mut self, place: usize, at: &mut Around<'_, impl Engine>) {
-        let Some((left, ranking, _)) = self.eviction.evictors[place].next() else { return };
-        let (candidates, owner) = (left[..left.len().min(STEP_KEYS_MAX)].to_vec(), at.replica.state().owner().clone());
+    fn prefetch_candidates(&mut self, place: usize, context: &mut Context<'_, impl Engine>) {
+        let Some((left, ranking, _)) = self.evictors[place].next() else { return };
+        let (candidates, owner) =
+            (left[..left.len().min(STEP_KEYS_MAX)].to_vec(), context.replica.state().owner().clone());
         let (settings, now_ms, mut cursors) =
-            (at.executor.settings().clone(), at.replica.date_ms(at.now), Cursors::new(0));
-        let stamp = Stamp::next(at.replica.state().applied().stamp.as_u64(), now_ms);
-        self.eviction.prefetches.start(at.replica, at.scheduler, move |view| {
+            (context.executor.settings().clone(), context.replica.date_ms(context.now), Cursors::new(0));
+        let stamp = Stamp::next(context.replica.state().applied().stamp.as_u64(), now_ms);
+        self.prefetches.start(context.replica, context.scheduler, move |view| {
             let (mode, meter) = (Mode::Write { stamp, ordinal: 0 }, unmetered());
             for candidates in candidates.chunks(1) {
                 let wanted = Wanted { candidates, ranking, spares_used: false, is_locked: &|_| false, bytes: 1 };
@@ -244,6 +209,29 @@ impl Leader {
     }
 }
 
+impl Leader {
+    /// Whether a batch has to wait, because eviction does not keep up with the writes to its database.
+    #[inline]
+    pub(crate) fn is_outrun_by(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
+        let shared = &executor.settings().state.shared;
+        shared.has_limit()
+            && may_grow(batch, unsplit::data_size(&self.eviction, &self.proposals, replica, executor).outrun(shared))
+    }
+
+    /// Evicts keys if a database is too large.
+    #[inline]
+    pub(crate) fn evict(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), ViewError> {
+        if self.eviction.evictors.is_empty() && !context.executor.settings().state.shared.has_limit() {
+            self.eviction.has_looked = true;
+            return Ok(());
+        }
+        if !self.serves(context.replica) {
+            return Ok(());
+        }
+        self.eviction.evict_for_all_quotas(&mut self.sweeper, &mut self.proposals, &mut self.concurrency, context)
+    }
+}
+
 /// The candidates for one step: at least one, and no more than fit into an entry.
 fn first_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
     // Most turns evict a few keys, and should not add up the lengths of a thousand.
@@ -254,4 +242,19 @@ fn first_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u6
         bytes <= names_bytes_max
     });
     &candidates[..fitting.count().max(1)]
+}
+
+fn stock(quota: &Quota, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<Stock, ViewError> {
+    let (sizes, view) = (proposals.sizes().bytes(), proposals.view(IoMode::Blocking, replica));
+    let used = quota.databases.iter().filter(|db| sizes.is_none_or(|sizes| sizes[usize::from(*db)] > 0));
+    let (applied, mut keys, mut applied_keys) = (replica.state().view(IoMode::Blocking), 0, 0);
+    for db in used {
+        keys += view.key_count(db)?;
+        applied_keys += applied.key_count(db)?;
+    }
+    let eligible = match quota.policy.is_volatile() && keys > 0 {
+        true => expiring_counts(&view, replica.id())?.map(|counts| quota.databases.sum(&counts)),
+        false => Some(keys),
+    };
+    Ok(Stock { bytes: quota.databases.sum(&sizes.unwrap_or_default()), keys, applied_keys, eligible })
 }

@@ -9,12 +9,14 @@ use dstore_storage::{Engine, LogIndex, Position, RangeId};
 use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
-use super::{Around, Job, Leader, entries};
+use super::{Activity, Job, Reshaper, entries};
+use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::ownership::stored_shape;
 use crate::eval::view::IoMode;
 use crate::format::feeds::LocalFeeds;
 use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape};
+use crate::leader::proposals::Proposals;
 use crate::replica::applied::Applied;
 
 /// The right range waits for long work, and for members that lag, for so many election timeouts.
@@ -31,56 +33,78 @@ pub(super) enum Sealing {
     Sealed(Time, Position),
 }
 
-impl Leader {
+/// Whether the members do not change, and all of them follow the log and have it durably up to `index`.
+fn have_all(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
+    let status = context.replica.raft().status();
+    let follows = |peer: &dstore_raft::PeerStatus| {
+        peer.state == ProgressState::Replicate && context.now.mono.since(peer.heard_at) < context.election_timeout() / 2
+    };
+    !status.configuration.is_joint()
+        && status.durable >= index
+        && status.peers.iter().all(|peer| follows(peer) && peer.matched >= index)
+}
+
+impl Reshaper {
     /// Begins to seal the range once both ranges are idle; and opens it again if the left one has declined.
     pub(super) fn follow_merge_as_right(
         &mut self,
         plan: &Plan,
         left: Option<&Shape>,
-        at: &mut Around<'_, impl Engine>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
     ) -> bool {
-        let Some(left) = left.filter(|left| left.span.end == at.shape().span.start) else { return false };
-        self.reshaper.job = match self.reshaper.job {
+        let Some(left) = left.filter(|left| left.span.end == context.shape().span.start) else { return false };
+        self.job = match self.job {
             None if left.phase.is_none() && left.generation < plan.number => {
-                let until = at.now.mono + WAITS_FOR * at.election_timeout();
+                let until = context.now.mono + WAITS_FOR * context.election_timeout();
                 Some(Job::Seal(Sealing::Waiting { plan: plan.number, until }))
             }
-            None | Some(Job::Seal(_)) if left.generation == plan.number => self.decline(plan.number, at),
+            None | Some(Job::Seal(_)) if left.generation == plan.number => {
+                self.decline(plan.number, proposals, context)
+            }
             _ => return false,
         };
         true
     }
 
-    pub(super) fn step_sealing(&mut self, sealing: Sealing, at: &mut Around<'_, impl Engine>) -> Option<Job> {
-        let (now, timeout, shape) = (at.now.mono, at.election_timeout(), at.shape());
-        let is_good_moment = |leader: &Leader| !leader.has_long_work() && have_all(LogIndex(1), at);
+    pub(super) fn step_sealing(
+        &mut self,
+        sealing: Sealing,
+        activity: &Activity<'_>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Option<Job> {
+        let (now, timeout, shape) = (context.now.mono, context.election_timeout(), context.shape());
+        let is_good_moment = !activity.has_long_work && have_all(LogIndex(1), context);
         match (sealing, &shape.phase) {
             (Sealing::Waiting { plan, .. } | Sealing::Draining { plan, .. }, _)
-                if (self.participant.is_empty() || planted!(at.replica, SealPastPrepared)) && is_good_moment(self) =>
+                if (activity.participant.is_empty() || planted!(context.replica, SealPastPrepared))
+                    && is_good_moment =>
             {
-                self.pause(at);
+                self.pause(proposals, context);
                 self.log_shape(
                     &Shape { phase: Some(Phase::Sealed(Sealed { plan, ..Sealed::default() })), ..shape },
-                    at,
+                    proposals,
+                    context,
                 );
                 Some(Job::Resume)
             }
-            (Sealing::Waiting { plan, .. }, _) if is_good_moment(self) => {
+            (Sealing::Waiting { plan, .. }, _) if is_good_moment => {
                 Some(Job::Seal(Sealing::Draining { plan, until: now + timeout * 3 / 4 }))
             }
             (Sealing::Waiting { plan, until } | Sealing::Draining { plan, until }, _) if until <= now => {
-                self.decline(plan, at)
+                self.decline(plan, proposals, context)
             }
             (sealing @ Sealing::Sealed(since, Position { index, term }), Some(Phase::Sealed(sealed)))
                 if sealed.seal.is_none() =>
             {
-                if have_all(index, at) {
-                    let members = at.replica.raft().configuration().members().iter().map(|node| node.0).collect();
+                if have_all(index, context) {
+                    let members = context.replica.raft().configuration().members().iter().map(|node| node.0).collect();
                     let ready =
                         Sealed { plan: sealed.plan, seal: Some(Seal { index: index.0, term: term.0 }), members };
-                    self.log_shape(&Shape { phase: Some(Phase::Sealed(ready)), ..shape }, at);
+                    self.log_shape(&Shape { phase: Some(Phase::Sealed(ready)), ..shape }, proposals, context);
                 } else if since + timeout / 2 <= now {
-                    return self.decline(sealed.plan, at);
+                    return self.decline(sealed.plan, proposals, context);
                 }
                 Some(Job::Seal(sealing))
             }
@@ -89,25 +113,27 @@ impl Leader {
     }
 
     /// Ends a merge without effect. Returns the next job.
-    fn decline(&mut self, plan: u64, at: &mut Around<'_, impl Engine>) -> Option<Job> {
+    fn decline(&mut self, plan: u64, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> Option<Job> {
         tracing::info!(
             "range {}: a merge is declined, since a node lags or work on the keys does not end",
-            at.replica.id()
+            context.replica.id()
         );
-        self.log_declined(plan, at)
+        self.log_declined(plan, proposals, context)
     }
 
     /// Absorbs the right range once that is ready, if each member here has its seal; else declines.
     pub(super) fn follow_merge_as_left(
         &mut self,
         plan: &Plan,
-        at: &mut Around<'_, impl Engine>,
+        activity: &Activity<'_>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
-        let (right, now) = (RangeId(plan.right), at.now.mono);
-        let shape = stored_shape(at.replica.state().engine(), right)?;
+        let (right, now) = (RangeId(plan.right), context.now.mono);
+        let shape = stored_shape(context.replica.state().engine(), right)?;
         // A sealed range adds no members, so this node might never get it.
-        if shape.is_none() && self.reshaper.job.is_none() && at.shape().phase.is_none() {
-            self.reshaper.job = self.decline(plan.number, at);
+        if shape.is_none() && self.job.is_none() && context.shape().phase.is_none() {
+            self.job = self.decline(plan.number, proposals, context);
             return Ok(true);
         }
         let Some(Shape {
@@ -116,23 +142,29 @@ impl Leader {
         else {
             return Ok(false);
         };
-        let until = match self.reshaper.job {
-            _ if number != plan.number || span.start != at.shape().span.end => return Ok(false),
-            None => now + at.election_timeout() / 4,
+        let until = match self.job {
+            _ if number != plan.number || span.start != context.shape().span.end => return Ok(false),
+            None => now + context.election_timeout() / 4,
             Some(Job::Absorb(until)) => until,
             Some(_) => return Ok(false),
         };
-        let have_seal = at.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
+        let have_seal = context.replica.raft().configuration().members().iter().all(|node| members.contains(&node.0));
         // A member without data could still get a snapshot from before the merge, when it has no right range any more.
-        self.reshaper.job = if have_seal && have_all(LogIndex(1), at) && !self.has_long_work() {
-            self.pause(at);
-            self.log_merge(plan.number, Absorbed { range: plan.right, seal }, &Shape { span, ..Shape::default() }, at)?;
+        self.job = if have_seal && have_all(LogIndex(1), context) && !activity.has_long_work {
+            self.pause(proposals, context);
+            self.log_merge(
+                plan.number,
+                Absorbed { range: plan.right, seal },
+                &Shape { span, ..Shape::default() },
+                proposals,
+                context,
+            )?;
             Some(Job::Resume)
         } else if have_seal && now < until {
-            self.reshaper.job = Some(Job::Absorb(until));
+            self.job = Some(Job::Absorb(until));
             return Ok(false);
         } else {
-            self.decline(plan.number, at)
+            self.decline(plan.number, proposals, context)
         };
         Ok(true)
     }
@@ -143,32 +175,24 @@ impl Leader {
         plan: u64,
         absorbed: Absorbed,
         right: &Shape,
-        at: &mut Around<'_, impl Engine>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        let (id, left) = (RangeId(absorbed.range), at.shape());
-        let applied =
-            Applied::decode(dstore_storage::Reader::get(at.replica.state().engine(), &Applied::key(id))?.as_deref())?;
-        let above = if planted!(at.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
-        self.proposals.begin_above(at.now, above, at.replica);
-        let feeds = LocalFeeds { view: &at.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
-        let first = self.proposals.reserve(at.now, feeds + 1, at.replica);
-        let view = self.proposals.view(IoMode::Blocking, at.replica);
-        let ops = entries::of_merge((at.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
-        let ops = if planted!(at.replica, DropRightCounts) { Vec::new() } else { ops };
-        ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
+        let (id, left) = (RangeId(absorbed.range), context.shape());
+        let applied = Applied::decode(
+            dstore_storage::Reader::get(context.replica.state().engine(), &Applied::key(id))?.as_deref(),
+        )?;
+        let above = if planted!(context.replica, KeepLeftStamp) { Stamp::ZERO } else { applied.stamp };
+        proposals.begin_above(context.now, above, context.replica);
+        let feeds = LocalFeeds { view: &context.replica.state().view(IoMode::Blocking), range: id }.all()?.len() as u64;
+        let first = proposals.reserve(context.now, feeds + 1, context.replica);
+        let view = proposals.view(IoMode::Blocking, context.replica);
+        let ops =
+            entries::of_merge((context.replica.id(), &left.span), (id, &right.span), first..first + feeds + 1, &view)?;
+        let ops = if planted!(context.replica, DropRightCounts) { Vec::new() } else { ops };
+        ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
         let span = left.span.start..right.span.end.clone();
-        self.log_shape(&Shape { span, generation: plan, phase: Some(Phase::Absorbed(absorbed)) }, at);
+        self.log_shape(&Shape { span, generation: plan, phase: Some(Phase::Absorbed(absorbed)) }, proposals, context);
         Ok(())
     }
-}
-
-/// Whether the members do not change, and all of them follow the log and have it durably up to `index`.
-fn have_all(index: LogIndex, at: &Around<'_, impl Engine>) -> bool {
-    let status = at.replica.raft().status();
-    let follows = |peer: &dstore_raft::PeerStatus| {
-        peer.state == ProgressState::Replicate && at.now.mono.since(peer.heard_at) < at.election_timeout() / 2
-    };
-    !status.configuration.is_joint()
-        && status.durable >= index
-        && status.peers.iter().all(|peer| follows(peer) && peer.matched >= index)
 }

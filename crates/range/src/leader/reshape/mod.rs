@@ -17,23 +17,23 @@ mod merge;
 mod mover;
 mod split;
 
-use std::time::Duration;
-
 use dstore_kv::ViewError;
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, WriteOp};
-use dstore_transaction::{Holds, Locks};
+use dstore_transaction::Locks;
 use dstore_wire::plan::{Plan, ReshapeKind};
-use dstore_wire::{Now, planted};
+use dstore_wire::planted;
 
 use self::merge::Sealing;
 use self::mover::Mover;
 use self::split::Split;
 use super::Leader;
-use super::blocked::BlockedClients;
 use super::long_writes::LongWrites;
+use super::participant::Participant;
+use super::proposals::Proposals;
+use super::sweep::Sweeper;
+use crate::context::Context;
 use crate::error::NodeError;
-use crate::executor::Executor;
 use crate::executor::prefetch::Prefetches;
 use crate::format::shape::{Phase, Shape};
 use crate::job::Token;
@@ -65,22 +65,11 @@ enum Job {
     Tidy(Mover),
 }
 
-/// The rest of the range, for one step.
-pub(crate) struct Around<'a, E> {
-    pub(crate) now: Now,
-    pub(crate) replica: &'a mut Replica<E>,
-    pub(crate) executor: &'a Executor,
-    pub(crate) scheduler: &'a mut Scheduler,
-}
-
-impl<E: Engine> Around<'_, E> {
-    fn shape(&self) -> Shape {
-        self.replica.state().shape().cloned().unwrap_or_default()
-    }
-
-    pub(super) fn election_timeout(&self) -> Duration {
-        self.executor.settings().limits.election_timeout
-    }
+/// The work in a range that a split or a merge waits for.
+struct Activity<'a> {
+    participant: &'a Participant,
+    /// Whether a pause would end work that takes long. Under constant splits and merges, that would never finish.
+    has_long_work: bool,
 }
 
 impl Reshaper {
@@ -126,35 +115,37 @@ impl Reshaper {
     pub(super) fn prefetch_ended(&mut self, token: Token) {
         self.prefetches.ended(token);
     }
-}
 
-impl Leader {
     /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
-    pub(crate) fn follow_plan(
+    fn follow(
         &mut self,
         plan: &Plan,
         left: Option<&Shape>,
-        at: &mut Around<'_, impl Engine>,
+        activity: &Activity<'_>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<bool, NodeError> {
-        if !self.may_step(at) || at.replica.state().shape().is_some_and(|shape| shape.generation >= plan.number) {
+        if !self.may_step(proposals, context)
+            || context.replica.state().shape().is_some_and(|shape| shape.generation >= plan.number)
+        {
             return Ok(false);
         }
-        if plan.is_cancelled && self.may_decline(plan.number, at) {
-            tracing::info!("range {}: its split or merge is cancelled", at.replica.id());
-            at.replica.state_mut().end_division();
-            self.reshaper.job = self.log_declined(plan.number, at);
+        if plan.is_cancelled && self.may_decline(plan.number, context) {
+            tracing::info!("range {}: its split or merge is cancelled", context.replica.id());
+            context.replica.state_mut().end_division();
+            self.job = self.log_declined(plan.number, proposals, context);
             return Ok(true);
         }
-        match (plan.kind(), at.replica.id().0 == plan.left) {
-            (ReshapeKind::Split, true) => Ok(self.begin_split(plan, at)),
-            (ReshapeKind::Merge, true) => self.follow_merge_as_left(plan, at),
-            (ReshapeKind::Merge, false) => Ok(self.follow_merge_as_right(plan, left, at)),
+        match (plan.kind(), context.replica.id().0 == plan.left) {
+            (ReshapeKind::Split, true) => Ok(self.begin_split(plan, proposals, context)),
+            (ReshapeKind::Merge, true) => self.follow_merge_as_left(plan, activity, proposals, context),
+            (ReshapeKind::Merge, false) => Ok(self.follow_merge_as_right(plan, left, proposals, context)),
             (ReshapeKind::Split, false) | (ReshapeKind::Allow, _) => Ok(false),
         }
     }
 
     /// Whether the range may decline its plan now. Once the right range of a merge is ready, only the left one decides.
-    fn may_decline(&self, plan: u64, at: &Around<'_, impl Engine>) -> bool {
+    fn may_decline(&self, plan: u64, context: &Context<'_, impl Engine>) -> bool {
         let is_undecided = |shape: &Shape| match &shape.phase {
             None => true,
             // This node's copy of the system range may lag, and the phase be that of a later plan.
@@ -162,43 +153,53 @@ impl Leader {
             Some(Phase::Sealed(sealed)) => sealed.plan == plan && sealed.seal.is_none(),
             Some(Phase::Divided(_) | Phase::Sharded(()) | Phase::Absorbed(_)) => false,
         };
-        !matches!(self.reshaper.job, Some(Job::Resume)) && at.replica.state().shape().is_some_and(is_undecided)
+        !matches!(self.job, Some(Job::Resume)) && context.replica.state().shape().is_some_and(is_undecided)
     }
 
     /// Takes the plan's number as the generation, and keeps the span. So no later leader carries the plan out. Returns the next job.
-    fn log_declined(&mut self, plan: u64, at: &mut Around<'_, impl Engine>) -> Option<Job> {
-        self.proposals.seal(at.replica);
-        self.log_shape(&Shape { generation: plan, phase: None, ..at.shape() }, at);
-        self.reshaper.is_paused.then_some(Job::Resume)
+    fn log_declined(
+        &mut self,
+        plan: u64,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Option<Job> {
+        proposals.seal(context.replica);
+        self.log_shape(&Shape { generation: plan, phase: None, ..context.shape() }, proposals, context);
+        self.is_paused.then_some(Job::Resume)
     }
 
-    fn may_step(&self, at: &Around<'_, impl Engine>) -> bool {
-        at.replica.leads_in(self.proposals.term())
-            && at.replica.state().applied().position.index >= self.reshaper.logged
-            && !self.reshaper.prefetches.is_running()
+    fn may_step(&self, proposals: &Proposals, context: &Context<'_, impl Engine>) -> bool {
+        context.replica.leads_in(proposals.term())
+            && context.replica.state().applied().position.index >= self.logged
+            && !self.prefetches.is_running()
     }
 
-    /// Takes the next step of its job, at the end of a turn.
-    #[inline(never)]
-    pub(super) fn reshape(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        self.reshaper.has_more = false;
-        if !self.may_step(at) {
+    fn step(
+        &mut self,
+        activity: &Activity<'_>,
+        sweeper: &mut Sweeper,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), NodeError> {
+        self.has_more = false;
+        if !self.may_step(proposals, context) {
             return Ok(());
         }
-        self.reshaper.job = match self.reshaper.job.take() {
-            Some(Job::Split(split)) => Some(self.step_split(split, at)?),
-            Some(Job::Seal(sealing)) => self.step_sealing(sealing, at),
-            Some(Job::Resume) if !at.replica.state().has_unapplied() => return self.resume(at),
+        self.job = match self.job.take() {
+            Some(Job::Split(split)) => Some(self.step_split(split, activity, proposals, context)?),
+            Some(Job::Seal(sealing)) => self.step_sealing(sealing, activity, proposals, context),
+
             Some(Job::Tidy(mover))
-                if mover.is_done() || (planted!(at.replica, InheritNothing) && at.shape().annex().is_some()) =>
+                if mover.is_done()
+                    || (planted!(context.replica, InheritNothing) && context.shape().annex().is_some()) =>
             {
-                self.log_shape(&Shape { phase: None, ..at.shape() }, at);
+                self.log_shape(&Shape { phase: None, ..context.shape() }, proposals, context);
                 None
             }
             Some(Job::Tidy(mut mover)) => {
-                self.move_portion(&mut mover, at)?;
+                self.move_portion(&mut mover, proposals, context)?;
                 // Deadlines may have arrived that are long past.
-                self.sweeper.rewind(0);
+                sweeper.rewind(0);
                 Some(Job::Tidy(mover))
             }
             job @ (Some(Job::Resume | Job::Absorb(_)) | None) => job,
@@ -207,65 +208,111 @@ impl Leader {
     }
 
     /// Logs the next portion of a mover, or reads its records into memory.
-    fn move_portion(&mut self, mover: &mut Mover, at: &mut Around<'_, impl Engine>) -> Result<(), ViewError> {
-        let records_max = at.executor.settings().limits.moved_records_max;
-        match mover.portion(&self.proposals.view(self.reshaper.prefetches.io(), at.replica), records_max) {
+    fn move_portion(
+        &mut self,
+        mover: &mut Mover,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), ViewError> {
+        let records_max = context.executor.settings().limits.moved_records_max;
+        match mover.portion(&proposals.view(self.prefetches.io(), context.replica), records_max) {
             Err(ViewError::NotInMemory) => {
                 let mut twin = mover.clone();
                 let read = move |view: &dyn dstore_kv::View| twin.portion(view, records_max).map(drop);
-                self.reshaper.prefetches.start(at.replica, at.scheduler, read);
+                self.prefetches.start(context.replica, context.scheduler, read);
             }
             ops => {
-                self.reshaper.prefetches.succeeded();
-                self.log_moved(ops?, at);
+                self.prefetches.succeeded();
+                self.log_moved(ops?, proposals, context);
             }
         }
         Ok(())
     }
 
     /// Logs operations that need not be in one entry.
-    fn log_moved(&mut self, ops: Vec<WriteOp>, at: &mut Around<'_, impl Engine>) {
+    fn log_moved(&mut self, ops: Vec<WriteOp>, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         if ops.is_empty() {
-            self.reshaper.has_more = true;
+            self.has_more = true;
             return;
         }
         for op in ops {
-            self.proposals.make_room_for_cleanup(at.replica);
-            self.proposals.put(at.now, op, at.replica);
+            proposals.make_room_for_cleanup(context.replica);
+            proposals.put(context.now, op, context.replica);
         }
-        self.end_step(at);
+        self.end_step(proposals, context);
     }
 
     /// Ends the open entry with a new shape.
-    fn log_shape(&mut self, shape: &Shape, at: &mut Around<'_, impl Engine>) {
-        self.proposals.put(at.now, shape.put(at.replica.id()), at.replica);
-        self.end_step(at);
+    fn log_shape(&mut self, shape: &Shape, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
+        proposals.put(context.now, shape.put(context.replica.id()), context.replica);
+        self.end_step(proposals, context);
     }
 
-    fn end_step(&mut self, at: &mut Around<'_, impl Engine>) {
-        self.proposals.seal(at.replica);
-        self.reshaper.logged = at.replica.state().last();
+    fn end_step(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
+        proposals.seal(context.replica);
+        self.logged = context.replica.state().last();
     }
 
-    /// Whether a pause would end work that takes long. Under constant splits and merges, that would never finish.
+    /// Stops serving.  The leader then drops the work that waits.
+    fn pause(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
+        self.end_step(proposals, context);
+        (self.is_paused, self.has_more) = (true, true);
+    }
+}
+
+impl Leader {
+    /// Takes the next step of its job, at the end of a turn.
+
+    /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
+    pub(crate) fn follow_plan(
+        &mut self,
+        plan: &Plan,
+        left: Option<&Shape>,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<bool, NodeError> {
+        let was_paused = self.reshaper.is_paused;
+        let activity = &Activity { participant: &self.participant, has_long_work: self.has_long_work() };
+        let has_stepped = self.reshaper.follow(plan, left, activity, &mut self.proposals, context)?;
+        self.drop_waiters_at_pause(was_paused, context.scheduler);
+        Ok(has_stepped)
+    }
+
+    /// Goes on with a split or a merge, at the end of a turn.
+    #[inline(never)]
+    pub(super) fn reshape(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+        if matches!(self.reshaper.job, Some(Job::Resume))
+            && self.reshaper.may_step(&self.proposals, context)
+            && !context.replica.state().has_unapplied()
+        {
+            return self.resume(context);
+        }
+        let was_paused = self.reshaper.is_paused;
+        let activity = &Activity { participant: &self.participant, has_long_work: self.has_long_work() };
+        self.reshaper.step(activity, &mut self.sweeper, &mut self.proposals, context)?;
+        self.drop_waiters_at_pause(was_paused, context.scheduler);
+        Ok(())
+    }
+
     fn has_long_work(&self) -> bool {
-        self.long_writes.first().is_some() || self.holds.has_lasting()
+        self.long_writes.first().is_some() || self.concurrency.is_held_by_long_transaction()
     }
 
-    /// Stops serving. The waiting batches return to their gateways; the results of the others follow with their entries.
-    fn pause(&mut self, at: &mut Around<'_, impl Engine>) {
-        self.end_step(at);
-        self.proposals.take_changes();
-        at.scheduler.cancel_writes();
-        (self.blocked, self.long_writes, self.holds) =
-            (BlockedClients::default(), LongWrites::default(), Holds::default());
-        (self.reshaper.is_paused, self.reshaper.has_more) = (true, true);
+    /// If a pause has just begun, the waiting batches return to their gateways. The results of the others follow with their entries.
+    fn drop_waiters_at_pause(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
+        if self.reshaper.is_paused && !was_paused {
+            scheduler.cancel_writes();
+            self.long_writes = LongWrites::default();
+            self.concurrency.drop_waiters();
+        }
     }
 
     /// Starts anew from the applied state. It keeps what must hold for the whole term.
-    fn resume(&mut self, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        at.replica.state_mut().end_division();
-        let before = std::mem::replace(self, Leader::new(at.now.mono, self.proposals.term(), at.replica, at.executor)?);
+    fn resume(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
+        context.replica.state_mut().end_division();
+        let before = std::mem::replace(
+            self,
+            Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,
+        );
         self.participant.keep_fences(before.participant);
         (self.gateways, self.check) = (before.gateways, before.check);
         Ok(())

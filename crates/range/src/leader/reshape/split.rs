@@ -12,13 +12,15 @@ use dstore_wire::plan::Plan;
 use dstore_wire::planted;
 
 use super::mover::Mover;
-use super::{Around, Job, Leader, entries};
+use super::{Activity, Job, Reshaper, entries};
+use crate::context::Context;
 use crate::division::Division;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{Divided, Phase, Shape};
 use crate::format::spans::LIBRARY_RANGE;
 use crate::job::Read;
+use crate::leader::proposals::Proposals;
 use crate::tally::Tally;
 
 /// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and later plans wait too.
@@ -50,18 +52,34 @@ impl Split {
     }
 }
 
-impl Leader {
+/// Begins to count and to copy, from the applied state on.
+fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
+    let (range, token) = (context.replica.id(), context.scheduler.next_token());
+    let data = context.replica.state().engine().freeze(Caching::Pass);
+    let (division, count) = Division::begin((range, token), split.counted.clone(), data);
+    context.replica.state_mut().begin_division(division);
+    context.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(Box::new(tally)))));
+    split.mover = (split.child != LIBRARY_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
+    split.drains_until = None;
+}
+
+impl Reshaper {
     /// Begins the split of a plan, unless the range is busy with the last one. True if it has.
-    pub(super) fn begin_split(&mut self, plan: &Plan, at: &mut Around<'_, impl Engine>) -> bool {
+    pub(super) fn begin_split(
+        &mut self,
+        plan: &Plan,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> bool {
         let (child, all) = (RangeId(plan.right), key::user_span());
-        let counted = match at.replica.state().shape() {
-            _ if self.reshaper.job.is_some() => return false,
+        let counted = match context.replica.state().shape() {
+            _ if self.job.is_some() => return false,
             None if child == LIBRARY_RANGE => all.start.into()..all.end.into(),
             Some(shape) if plan.right == plan.number && shape.span.start < plan.cut && plan.cut < shape.span.end => {
                 let dividing = Shape { phase: Some(Phase::Dividing(plan.right)), ..shape.clone() };
                 if shape.phase.is_none() {
-                    self.proposals.seal(at.replica);
-                    self.log_shape(&dividing, at);
+                    proposals.seal(context.replica);
+                    self.log_shape(&dividing, proposals, context);
                 }
                 plan.cut.clone()..dividing.span.end
             }
@@ -73,67 +91,84 @@ impl Leader {
             counted,
             mover: None,
             drains_until: None,
-            rests_until: at.now.mono,
+            rests_until: context.now.mono,
             yields_until: None,
         };
-        at.replica.state_mut().end_division();
-        self.reshaper.job = Some(Job::Split(Box::new(split)));
+        context.replica.state_mut().end_division();
+        self.job = Some(Job::Split(Box::new(split)));
         true
     }
 
     pub(super) fn step_split(
         &mut self,
         mut split: Box<Split>,
-        at: &mut Around<'_, impl Engine>,
+        activity: &Activity<'_>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
     ) -> Result<Job, NodeError> {
-        let Some(division) = at.replica.state_mut().division() else {
+        let Some(division) = context.replica.state_mut().division() else {
             // A flush ends a division: what it has counted and copied is gone.
-            begin_division(&mut split, at);
-            self.reshaper.has_more = true;
+            begin_division(&mut split, context);
+            self.has_more = true;
             return Ok(Job::Split(split));
         };
         let (changed, tally) = (std::mem::take(division.changed()), division.tally().cloned());
-        if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(at.replica, CopyNothing)) {
-            if !changed.is_empty() && !planted!(at.replica, CopyOnce) {
-                let ops = mover.copy_again(&changed, &self.proposals.view(IoMode::Blocking, at.replica))?;
-                self.log_moved(ops, at);
+        if let Some(mover) = split.mover.as_mut().filter(|_| !planted!(context.replica, CopyNothing)) {
+            if !changed.is_empty() && !planted!(context.replica, CopyOnce) {
+                let ops = mover.copy_again(&changed, &proposals.view(IoMode::Blocking, context.replica))?;
+                self.log_moved(ops, proposals, context);
             }
             if !mover.is_done() {
-                self.move_portion(mover, at)?;
+                self.move_portion(mover, proposals, context)?;
                 return Ok(Job::Split(split));
             }
         }
         match tally {
             // The child's members are those of this entry, so no change of them may be under way.
-            Some(tally) if self.reshaper.is_paused && !at.replica.raft().configuration().is_joint() => {
-                self.log_split(&split, &tally, at)?;
+            Some(tally) if self.is_paused && !context.replica.raft().configuration().is_joint() => {
+                self.log_split(&split, &tally, proposals, context)?;
                 return Ok(Job::Resume);
             }
-            Some(_) if !self.reshaper.is_paused => self.drain_for_split(&mut split, at),
+            Some(_) if !self.is_paused => self.drain_for_split(&mut split, activity, proposals, context),
             Some(_) | None => {}
         }
         Ok(Job::Split(split))
     }
 
     /// Pauses as soon as no prepared transaction has keys of the child.
-    fn drain_for_split(&mut self, split: &mut Split, at: &mut Around<'_, impl Engine>) {
-        let (now, timeout) = (at.now.mono, at.election_timeout());
-        let is_changing = at.replica.raft().configuration().is_joint();
-        let yields = self.has_long_work() && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
+    fn drain_for_split(
+        &mut self,
+        split: &mut Split,
+        activity: &Activity<'_>,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        let (now, timeout) = (context.now.mono, context.election_timeout());
+        let is_changing = context.replica.raft().configuration().is_joint();
+        let yields = activity.has_long_work && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
         if now < split.rests_until || yields || is_changing {
             split.drains_until = None;
-        } else if !self.participant.prepared().any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part)))
-            || planted!(at.replica, SplitPastPrepared)
+        } else if !activity
+            .participant
+            .prepared()
+            .any(|prepared| split.locks().conflict_with(&Locks::of(prepared.part)))
+            || planted!(context.replica, SplitPastPrepared)
         {
-            self.pause(at);
+            self.pause(proposals, context);
         } else if *split.drains_until.get_or_insert(now + timeout / 4) <= now {
             (split.drains_until, split.rests_until) = (None, now + timeout);
         }
     }
 
     /// Logs the entry that splits. Everything that the leader has served is applied, counted and copied.
-    fn log_split(&mut self, split: &Split, tally: &Tally, at: &mut Around<'_, impl Engine>) -> Result<(), NodeError> {
-        let (range, view) = (at.replica.id(), self.proposals.view(IoMode::Blocking, at.replica));
+    fn log_split(
+        &mut self,
+        split: &Split,
+        tally: &Tally,
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Result<(), NodeError> {
+        let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
         let (ops, span, phase) = if split.child == LIBRARY_RANGE {
             (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
         } else {
@@ -141,25 +176,15 @@ impl Leader {
             let expiring = dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring()));
             let (keys, bytes) = (tally.keys().into(), tally.bytes().into());
             let child = Divided { child: split.child.0, end, keys, bytes, expiring };
-            (entries::of_split(range, tally, &view)?, at.shape().span.start..cut, Phase::Divided(child))
+            (entries::of_split(range, tally, &view)?, context.shape().span.start..cut, Phase::Divided(child))
         };
-        let ops = if planted!(at.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
-        let is_lost =
-            |op: &WriteOp| planted!(at.replica, KeepExpiringCounts) && op.key() == Some(&local::expiring_key(range));
+        let ops = if planted!(context.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
+        let is_lost = |op: &WriteOp| {
+            planted!(context.replica, KeepExpiringCounts) && op.key() == Some(&local::expiring_key(range))
+        };
         let ops = Vec::from_iter(ops.into_iter().filter(|op| !is_lost(op)));
-        ops.into_iter().for_each(|op| self.proposals.put(at.now, op, at.replica));
-        self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, at);
+        ops.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
+        self.log_shape(&Shape { span, generation: split.plan, phase: Some(phase) }, proposals, context);
         Ok(())
     }
-}
-
-/// Begins to count and to copy, from the applied state on.
-fn begin_division(split: &mut Split, at: &mut Around<'_, impl Engine>) {
-    let (range, token) = (at.replica.id(), at.scheduler.next_token());
-    let data = at.replica.state().engine().freeze(Caching::Pass);
-    let (division, count) = Division::begin((range, token), split.counted.clone(), data);
-    at.replica.state_mut().begin_division(division);
-    at.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(Box::new(tally)))));
-    split.mover = (split.child != LIBRARY_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
-    split.drains_until = None;
 }

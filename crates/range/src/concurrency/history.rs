@@ -1,31 +1,34 @@
-//! [`History`]: the keys that a leader has changed lately. It tells whether a draft over an older state is still current.
+//! [`History`]: the keys that a leader has changed lately. It tells whether an evaluation over an older state is still current.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
-
-use crate::key_set::{KeySet, name_of};
-use crate::messages::Id;
+use dstore_transaction::messages::Id;
+use dstore_transaction::{KeySet, name_of};
 
 /// Memory for the changes: some thousand keys. A draft that is older runs again, under holds.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The latest changes of a range, in log order.
 #[derive(Debug)]
-pub struct History {
+pub(crate) struct History {
     /// It has all changes behind this stamp.
     begins: Stamp,
     changes: VecDeque<Changed>,
     bytes: usize,
     /// The batch whose Finish makes the current changes.
     batch: Option<Arc<Id>>,
+    /// Whether changes are recorded without a pin too.
+    is_permanent: bool,
+    /// A stamp, and the keys of all later changes that have left `changes`.
+    pin: Option<(Stamp, KeySet)>,
 }
 
 /// The keys that have changed behind some stamp, for many searches.
 #[derive(Debug, Default)]
-pub struct ChangedKeys<'a> {
+pub(crate) struct ChangedKeys<'a> {
     heads: BTreeSet<&'a [u8]>,
     spans: KeySet,
 }
@@ -40,6 +43,10 @@ struct Changed {
 }
 
 impl Changed {
+    fn meets(&self, keys: &KeySet) -> bool {
+        if self.end.is_empty() { keys.has(&self.start) } else { keys.meets_span(&self.start, &self.end) }
+    }
+
     fn bytes(&self) -> usize {
         size_of::<Changed>() + self.start.len() + self.end.len()
     }
@@ -47,17 +54,42 @@ impl Changed {
 
 impl History {
     /// Begins behind the last stamp of the log.
-    pub fn new(begins: Stamp) -> History {
-        History { begins, changes: VecDeque::new(), bytes: 0, batch: None }
+    pub(crate) fn new(begins: Stamp) -> History {
+        History { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
+    }
+
+    /// A history that records changes only while it is pinned. An unsplit range validates nothing but its own long writes.
+    pub(crate) fn on_demand() -> History {
+        History { is_permanent: false, ..History::new(Stamp::from_u64(u64::MAX)) }
+    }
+
+    #[inline]
+    pub(super) fn is_recording(&self) -> bool {
+        self.is_permanent || self.pin.is_some()
+    }
+
+    /// Keeps a summary of all changes behind `last`, the last stamp of the log, however many they become.
+    pub(super) fn pin(&mut self, last: Stamp) {
+        if !self.is_permanent {
+            self.begins = last;
+        }
+        self.pin = Some((last, KeySet::default()));
+    }
+
+    pub(super) fn unpin(&mut self) {
+        self.pin = None;
+        if !self.is_permanent {
+            *self = History::on_demand();
+        }
     }
 
     /// Names the batch that the next operations finish, or ends that.
-    pub fn set_batch(&mut self, batch: Option<Id>) {
+    pub(super) fn set_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
 
     /// Records an operation of the entry with this stamp.
-    pub fn note(&mut self, stamp: Stamp, op: &WriteOp) {
+    pub(super) fn note(&mut self, stamp: Stamp, op: &WriteOp) {
         let (start, end) = match op {
             WriteOp::DeleteRange { start, end } => (start[..].into(), end[..].into()),
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
@@ -75,24 +107,32 @@ impl History {
         {
             self.bytes -= oldest.bytes();
             self.begins = oldest.stamp;
+            if let Some((_, older)) = self.pin.as_mut().filter(|(pinned, _)| oldest.stamp > *pinned) {
+                if oldest.end.is_empty() {
+                    older.add(&oldest.start)
+                } else {
+                    older.add_span(&oldest.start, &oldest.end)
+                }
+            }
         }
     }
 
     /// Whether these keys are certainly as they were in the state with the stamp `since`, but for the changes of the batches `after`.
-    pub fn is_unchanged(&self, keys: &KeySet, since: Stamp, after: &[Id]) -> bool {
-        self.changed_at(keys, since, |batch| after.contains(batch)) <= since
+    pub(super) fn is_unchanged(&self, keys: &KeySet, since: Stamp, after: &[Id]) -> bool {
+        let older_are_unchanged = self.begins <= since
+            || self.pin.as_ref().is_some_and(|(pinned, older)| *pinned <= since && !older.meets(keys));
+        older_are_unchanged && !self.behind(since, |batch| after.contains(batch)).any(|changed| changed.meets(keys))
     }
 
     /// A stamp behind which none of these keys has changed, other than by batches that are known. It looks no further back than `since`.
-    pub fn changed_at(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
-        let is_meant = |Changed { start, end, .. }: &&Changed| {
-            if end.is_empty() { keys.has(start) } else { keys.meets_span(start, end) }
-        };
-        self.behind(since, is_known).find(is_meant).map_or(since.max(self.begins), |changed| changed.stamp)
+    pub(super) fn changed_at(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
+        self.behind(since, is_known)
+            .find(|changed| changed.meets(keys))
+            .map_or(since.max(self.begins), |changed| changed.stamp)
     }
 
     /// The keys that have changed behind `since`, other than by the batches `after`. None if that is too long ago.
-    pub fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
+    pub(super) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         let mut keys = (self.begins <= since).then(ChangedKeys::default)?;
         for Changed { start, end, .. } in self.behind(since, |batch| after.contains(batch)) {
             if end.is_empty() { _ = keys.heads.insert(start) } else { keys.spans.add_span(start, end) }
@@ -109,13 +149,13 @@ impl History {
 
 impl ChangedKeys<'_> {
     /// Whether the key that a record belongs to has changed.
-    pub fn has(&self, data_key: &[u8]) -> bool {
+    pub(crate) fn has(&self, data_key: &[u8]) -> bool {
         (!self.heads.is_empty() && name_of(data_key).is_some_and(|head| self.heads.contains(head)))
             || (!self.spans.is_empty() && self.spans.has(data_key))
     }
 
     /// Whether a key with records in this span has changed.
-    pub fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
+    pub(crate) fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
         let first = self.heads.range(name_of(start).unwrap_or(start)..).next();
         start < end && (first.is_some_and(|head| *head < end) || self.spans.meets_span(start, end))
     }

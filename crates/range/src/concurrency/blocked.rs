@@ -15,7 +15,7 @@
 //! say how long they have waited, so the order stays. A batch that got an element has left its record beside the
 //! effects and gets no second one.
 //!
-//! This part knows who waits for which key. `Leader::wake_blocked` in `execute.rs` evaluates them.
+//! This part knows who waits for which key. `Leader::wake_blocked` in `leader/waking.rs` evaluates them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -24,22 +24,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_kv::{Change, claim_interval, releasing_stream};
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Reply};
+use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::Subject;
-use dstore_wire::{Done, Item, Work};
 
+use crate::blocking::{Awaited, Found, is_of_group};
 use crate::executor::prefetch::Prefetches;
 use crate::job::Token;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
 /// A client's position: its arrival time, and the token of its batch.
-pub(super) type Place = (Time, Token);
+pub(crate) type Place = (Time, Token);
 
 /// The batches that wait with [`Reason::Key`], by key and by deadline. See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct BlockedClients {
+pub(crate) struct BlockedClients {
     clients: BTreeMap<Token, Client>,
     /// Waiting clients by data key.
     keys: BTreeMap<Bytes, BTreeSet<Place>>,
@@ -76,36 +76,28 @@ struct Client {
     /// What it found at its last evaluation, and the number of changes until then.
     found: Option<(u64, Found)>,
     /// If it waits at a coordinator instead of here: its wait, and the kind of key that it needs.
-    remote: Option<(Subject, u32)>,
+    remote: Option<(Subject, Awaited)>,
     /// The range whose guest it is there.
     home: Option<RangeId>,
 }
 
 /// What a client waits for at a coordinator.
-pub(super) struct RemoteWait {
-    pub(super) keys: Vec<Bytes>,
-    /// The kind that such a key must have; 0 if any change will do.
-    pub(super) kind: u32,
+pub(crate) struct RemoteWait {
+    pub(crate) keys: Vec<Bytes>,
+    pub(crate) kind: Awaited,
     /// The range whose guest it is.
-    pub(super) home: Option<RangeId>,
-}
-
-/// Why a client keeps waiting after an evaluation.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found {
-    /// There is nothing, so there is nothing for the clients behind it either.
-    Nothing,
-    /// There is nothing for this client, but perhaps for those behind it.
-    NothingForItself,
+    pub(crate) home: Option<RangeId>,
+    /// See [`claim_interval`].
+    pub(crate) claim_interval: Option<Duration>,
 }
 
 impl BlockedClients {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.clients.is_empty()
     }
 
     /// Whether a key that clients wait for was written.
-    pub(super) fn has_ready_keys(&self) -> bool {
+    pub(crate) fn has_ready_keys(&self) -> bool {
         !self.ready.is_empty()
     }
 
@@ -129,7 +121,7 @@ impl BlockedClients {
     }
 
     /// Marks a key as ready, if clients wait for it.
-    pub(super) fn signal(&mut self, data_key: &Bytes) {
+    pub(crate) fn signal(&mut self, data_key: &Bytes) {
         if self.keys.contains_key(data_key) {
             self.changes += 1;
             if self.is_ready.insert(data_key.clone()) {
@@ -139,7 +131,7 @@ impl BlockedClients {
     }
 
     /// The earliest deadline of a waiting client.
-    pub(super) fn deadline(&self) -> Option<Time> {
+    pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(end, _)| *end).into_iter().chain(self.next_claim()).min()
     }
 
@@ -158,7 +150,7 @@ impl BlockedClients {
     }
 
     /// Marks the keys of such clients as ready, if it is time. Not while others are ready: the last in a long line would starve.
-    pub(super) fn signal_claimers(&mut self, now: Time) {
+    pub(crate) fn signal_claimers(&mut self, now: Time) {
         if self.next_claim().is_none_or(|next| now < next) {
             return;
         }
@@ -169,17 +161,17 @@ impl BlockedClients {
         }
     }
 
-    pub(super) fn prefetches(&mut self) -> &mut Prefetches {
+    pub(crate) fn prefetches(&mut self) -> &mut Prefetches {
         &mut self.prefetches
     }
 
     /// Whether there are clients to evaluate now.
-    pub(super) fn can_wake(&self) -> bool {
+    pub(crate) fn can_wake(&self) -> bool {
         self.has_ready_keys() && !self.prefetches.is_running()
     }
 
     /// Blocks a batch whose first command found no data, until there is some or its timeout ends. Returns it if that has ended already.
-    pub(super) fn block(
+    pub(crate) fn block(
         &mut self,
         now: Time,
         task: Task,
@@ -193,7 +185,7 @@ impl BlockedClients {
         let Some((command, wait)) = command.zip(wait) else { return Some((task, nothing)) };
         mark!(ClientLinesUp);
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
-        let (deadline, is_of_group) = (arrived + wait.timeout, command.spec.id == CommandId::XReadGroup);
+        let (deadline, is_of_group) = (arrived + wait.timeout, is_of_group(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
         // It replaces an earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
@@ -222,9 +214,9 @@ impl BlockedClients {
 
     /// Gives a client that waits at a coordinator its place. It has no batch here, and has just found nothing.
     pub(super) fn block_remote(&mut self, (arrived, token): Place, subject: Subject, wait: RemoteWait) {
-        let RemoteWait { keys, kind, home } = wait;
+        let RemoteWait { keys, kind, home, .. } = wait;
         let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
-        let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == 0, Reply::Null);
+        let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == Awaited::AnyChange, Reply::Null);
         self.insert(
             token,
             Client { arrived, deadline, keys, is_of_group, nothing, found, remote, home, claim_interval: None },
@@ -232,34 +224,34 @@ impl BlockedClients {
     }
 
     /// The wait of such a client, the kind of key that it needs, and its keys.
-    pub(super) fn remote(&self, token: Token) -> Option<(Subject, u32, &[Bytes])> {
+    pub(crate) fn remote(&self, token: Token) -> Option<(Subject, Awaited, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
     }
 
     /// The clients that wait for a key, in their order.
-    pub(super) fn line(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
+    pub(crate) fn line(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
     /// The home of a client, if it is a guest.
-    pub(super) fn home(&self, token: Token) -> Option<RangeId> {
+    pub(crate) fn home(&self, token: Token) -> Option<RangeId> {
         self.clients.get(&token)?.home
     }
 
     /// The home of the clients that wait for a key, if the first and the last are guests of the same one.
-    pub(super) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
+    pub(crate) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
         let mut homes = self.line(data_key).map(|token| self.home(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 
     /// Whether guests of some home wait here.
     #[inline]
-    pub(super) fn has_guests(&self) -> bool {
+    pub(crate) fn has_guests(&self) -> bool {
         self.guests > 0
     }
 
-    /// Ends the wait of such a client.
+    /// Ends the wait of a client that waits at a coordinator.
     pub(super) fn remove_remote(&mut self, token: Token) {
         self.remove(token);
     }
@@ -277,7 +269,7 @@ impl BlockedClients {
     }
 
     /// Ends a client's wait. Returns its batch, and its reply after a timeout.
-    pub(super) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
+    pub(crate) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
         let client = self.remove(token)?;
         Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
     }
@@ -303,12 +295,12 @@ impl BlockedClients {
     }
 
     /// The next client whose deadline has passed.
-    pub(super) fn timed_out(&self, now: Time) -> Option<Token> {
+    pub(crate) fn timed_out(&self, now: Time) -> Option<Token> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, (_, token))| *token)
     }
 
     /// The next client after position `behind` that waits for a key.
-    pub(super) fn next(&self, data_key: &[u8], behind: Option<Place>) -> Option<Place> {
+    pub(crate) fn next(&self, data_key: &[u8], behind: Option<Place>) -> Option<Place> {
         self.keys
             .get(data_key)?
             .range((behind.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
@@ -317,34 +309,34 @@ impl BlockedClients {
     }
 
     /// What a client found, if nothing has changed since.
-    pub(super) fn found(&self, token: Token) -> Option<Found> {
+    pub(crate) fn found(&self, token: Token) -> Option<Found> {
         let (changes, found) = self.clients.get(&token)?.found?;
         (changes == self.changes).then_some(found)
     }
 
     /// Records what a client has found just now.
-    pub(super) fn note_found(&mut self, token: Token, found: Found) {
+    pub(crate) fn note_found(&mut self, token: Token, found: Found) {
         if let Some(client) = self.clients.get_mut(&token) {
             client.found = Some((self.changes, found));
         }
     }
 
     /// Removes and returns the next ready key.
-    pub(super) fn pop_ready(&mut self) -> Option<Bytes> {
+    pub(crate) fn pop_ready(&mut self) -> Option<Bytes> {
         let data_key = self.ready.pop_front()?;
         self.is_ready.remove(&data_key);
         Some(data_key)
     }
 
     /// Puts a key back, to be looked at again.
-    pub(super) fn put_back(&mut self, data_key: Bytes) {
+    pub(crate) fn put_back(&mut self, data_key: Bytes) {
         if self.is_ready.insert(data_key.clone()) {
             self.ready.push_front(data_key);
         }
     }
 
     /// Sets a ready key aside until locks are released.
-    pub(super) fn wait_for_locks(&mut self, data_key: Bytes) {
+    pub(crate) fn wait_for_locks(&mut self, data_key: Bytes) {
         self.behind_locks.push(data_key);
     }
 
@@ -353,21 +345,14 @@ impl BlockedClients {
     }
 }
 
-/// Whether a blocking command has found no data.
-pub fn has_nothing(item: &Item, outcome: &Done) -> bool {
-    let found_none = matches!(outcome, Done::Reply(Reply::Null | Reply::NullArray));
-    found_none && matches!(&item.work, Work::One(command) if command.may_wait())
-}
-
-/// Whether several clients can receive the same data.
-pub fn shares(work: &Work) -> bool {
-    let shared = |id| matches!(id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
-    matches!(work, Work::One(command) if shared(command.spec.id))
-}
-
-/// Whether a client keeps waiting although its key has the wrong type: the key may be replaced. A client that waits for
-/// a consumer group gets an error instead.
-pub fn goes_on_waiting(work: &Work, outcome: &Done) -> bool {
-    let is_of_group = matches!(work, Work::One(command) if command.spec.id == CommandId::XReadGroup);
-    !is_of_group && matches!(outcome, Done::Reply(Reply::Error(text)) if text.starts_with(b"WRONGTYPE"))
+/// What became of a blocked client whose key was written.
+pub(crate) enum Served {
+    /// It no longer waits.
+    Done,
+    /// It keeps waiting.
+    Found(Found),
+    /// Try again when locks are released.
+    Locked,
+    /// Try again when there is a new entry, or when its data is in memory.
+    NotYet,
 }

@@ -1,0 +1,116 @@
+//! The rules for blocked clients: when a command such as BLPOP waits, what it waits for, and whether the clients behind it get a turn.
+//!
+//! A client may wait at a leader, within a batch, or at a coordinator. All three ask this module, which has no state.
+
+use dstore_resp::{CommandId, Group, Reply};
+use dstore_storage::layout::key::KeyBuf;
+use dstore_storage::layout::{Head, Kind};
+use dstore_wire::{Batch, Command, Done, Work};
+
+/// Why a client keeps waiting after an evaluation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    /// There is nothing, so there is nothing for the clients behind it either.
+    Nothing,
+    /// There is nothing for this client, but perhaps for those behind it.
+    NothingForItself,
+    /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_move), the client gets the error.
+    WrongType,
+}
+
+impl Found {
+    /// Judges the result of an evaluation. None if that is the client's reply. Only a client that `has_waited` outlasts a wrong type.
+    #[inline]
+    pub fn of(work: &Work, done: &Done, has_waited: bool) -> Option<Found> {
+        match (done, work) {
+            (Done::Reply(Reply::Null | Reply::NullArray), Work::One(command)) if command.may_wait() => {
+                let shares_data =
+                    matches!(command.spec.id, CommandId::XRead | CommandId::XReadGroup | CommandId::KvWatch);
+                Some(if shares_data { Found::NothingForItself } else { Found::Nothing })
+            }
+            (Done::Reply(Reply::Error(text)), Work::One(command)) if has_waited && command.may_wait() => {
+                (text.starts_with(b"WRONGTYPE") && !is_of_group(command)).then_some(Found::WrongType)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The reply at the timeout of a client that has kept waiting after this result.
+pub fn timeout_reply(done: &Done) -> Reply {
+    if matches!(done, Done::Reply(Reply::Null)) { Reply::Null } else { Reply::NullArray }
+}
+
+/// What a client waits for. A leader must be told this if the client's command is at a coordinator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// Any change of a key, even its deletion.
+    AnyChange,
+    /// A key whose [`Kind`] has this number.
+    Kind(u32),
+    /// A new change in a feed.
+    Feed,
+}
+
+impl Awaited {
+    /// What a blocking command on keys waits for.
+    pub fn by(command: &Command) -> Awaited {
+        match command.spec.group {
+            Group::List => Awaited::Kind(Kind::List as u32),
+            Group::SortedSet => Awaited::Kind(Kind::SortedSet as u32),
+            _ if command.spec.id == CommandId::XRead => Awaited::Kind(Kind::Stream as u32),
+            _ => Awaited::AnyChange,
+        }
+    }
+
+    /// The number in a [`Wait`](dstore_transaction::messages::Wait).
+    pub fn encode(self) -> u32 {
+        match self {
+            Awaited::AnyChange => 0,
+            Awaited::Kind(kind) => kind,
+            Awaited::Feed => u32::MAX,
+        }
+    }
+
+    pub(crate) fn decode(number: u32) -> Awaited {
+        match number {
+            0 => Awaited::AnyChange,
+            u32::MAX => Awaited::Feed,
+            kind => Awaited::Kind(kind),
+        }
+    }
+
+    /// Whether the client gets a turn at a changed key with this head record.
+    pub(crate) fn is_met_by(self, record: Option<&[u8]>) -> bool {
+        self == Awaited::AnyChange || kind_of(record).is_some_and(|kind| self == Awaited::Kind(kind as u32))
+    }
+
+    /// Whether the client may change the key. XREAD takes nothing away.
+    pub(crate) fn writes(self) -> bool {
+        self != Awaited::Kind(Kind::Stream as u32)
+    }
+}
+
+/// Whether a key with this head record may have data for some blocked client.
+pub fn may_serve(record: Option<&[u8]>) -> bool {
+    matches!(kind_of(record), Some(Kind::List | Kind::SortedSet | Kind::Stream))
+}
+
+fn kind_of(record: Option<&[u8]>) -> Option<Kind> {
+    Some(Head::decode(record?).ok()?.kind)
+}
+
+/// Whether a command waits for a consumer group. It gets an error as soon as the stream is gone or replaced.
+pub(crate) fn is_of_group(command: &Command) -> bool {
+    command.spec.id == CommandId::XReadGroup
+}
+
+/// Whether a blocking command pushes its element to another key, as BLMOVE does.
+pub fn is_move(command: &Command) -> bool {
+    matches!(command.spec.id, CommandId::BLMove | CommandId::BRPopLPush)
+}
+
+/// The data key that a blocked move fills.
+pub fn destination(batch: &Batch) -> Option<KeyBuf> {
+    batch.commands().find(|command| is_move(command))?.data_keys().last()
+}

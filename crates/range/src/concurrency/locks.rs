@@ -1,0 +1,191 @@
+//! [`LockTable`]: the keys of a range that only their owners may change.
+
+use std::collections::BTreeMap;
+
+use dstore_kv::Change;
+use dstore_transaction::messages::Id;
+use dstore_transaction::{LockBag, Locks};
+
+use crate::job::Token;
+
+/// The optimistic work that has a hold, or waits for one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Holder {
+    /// A long write of this leader, by the token of its batch.
+    LongWrite(Token),
+    /// A transaction at some node's coordinator.
+    Transaction(Id),
+}
+
+impl From<Id> for Holder {
+    fn from(id: Id) -> Holder {
+        Holder::Transaction(id)
+    }
+}
+
+/// Who has locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum LockOwner {
+    /// A hold.
+    Hold(Holder),
+    /// A prepared transaction. Only these locks are in the log too.
+    Prepared(Id),
+    /// A woken client whose transaction may need several attempts. Plain commands and blocked clients wait for it. Holds do not, so it
+    /// can wait for holds in any range without a deadlock.
+    Turn(Holder),
+}
+
+/// The locks in the memory of a range's leader, in log order.
+#[derive(Debug, Default)]
+pub(super) struct LockTable {
+    owners: BTreeMap<LockOwner, Locks>,
+    /// Those of all owners but turns.
+    all: LockBag,
+    turns: LockBag,
+    /// The prepared parts whose outcome is overdue, in order.
+    in_doubt: Vec<Id>,
+    has_released: bool,
+}
+
+impl LockTable {
+    /// Whether a long write has locks.
+    pub(super) fn has_long_write(&self) -> bool {
+        matches!(self.owners.keys().next(), Some(LockOwner::Hold(Holder::LongWrite(_))))
+    }
+
+    /// An owner's locks.
+    pub(super) fn of(&self, owner: LockOwner) -> Option<&Locks> {
+        self.owners.get(&owner)
+    }
+
+    pub(super) fn owners(&self) -> impl Iterator<Item = (&LockOwner, &Locks)> {
+        self.owners.iter()
+    }
+
+    /// Adds to an owner's locks, without looking for conflicts.
+    pub(super) fn lock(&mut self, owner: LockOwner, mut locks: Locks) {
+        if let Some(before) = self.owners.remove(&owner) {
+            self.bag(owner).remove(&before);
+            locks.join(&before);
+        }
+        if locks != Locks::default() {
+            self.bag(owner).add(&locks);
+            self.owners.insert(owner, locks);
+        }
+    }
+
+    /// Releases all locks of an owner.
+    pub(super) fn release(&mut self, owner: LockOwner) {
+        if let Some(locks) = self.owners.remove(&owner) {
+            self.bag(owner).remove(&locks);
+            self.has_released = true;
+        }
+    }
+
+    fn bag(&mut self, owner: LockOwner) -> &mut LockBag {
+        if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
+    }
+
+    /// Whether a woken client has its turn at a key.
+    pub(super) fn has_turn(&self, data_key: &[u8]) -> bool {
+        self.turns.has(data_key)
+    }
+
+    /// Whether these locks would take a woken client's turn.
+    pub(super) fn takes_turn(&self, locks: &Locks) -> bool {
+        self.turns.conflicts_with(locks)
+    }
+
+    /// Whether these locks cannot be granted now.
+    pub(super) fn conflicts_with(&self, locks: &Locks) -> bool {
+        self.all.conflicts_with(locks)
+            && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.is_in_the_way(*owner, locks)))
+    }
+
+    /// A change of the library passes the parts in doubt: they were evaluated before it, and have their keys until they end.
+    fn is_in_the_way(&self, owner: LockOwner, locks: &Locks) -> bool {
+        self.of(owner).is_some_and(|held| match owner {
+            LockOwner::Turn(_) => false,
+            LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
+                held.writes.covers(&locks.writes)
+            }
+            _ => held.conflict_with(locks),
+        })
+    }
+
+    /// Sets the prepared parts whose outcome is overdue, in order.
+    pub(super) fn set_in_doubt(&mut self, in_doubt: Vec<Id>) {
+        self.has_released |= self.in_doubt != in_doubt;
+        self.in_doubt = in_doubt;
+    }
+
+    /// One of them that these locks would wait for.
+    pub(super) fn in_doubt_before(&self, locks: &Locks) -> Option<Id> {
+        self.in_doubt.iter().copied().find(|id| self.is_in_the_way(LockOwner::Prepared(*id), locks))
+    }
+
+    /// Whether one key of these locks is the reason.
+    pub(super) fn conflicts_on(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.all.forbids(data_key, locks) || self.turns.forbids(data_key, locks)
+    }
+
+    /// Whether the key that a record belongs to is locked.
+    pub(super) fn has(&self, data_key: &[u8]) -> bool {
+        self.all.has(data_key) || self.has_turn(data_key)
+    }
+
+    /// Whether one of these changes is to a locked key.
+    #[inline]
+    pub(super) fn forbids(&self, changes: &[Change]) -> bool {
+        !self.owners.is_empty()
+            && changes.iter().any(|change| match change {
+                Change::Key { key, .. } | Change::Sub { key, .. } => self.has(key),
+                Change::Emptied { .. } => self
+                    .owners
+                    .values()
+                    .any(|held| held.reads.is_changed_by(change) || held.writes.is_changed_by(change)),
+            })
+    }
+
+    /// Whether the work that waits for locks must be tried again.
+    pub(super) fn has_released(&self) -> bool {
+        self.has_released
+    }
+
+    /// The same, for the caller that does so.
+    pub(super) fn take_released(&mut self) -> bool {
+        std::mem::take(&mut self.has_released)
+    }
+
+    /// Has the waiting work tried again, since a waiter before it has left.
+    pub(super) fn wake(&mut self) {
+        self.has_released = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::WriteOp;
+    use dstore_storage::layout::key;
+    use dstore_transaction::KeySet;
+
+    use super::*;
+
+    #[test]
+    fn each_owner_keeps_others_from_its_keys_until_it_releases_them() {
+        let mut locks = LockTable::default();
+        let owner = |number| LockOwner::Hold(Holder::LongWrite(Token(number)));
+        for db in [1, 2] {
+            let mut keys = KeySet::default();
+            keys.add_op(&WriteOp::Delete { key: key::encode(db, b"k") });
+            locks.lock(owner(db.into()), Locks::shared(keys));
+        }
+        let forbidden = |locks: &LockTable| [1, 2, 3].map(|db| locks.forbids(&[Change::Emptied { db: Some(db) }]));
+        assert_eq!(forbidden(&locks), [true, true, false]);
+        locks.release(owner(3));
+        assert!(!locks.has_released(), "it held nothing");
+        locks.release(owner(2));
+        assert!(locks.take_released() && !locks.has_released());
+        assert_eq!(forbidden(&locks), [true, false, false]);
+    }
+}

@@ -1,0 +1,421 @@
+//! [`ConcurrencyManager`]: decides which work may use a key of the range, and in which order. See `docs/internals/concurrency.md`.
+//!
+//! It owns the lock table, the queue of holds, the history of changes, and the blocked clients. It logs nothing and reads no data.
+//!
+//! Invariants:
+//!
+//! 1. Only the owner of a lock changes the locked key. Commands, sweeps and eviction ask before they write.
+//! 2. Every logged change of a key passes [`ConcurrencyManager::note_effects`]. So validation misses none.
+//! 3. Holds are granted in the order of arrival. A holder gives up its hold in this range before it waits for another one here.
+//! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared parts.
+
+mod blocked;
+mod history;
+mod holds;
+mod locks;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use bytes::Bytes;
+use dstore_kv::{Change, Changes};
+use dstore_raft::Time;
+use dstore_storage::WriteOp;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::{Id, Subject};
+use dstore_transaction::{KeySet, Locks};
+
+use self::blocked::Place;
+pub(crate) use self::blocked::{BlockedClients, RemoteWait, Served};
+pub(crate) use self::history::{ChangedKeys, History};
+use self::holds::{HoldState, Holds};
+use self::locks::LockTable;
+pub(crate) use self::locks::{Holder, LockOwner};
+use crate::job::Token;
+use crate::pool::absent_keys::AbsentKeys;
+
+/// See the [module](self).
+pub(crate) struct ConcurrencyManager {
+    locks: LockTable,
+    holds: Holds,
+    history: History,
+    /// The history of absent keys, for WATCH. A key that is present has its own version.
+    absent: AbsentKeys,
+    blocked: BlockedClients,
+}
+
+/// The result of [`ConcurrencyManager::validate`].
+pub(crate) struct Validation {
+    /// No key that the work has read has changed since.
+    pub(crate) is_unchanged: bool,
+    /// The work still had its hold, so it goes before the work in the queue.
+    pub(crate) was_held: bool,
+}
+
+/// An owner of locks that will not release them soon.
+#[derive(Clone, Copy)]
+pub(crate) enum Obstacle {
+    /// A prepared transaction whose outcome is overdue.
+    InDoubt(Id),
+    /// A long write or a long transaction.
+    LongWork(LockOwner),
+}
+
+/// How far a hold is.
+pub(crate) enum HoldStatus {
+    /// The hold has ended, or was never asked for.
+    Ended,
+    /// The hold waits for locks or for data.
+    Waiting(Option<Obstacle>),
+    /// The held keys have not changed behind this stamp.
+    Granted(Stamp),
+}
+
+/// Plain commands, which take no locks; and the changes of all work.
+impl ConcurrencyManager {
+    pub(crate) fn new(history: History, absent: AbsentKeys) -> ConcurrencyManager {
+        let (locks, holds, blocked) = Default::default();
+        ConcurrencyManager { locks, holds, history, absent, blocked }
+    }
+
+    /// The range pauses for a split or a merge: nothing waits here any more.
+    pub(crate) fn drop_waiters(&mut self) {
+        self.holds = Holds::default();
+        self.blocked = BlockedClients::default();
+        self.history.unpin();
+    }
+
+    /// Whether a command with these changes must wait for locks.
+    #[inline]
+    pub(crate) fn forbids(&self, changes: &[Change]) -> bool {
+        self.locks.forbids(changes)
+    }
+
+    /// Whether the key that a record belongs to is locked.
+    pub(crate) fn is_locked(&self, data_key: &[u8]) -> bool {
+        self.locks.has(data_key)
+    }
+
+    pub(crate) fn locks_of(&self, owner: LockOwner) -> Option<&Locks> {
+        self.locks.of(owner)
+    }
+
+    /// Whether the work that waits for locks must be tried again.
+    #[inline]
+    pub(crate) fn has_released(&self) -> bool {
+        self.locks.has_released()
+    }
+
+    /// Whether locks were released since the last call. The caller resumes the waiting commands, then blocked clients, then holds.
+    #[inline]
+    pub(crate) fn take_released(&mut self) -> bool {
+        let has_released = self.locks.take_released();
+        if has_released {
+            self.blocked.locks_released();
+        }
+        has_released
+    }
+
+    /// Records written keys that clients wait for, and created and deleted keys. `stamp` is the time of the changes.
+    #[inline]
+    pub(crate) fn note_changes(&mut self, changes: &Changes, stamp: Stamp, applied: Stamp) {
+        self.absent.begin(stamp, applied);
+        for change in changes {
+            if let Change::Key { key, record, was } = change
+                && record.is_some() != was.as_ref().is_some_and(|was| !was.expired_at(stamp.ms()))
+            {
+                self.absent.note(key, record.as_deref());
+            } else if let Change::Key { key, record: None, was: None } = change {
+                self.absent.note_passing(key);
+            }
+            // A deleted key matters too: clients may wait for a consumer group of that stream.
+            if !self.blocked.is_empty() {
+                self.blocked.note(change);
+            }
+        }
+    }
+
+    /// [`ConcurrencyManager::note_changes`] for an evaluation at an earlier `stamp`. For WATCH, its changes come behind `last`, the end of the log.
+    pub(crate) fn note_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
+        self.absent.begin(Stamp::from_u64(last.as_u64() + 1), applied);
+        self.note_changes(changes, stamp, applied);
+    }
+
+    /// Records operations that are logged at this stamp.
+    #[inline]
+    pub(crate) fn note_effects(&mut self, stamp: Stamp, effects: &[WriteOp]) {
+        if self.history.is_recording() {
+            for op in effects {
+                self.history.note(stamp, op);
+            }
+        }
+    }
+
+    /// Names the batch across ranges that the next effects finish, or ends that.
+    pub(crate) fn set_finishing(&mut self, batch: Option<Id>) {
+        self.history.set_batch(batch);
+    }
+
+    /// Evaluations that have read these keys before `stamp` are no longer current.
+    pub(crate) fn outdate(&mut self, stamp: Stamp, Range { start, end }: Range<Bytes>) {
+        self.note_effects(stamp, &[WriteOp::DeleteRange { start, end }]);
+    }
+
+    #[inline]
+    pub(crate) fn absent(&self) -> &AbsentKeys {
+        &self.absent
+    }
+}
+
+/// The validation of optimistic work.
+impl ConcurrencyManager {
+    /// Ends a hold, and checks the keys that its work has read in the state `since`. The work has also seen the batches `after`.
+    pub(crate) fn validate(&mut self, holder: Holder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
+        let was_held = matches!(self.holds.get(holder), Some(HoldState::Granted(_)));
+        let is_unchanged = self.held_since(holder, since).is_some_and(|held| held.reads.covers(reads))
+            || self.history.is_unchanged(reads, since, after);
+        self.end_hold(holder);
+        Validation { is_unchanged, was_held }
+    }
+
+    /// The locks of a hold, if their keys have not changed behind `since`.
+    pub(crate) fn held_since(&self, holder: Holder, since: Stamp) -> Option<&Locks> {
+        let HoldState::Granted(changed_at) = self.holds.get(holder)? else { return None };
+        self.locks.of(LockOwner::Hold(holder)).filter(|_| *changed_at <= since)
+    }
+
+    /// Whether validated work may take these locks, or commit, without a wait.
+    pub(crate) fn may_lock(&self, locks: &Locks, was_held: bool) -> bool {
+        (was_held || !(self.holds.are_awaited(locks) || self.locks.takes_turn(locks)))
+            && !self.locks.conflicts_with(locks)
+    }
+
+    /// Whether this key of some locks is one that others have or wait for.
+    pub(crate) fn is_contended(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.locks.conflicts_on(data_key, locks) || self.holds.await_key(data_key, locks)
+    }
+
+    /// The keys that have changed behind `since`, other than by the batches `after`. None if that is too long ago.
+    pub(crate) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
+        self.history.changed_keys(since, after)
+    }
+
+    /// A long write will read the state with the log's `last` stamp. The history reaches back to that until the attempt ends.
+    pub(crate) fn pin_history(&mut self, last: Stamp) {
+        self.history.pin(last);
+    }
+
+    pub(crate) fn lock_prepared(&mut self, id: Id, locks: Locks) {
+        self.locks.lock(LockOwner::Prepared(id), locks);
+    }
+
+    pub(crate) fn release_prepared(&mut self, id: Id) {
+        self.locks.release(LockOwner::Prepared(id));
+    }
+}
+
+/// Holds, and their queue.
+impl ConcurrencyManager {
+    /// Whether a transaction can ask for a hold, a wait or a turn under this id.
+    pub(crate) fn accepts(&self, id: Id) -> bool {
+        self.holds.accepts(id)
+    }
+
+    /// The reason why these locks would not be granted soon.
+    pub(crate) fn obstacle(&self, locks: &Locks) -> Option<Obstacle> {
+        if !self.locks.conflicts_with(locks) {
+            return None;
+        }
+        let long_work = || self.holds.long_owner(locks, &self.locks).map(Obstacle::LongWork);
+        self.locks.in_doubt_before(locks).map(Obstacle::InDoubt).or_else(long_work)
+    }
+
+    /// Asks for the hold of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
+    pub(crate) fn request(
+        &mut self,
+        now: Time,
+        subject: Subject,
+        locks: Locks,
+        is_for_batch: bool,
+        writes_wait: impl FnOnce() -> bool,
+    ) -> Option<Locks> {
+        self.holds.begin(now, subject, is_for_batch);
+        // The plain writes that have waited for the last batch go before the next one. They would starve otherwise.
+        let yields = is_for_batch && self.locks.has_released() && writes_wait();
+        self.enqueue_unless_free(subject.id.into(), locks, yields)
+    }
+
+    /// Asks for the hold of a long write, which is granted now or when its turn comes.
+    pub(crate) fn request_for_long_write(&mut self, token: Token, locks: Locks) {
+        self.end_hold(Holder::LongWrite(token));
+        if let Some(locks) = self.enqueue_unless_free(Holder::LongWrite(token), locks, false) {
+            self.grant_to_long_write(token, locks);
+        }
+    }
+
+    fn enqueue_unless_free(&mut self, holder: Holder, locks: Locks, yields: bool) -> Option<Locks> {
+        if yields || self.locks.conflicts_with(&locks) || self.holds.are_awaited(&locks) {
+            self.holds.set(holder, HoldState::Queued(locks));
+            return None;
+        }
+        Some(locks)
+    }
+
+    /// Asks for a hold that never waits. Returns the locks that the caller must grant; and the keys that others have, unless all are free.
+    pub(crate) fn reserve(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
+        self.holds.begin(now, subject, true);
+        if self.may_lock(&wanted, false) {
+            return (wanted, None);
+        }
+        let (mut free, mut taken) = (Locks::default(), Vec::new());
+        for key in wanted.reads.keys() {
+            if self.is_contended(key, &wanted) {
+                taken.push(key.clone());
+                continue;
+            }
+            free.reads.add_record(key);
+            if wanted.writes.has(key) {
+                free.writes.add_record(key);
+            }
+        }
+        (free, Some(taken))
+    }
+
+    /// Gives a transaction its locks. Returns the stamp that its next draft must have applied: `fixed`, or that of the keys' last change.
+    pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
+        let changed_at = fixed.unwrap_or_else(|| self.history.changed_at(&locks.reads, applied, |_| false));
+        // The coordinator's node knows the outcomes of its own batches.
+        let needs = match fixed.is_none() && changed_at > applied && self.holds.is_for_batch(id) {
+            true => self.history.changed_at(&locks.reads, applied, |batch| batch.node == id.node),
+            false => changed_at,
+        };
+        self.locks.lock(LockOwner::Hold(id.into()), locks);
+        self.holds.set(id.into(), HoldState::Granted(changed_at));
+        self.holds.set_needs(id, needs);
+        needs
+    }
+
+    /// Gives a long write locks that are free. It needs no stamp, because each attempt first waits for all that is logged.
+    pub(crate) fn grant_to_long_write(&mut self, token: Token, locks: Locks) {
+        self.locks.lock(LockOwner::Hold(Holder::LongWrite(token)), locks);
+        self.holds.set(Holder::LongWrite(token), HoldState::Granted(Stamp::ZERO));
+    }
+
+    /// Takes the holds out of the queue whose turn it is. Returns those of transactions, which the caller must grant.
+    pub(crate) fn dequeue(&mut self) -> Vec<(Subject, Locks)> {
+        let mut ready = Vec::new();
+        for (holder, locks) in self.holds.dequeue(&self.locks) {
+            match holder {
+                Holder::LongWrite(token) => self.grant_to_long_write(token, locks),
+                Holder::Transaction(id) => ready.push((self.holds.subject(id), locks)),
+            }
+        }
+        ready
+    }
+
+    pub(crate) fn status(&self, holder: Holder) -> HoldStatus {
+        match self.holds.get(holder) {
+            None => HoldStatus::Ended,
+            Some(HoldState::Granted(changed_at)) => HoldStatus::Granted(*changed_at),
+            Some(HoldState::Queued(locks)) => HoldStatus::Waiting(self.obstacle(locks)),
+            Some(HoldState::New | HoldState::Blocked(_) | HoldState::Turn) => HoldStatus::Waiting(None),
+        }
+    }
+
+    /// Keeps the hold of a transaction alive. If it waits for long work, others may pass it from now on.
+    pub(crate) fn renew(&mut self, now: Time, id: Id) -> HoldStatus {
+        self.holds.renew(now, id);
+        self.holds.maybe_park(id, &mut self.locks);
+        self.status(id.into())
+    }
+
+    /// Ends a hold, a wait or a turn, if there is one. For a long write it also ends the pin of the history.
+    pub(crate) fn end_hold(&mut self, holder: impl Into<Holder>) {
+        let holder = holder.into();
+        if let Some(HoldState::Blocked(token)) = self.holds.end(holder, &mut self.locks) {
+            self.blocked.remove_remote(token);
+        }
+        if let Holder::LongWrite(_) = holder {
+            self.history.unpin();
+        }
+    }
+
+    /// Ends the holds that were not renewed within `timeout`, and takes in which prepared parts are in doubt, in order.
+    pub(crate) fn handle_timeout(&mut self, now: Time, timeout: Duration, in_doubt: Vec<Id>) {
+        for id in self.holds.expired(now, timeout) {
+            self.end_hold(id);
+        }
+        self.locks.set_in_doubt(in_doubt);
+    }
+
+    /// The number of portions that were staged under a hold; 0 once it has ended.
+    pub(crate) fn portions(&self, id: Id) -> u64 {
+        self.holds.portions(id)
+    }
+
+    /// Counts one more portion, and renews the hold.
+    pub(crate) fn count_portion(&mut self, now: Time, id: Id) {
+        self.holds.count_portion(now, id);
+    }
+
+    /// Whether a holder may wait for an entry behind this stamp.
+    pub(crate) fn awaits_entry_behind(&self, stamp: Stamp) -> bool {
+        self.holds.need_more_than(stamp)
+    }
+
+    pub(crate) fn is_held_by_long_write(&self) -> bool {
+        self.locks.has_long_write()
+    }
+
+    pub(crate) fn is_held_by_long_transaction(&self) -> bool {
+        self.holds.has_lasting()
+    }
+}
+
+/// Clients that wait for data.
+impl ConcurrencyManager {
+    #[inline]
+    pub(crate) fn blocked(&self) -> &BlockedClients {
+        &self.blocked
+    }
+
+    /// For the clients whose batches wait at this leader. Those at coordinators have holds, so only the methods below add and remove them.
+    #[inline]
+    pub(crate) fn blocked_mut(&mut self) -> &mut BlockedClients {
+        &mut self.blocked
+    }
+
+    /// Gives a client that waits at a coordinator its place. That is renewed and ended like a hold.
+    pub(crate) fn block_remote(&mut self, now: Time, place @ (_, token): Place, subject: Subject, wait: RemoteWait) {
+        let claim_interval = wait.claim_interval;
+        self.blocked.block_remote(place, subject, wait);
+        self.blocked.set_claim_interval(now, token, claim_interval);
+        self.holds.begin(now, subject, false);
+        self.holds.set(subject.id.into(), HoldState::Blocked(token));
+    }
+
+    /// Ends the wait of such a client if these locks are free. The caller must then grant them.
+    pub(crate) fn try_wake_remote(&mut self, token: Token, locks: &Locks) -> bool {
+        let are_free = !self.locks.conflicts_with(locks) && !self.locks.takes_turn(locks);
+        if are_free {
+            self.blocked.remove_remote(token);
+        }
+        are_free
+    }
+
+    /// Keeps a woken client's turn at some keys: see [`LockOwner::Turn`].
+    pub(crate) fn keep_turn(&mut self, now: Time, subject: Subject, keys: KeySet) {
+        if self.holds.accepts(subject.id) {
+            self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));
+            self.holds.begin(now, subject, false);
+            self.holds.set(subject.id.into(), HoldState::Turn);
+        }
+    }
+
+    /// Whether filling a key wakes a client. Not while another client has its turn there.
+    pub(crate) fn would_wake(&self, data_key: &[u8]) -> bool {
+        !self.locks.has_turn(data_key) && self.blocked.next(data_key, None).is_some()
+    }
+}

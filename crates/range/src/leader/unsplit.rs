@@ -1,0 +1,84 @@
+//! What differs for the leader of an *unsplit* range: the system range, and the only range of a cluster that was never split.
+//!
+//! Such a range keeps the records of older releases, and its writes pay nothing for transactions. It stores no span and no size, has the
+//! library itself, and keeps its feeds under keys of the whole node.
+
+use std::sync::Arc;
+
+use dstore_kv::ViewError;
+use dstore_storage::layout::Stamp;
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::planted;
+
+use super::Leader;
+use super::eviction::Eviction;
+use super::proposals::Proposals;
+use crate::concurrency::History;
+use crate::context::Context;
+use crate::eval::view::IoMode;
+use crate::executor::Executor;
+use crate::format::shape::Shape;
+use crate::format::spans::{LIBRARY_RANGE, UNSHARDED};
+use crate::pool::data_size::DataSize;
+use crate::replica::Replica;
+
+/// Has a new leader's proposals follow the range's span, if it has one. Returns the history that the range needs.
+pub(super) fn follow_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> History {
+    let Some(ownership) = replica.state().ownership() else { return History::on_demand() };
+    let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_stamp());
+    if planted!(replica, ServeOldSpan)
+        && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != LIBRARY_RANGE)
+    {
+        let span = ownership.span().start.clone()..child.span.end;
+        ownership.set_shape(Shape { span, ..ownership.shape().clone() });
+    }
+    proposals.follow(ownership, last);
+    History::new(if planted!(replica, HistoryFromZero) { Stamp::ZERO } else { last })
+}
+
+/// The id under which the range stores its feeds.
+pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
+    if replica.state().span().is_some() { replica.id() } else { UNSHARDED }
+}
+
+/// Finds the full databases of an unsplit range, whose size only its leader knows. Other ranges hear the cluster's size from their node.
+#[inline]
+pub(crate) fn set_full(leader: Option<&Leader>, replica: &Replica<impl Engine>, executor: &mut Executor) {
+    if replica.state().span().is_none() {
+        executor
+            .set_full_by(|_| leader.map(|leader| own_size(&leader.eviction, &leader.proposals)).unwrap_or_default());
+    }
+}
+
+fn own_size(eviction: &Eviction, proposals: &Proposals) -> DataSize {
+    DataSize { bytes: proposals.sizes().bytes().unwrap_or_default(), exhausted: eviction.exhausted().collect() }
+}
+
+/// The size of the cluster's databases, with all that this leader has logged. Data of unknown size counts as empty.
+pub(super) fn data_size(
+    eviction: &Eviction,
+    proposals: &Proposals,
+    replica: &Replica<impl Engine>,
+    executor: &Executor,
+) -> DataSize {
+    if proposals.ownership().is_none() {
+        return own_size(eviction, proposals);
+    }
+    let logged = proposals.sizes().bytes().unwrap_or_default();
+    let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
+    // The node adds up the applied sizes after the turn, so its sum may lack a part of this range's.
+    for (db, sum) in size.bytes.iter_mut().enumerate() {
+        *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
+    }
+    size
+}
+
+/// Whether the settings in use have the quotas that the log asks for. Older ones may evict keys that must now stay.
+pub(super) fn has_logged_quotas(proposals: &Proposals, context: &Context<'_, impl Engine>) -> Result<bool, ViewError> {
+    match proposals.ownership() {
+        Some(ownership) => Ok(context.executor.has_library(ownership.library_version())),
+        None => {
+            context.executor.settings().state.shared.has_quotas_of(&proposals.view(IoMode::Blocking, context.replica))
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! Checks whether a transaction's part is current: its keys, its date, its span and its watched keys. Validate, Prepare and Wait begin with this.
+
+use std::ops::RangeInclusive;
+
+use dstore_kv::ViewError;
+use dstore_storage::Engine;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::{Basis, Id, Part, Verdict, Versions, WatchedKey, Why};
+use dstore_transaction::{KeySet, Locks};
+use dstore_wire::{Now, planted};
+
+use super::proposals::Proposals;
+use super::steps::{CONFLICT, Response, refusal};
+use super::{feeds, watch};
+use crate::concurrency::{ConcurrencyManager, Validation};
+use crate::eval::unmetered;
+use crate::eval::view::IoMode;
+use crate::replica::Replica;
+use crate::replica::validator::STAMP_MAX;
+
+/// How far the date of a draft may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one
+/// makes all keys of the range expire early.
+const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
+
+/// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
+pub(super) fn check_reads(
+    now: Now,
+    id: Id,
+    part: &Part,
+    reads: &KeySet,
+    proposals: &mut Proposals,
+    concurrency: &mut ConcurrencyManager,
+    replica: &Replica<impl Engine>,
+) -> Option<bool> {
+    let (hold, since, basis) = (Id { number: part.hold, ..id }, Stamp::from_u64(part.since), &part.basis);
+    let Validation { is_unchanged, was_held } = concurrency.validate(hold.into(), reads, since, &part.after);
+    let ownership = proposals.shard();
+    let is_unchanged = is_unchanged
+        || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
+        || (planted!(replica, TrustEndedHold) && part.hold != 0);
+    // A draft under holds has its date from the leaders.
+    let is_timeless =
+        part.changes.is_empty() && part.parties.is_empty() && basis.expires_at_ms.is_none() && !basis.needs_time;
+    let is_on_time = is_timeless
+        || part.hold != 0
+        || DATE_ERROR_MS.contains(&basis.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
+    let is_current = is_unchanged
+        && is_on_time
+        && basis.end() < STAMP_MAX
+        && u32::try_from(basis.versions).is_ok()
+        && basis.library_version == ownership.library_version()
+        && KeySet::from(ownership.span().clone()).covers(reads)
+        && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
+    if is_current && basis.needs_time && !part.watched.is_empty() {
+        // A watched key that has expired for the draft must count as changed, though this clock is behind.
+        proposals.pass(now, Stamp::from_u64(basis.stamp), replica);
+    }
+    is_current.then_some(was_held)
+}
+
+/// The No after a conflict. For a batch it names the keys that are locked or have changed.
+pub(super) fn conflict(
+    part: &Part,
+    locks: &Locks,
+    proposals: &Proposals,
+    concurrency: &ConcurrencyManager,
+) -> Response {
+    if !part.basis.is_batch && !part.basis.is_pipeline {
+        return CONFLICT;
+    }
+    let ownership = proposals.shard();
+    let changed = concurrency.changed_keys(Stamp::from_u64(part.since), &part.after).unwrap_or_default();
+    let is_locked = |key: &[u8]| match part.parties.is_empty() {
+        true => ownership.locked().has(key),
+        false => concurrency.is_contended(key, locks),
+    };
+    refusal(None, locks.reads.keys().filter(|key| changed.has(key) || is_locked(key)).cloned())
+}
+
+/// Whether this range may have shown a key as expired that a draft has read as present.
+pub(super) fn has_expired(now: Now, basis: &Basis, proposals: &mut Proposals, replica: &Replica<impl Engine>) -> bool {
+    basis.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.stamp(now, replica).ms())
+}
+
+/// Looks up the watched keys of a part. Returns the versions that it asks for, or the refusal.
+pub(super) fn check_watched(
+    now: Now,
+    part: &Part,
+    proposals: &mut Proposals,
+    concurrency: &ConcurrencyManager,
+    replica: &Replica<impl Engine>,
+) -> Result<Result<Versions, Response>, ViewError> {
+    let mut keys = Vec::new();
+    for watched @ WatchedKey { db, name, version } in &part.watched {
+        let current =
+            match watch::with_versions(now, (IoMode::Blocking, &unmetered()), proposals, concurrency, replica, |all| {
+                match version {
+                    Some(version) => all.since(*db as u8, name, *version),
+                    // The answer does not wait for the open entry. The key is unchanged since the draft.
+                    None => crate::eval::Versions { seen: Stamp::from_u64(part.since), ..all }.of(*db as u8, name),
+                }
+            }) {
+                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Err(CONFLICT)),
+                current => Some(current?),
+            };
+        if version.is_none() {
+            keys.push(WatchedKey { version: current, ..watched.clone() });
+        } else if *version != current {
+            return Ok(Err(Response::AfterCommit(Why::WatchedKeyChanged(()).into())));
+        }
+    }
+    Ok(Ok(Versions { keys, ..Versions::default() }))
+}
+
+pub(super) fn validate(
+    now: Now,
+    id: Id,
+    part: &Part,
+    proposals: &mut Proposals,
+    concurrency: &mut ConcurrencyManager,
+    replica: &mut Replica<impl Engine>,
+) -> Result<Response, ViewError> {
+    let locks = Locks::shared((&part.locks.reads).into());
+    let checked = check_reads(now, id, part, &locks.reads, proposals, concurrency, replica);
+    let versions = match check_watched(now, part, proposals, concurrency, replica)? {
+        Ok(versions) => versions,
+        Err(refusal) => return Ok(refusal),
+    };
+    // Under a hold, the read takes effect at the time of its draft.
+    if checked.is_none_or(|was_held| !was_held && has_expired(now, &part.basis, proposals, replica)) {
+        return Ok(conflict(part, &locks, proposals, concurrency));
+    }
+    feeds::keep_feeds(now, part, proposals, concurrency, replica)?;
+    if part.basis.needs_time {
+        proposals.pass(now, Stamp::from_u64(part.basis.stamp), replica);
+    } else if replica.is_latest(now, proposals.term()) {
+        return Ok(Response::Now(Verdict::Yes(versions)));
+    }
+    Ok(Response::AfterCommit(Verdict::Yes(versions)))
+}
