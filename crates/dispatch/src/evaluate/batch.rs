@@ -132,7 +132,7 @@ impl Sources {
                 shares[at].1.home = home.map(|home| home.0);
             }
         }
-        for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?.into()))) {
+        for (key, origin) in writers.into_iter().filter_map(|(key, origin)| Some((key, origin?))) {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.writers.push(Writer { origin, key });
         }
     }

@@ -42,7 +42,7 @@ enum Ran {
     Refused(Refused),
     /// Nothing is done: it should run in a batch across ranges, with this range as its home.
     Joins,
-    /// The same with another home.
+    /// Nothing is done: it should run at another home.
     HasHome(Hint),
     /// Nothing is done: the first piece must wait.
     Waits(Reason),

@@ -211,7 +211,7 @@ impl Leader {
         self.gateways.hear(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
     }
 
-    /// The same for a batch that has waited.
+    /// Checks that a batch which has waited may still run: the leader serves, and the gateway is in the same life.
     pub(crate) fn readmit(&self, waiter: &Waiter, replica: &Replica<impl Engine>) -> Result<(), Refused> {
         if !self.serves(replica) {
             return Err(Refused::NotLeader);

@@ -197,7 +197,7 @@ impl Proposals {
         self.open(now, replica).stamp
     }
 
-    /// The same with its first version.
+    /// The time of the next command, with its first version.
     pub(super) fn mode(&mut self, now: Now, replica: &Replica<impl Engine>) -> Mode {
         let open = self.open(now, replica);
         Mode::Write { stamp: open.stamp, ordinal: open.next_version - open.stamp.as_u64() }
@@ -338,7 +338,7 @@ impl Proposals {
         Ok(Some(has_changed))
     }
 
-    /// The same for work that another thread evaluated as of `done_at`. What it read must be unchanged, and there must be no open entry.
+    /// Appends validated work that another thread evaluated as of `done_at`. There must be no open entry.
     pub(super) fn append_evaluated(
         &mut self,
         now: Now,
@@ -583,7 +583,7 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// The same for the first piece of a batch alone, with its request record if it `has_changed` anything.
+    /// Answers the first piece of a batch alone, with its request record if it `has_changed` anything.
     pub(super) fn answer_one(
         &mut self,
         task: Task,

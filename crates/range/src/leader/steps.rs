@@ -5,7 +5,6 @@
 //! 1. A Yes, and an answer to a step that follows a Prepare, is sent only after an entry that was proposed later is committed. For a Validate,
 //!    the lease will do.
 //! 2. Prepare never waits. The steps that follow it are never refused for load.
-//! 3. Nothing changes a key that a hold or a prepared part has locked, except that part's Finish.
 
 use bytes::Bytes;
 use dstore_kv::ViewError;
@@ -21,8 +20,8 @@ use prost::Message as _;
 
 use super::execute::SHARED_BYTES_MAX;
 use super::portions::lacks_room;
-use super::versions::{self};
-use super::{Leader, chains, feeds, holding, portions, reads, validation};
+
+use super::{Leader, chains, feeds, holding, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::output::Output;
 use crate::replica::Replica;
@@ -41,7 +40,7 @@ pub(super) enum Response {
     Nothing,
     Now(Verdict),
     AfterCommit(Verdict),
-    /// The same, but no client waits for it.
+    /// An answer after the commit, which no client waits for.
     Receipt(Verdict),
 }
 
@@ -78,71 +77,58 @@ impl Leader {
     ) -> Result<(), ViewError> {
         let Step { subject: subject @ Subject { id, .. }, term, action: Some(action) } = step else { return Ok(()) };
         context.executor.note_part(context.now, &action, context.replica);
-
+        let (now, Leader { proposals, concurrency, participant, sweeper, .. }) = (context.now, &mut *self);
         let send = match action {
-            _ if term > self.proposals.term().0 => Response::Now(Verdict::NotLeader(())),
+            _ if term > proposals.term().0 => Response::Now(Verdict::NotLeader(())),
             Action::Probe(()) | Action::Revoke(()) | Action::Prepare(_)
-                if self.participant.may_be_forgotten(from, id, &action, &self.proposals, context.replica)? =>
+                if participant.may_be_forgotten(from, id, &action, proposals, context.replica)? =>
             {
                 Response::Nothing
             }
-            Action::Probe(()) => self.participant.probe(id, context.replica),
-            Action::Revoke(()) => self.participant.revoke(id, &mut self.proposals, &mut self.concurrency, context)?,
-            Action::Confirm(()) => self.participant.confirm(id, &mut self.proposals, context),
+            Action::Probe(()) => participant.probe(id, context.replica),
+            Action::Revoke(()) => participant.revoke(id, proposals, concurrency, context)?,
+            Action::Confirm(()) => participant.confirm(id, proposals, context),
             Action::Finish(commits) => self.finish_and_wake((from, subject), commits, context)?,
-            Action::Forget(()) => self.participant.forget_record(context.now, id, &mut self.proposals, context.replica),
-            _ if term < self.proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
-            Action::Validate(part) => validation::validate(
-                context.now,
-                id,
-                &part,
-                &mut self.proposals,
-                &mut self.concurrency,
-                context.replica,
-            )?,
+            Action::Forget(()) => participant.forget_record(now, id, proposals, context.replica),
+            _ if term < proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
+            Action::Validate(part) => validation::validate(now, id, &part, proposals, concurrency, context.replica)?,
             Action::Prepare(part) => {
-                self.proposals.set_writer(Some(author_of(subject)));
+                proposals.set_writer(Some(author_of(subject)));
                 let response = self.prepare(id, Part { feed_version: 0, ..*part }, context)?;
                 self.proposals.set_writer(None);
                 response
             }
-            Action::Read(reads) => reads::read(reads, &self.proposals, &self.concurrency, context)?,
-            Action::Stage(portion) => {
-                portions::stage(id, &portion, &mut self.sweeper, &mut self.proposals, &mut self.concurrency, context)?
-            }
+            Action::Read(reads) => reads::read(reads, proposals, concurrency, context)?,
+            Action::Stage(portion) => portions::stage(id, &portion, sweeper, proposals, concurrency, context)?,
             Action::KeepTurn(keys) => {
-                self.concurrency.keep_turn(context.now.mono, subject, KeySet::from(&*keys));
+                concurrency.keep_turn(now.mono, subject, KeySet::from(&*keys));
                 Response::Nothing
             }
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(context.replica))),
-            Action::Hold(hold) if self.concurrency.accepts(id) => self.hold(subject, &hold, context),
-            Action::Wait(wait) if self.concurrency.accepts(id) => {
-                holding::wait(subject, *wait, &mut self.proposals, &mut self.concurrency, context)
+            Action::Hold(hold) if concurrency.accepts(id) => self.hold(subject, &hold, context),
+            Action::Wait(wait) if concurrency.accepts(id) => {
+                holding::wait(subject, *wait, proposals, concurrency, context)
             }
-            Action::FeedWait(wait) if self.concurrency.accepts(id) => {
-                feeds::wait_for_feed(subject, &wait, &self.proposals, &mut self.concurrency, context)?
+            Action::FeedWait(wait) if concurrency.accepts(id) => {
+                feeds::wait_for_feed(subject, &wait, proposals, concurrency, context)?
             }
-            Action::FeedEnd(prefix) => feeds::feed_end(context.now, &prefix, &mut self.proposals, context.replica)?,
+            Action::FeedEnd(prefix) => feeds::feed_end(now, &prefix, proposals, context.replica)?,
             Action::Pass(stamp) => {
-                self.proposals.catch_up(context.now, stamp, context.replica);
+                proposals.catch_up(now, stamp, context.replica);
                 Response::Nothing
             }
-            Action::Hold(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => Response::Now(
-                holding::renew(context.now, id, &self.participant, &mut self.concurrency, context.replica),
-            ),
+            Action::Hold(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
+                Response::Now(holding::renew(now, id, participant, concurrency, context.replica))
+            }
             Action::Release(()) => {
-                self.concurrency.end_hold(id);
+                concurrency.end_hold(id);
                 Response::Nothing
             }
         };
         self.participant.respond((from, subject), send, &mut self.proposals, context);
         for sender in self.chains.take_ended(context.now.mono, &self.concurrency) {
-            self.participant.respond(
-                sender,
-                Response::AfterCommit(Verdict::Finished(())),
-                &mut self.proposals,
-                context,
-            );
+            let finished = Response::AfterCommit(Verdict::Finished(()));
+            self.participant.respond(sender, finished, &mut self.proposals, context);
         }
         Ok(())
     }
@@ -207,37 +193,28 @@ impl Leader {
     }
 
     fn prepare(&mut self, id: Id, part: Part, context: &mut Context<'_, impl Engine>) -> Result<Response, ViewError> {
-        if self.participant.has(id) || !self.participant.raise_fence(id) {
+        let (now, Leader { proposals, concurrency, participant, guests, reshaper, .. }) = (context.now, self);
+        if participant.has(id) || !participant.raise_fence(id) {
             // Its part may be revoked in an entry that is not committed yet.
-            self.concurrency.end_hold(Id { number: part.hold, ..id });
-            return Ok(self.participant.probe(id, context.replica));
+            concurrency.end_hold(Id { number: part.hold, ..id });
+            return Ok(participant.probe(id, context.replica));
         }
         let mut locks = Locks::of(&part);
-        let has_its_portions = part.portions == self.concurrency.portions(Id { number: part.hold, ..id });
-        let checked = validation::check_reads(
-            context.now,
-            id,
-            &part,
-            &locks.reads,
-            &mut self.proposals,
-            &mut self.concurrency,
-            context.replica,
-        )
-        .filter(|_| has_its_portions);
-        if let Err(refusal) =
-            validation::check_watched(context.now, &part, &mut self.proposals, &self.concurrency, context.replica)?
-        {
+        let has_its_portions = part.portions == concurrency.portions(Id { number: part.hold, ..id });
+        let checked = validation::check_reads(now, id, &part, &locks.reads, proposals, concurrency, context.replica)
+            .filter(|_| has_its_portions);
+        if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, context.replica)? {
             return Ok(refusal);
         }
-        let own = Party { range: context.replica.id(), term: self.proposals.term() };
+        let own = Party { range: context.replica.id(), term: proposals.term() };
         if !part.parties.contains(&own)
-            || !checked.is_some_and(|was_held| self.concurrency.may_lock(&locks, was_held))
-            || self.reshaper.refuses(&locks)
-            || validation::has_expired(context.now, &part.basis, &mut self.proposals, context.replica)
+            || !checked.is_some_and(|was_held| concurrency.may_lock(&locks, was_held))
+            || reshaper.refuses(&locks)
+            || validation::has_expired(now, &part.basis, proposals, context.replica)
         {
-            return Ok(validation::conflict(&part, &locks, &self.proposals, &self.concurrency));
+            return Ok(validation::conflict(&part, &locks, proposals, concurrency));
         }
-        if let Some(refusal) = self.guests.check_members(id, &part, &self.concurrency, context.replica) {
+        if let Some(refusal) = guests.check_members(id, &part, concurrency, context.replica) {
             return Ok(refusal);
         }
         if let Some(room) =
@@ -245,12 +222,12 @@ impl Leader {
         {
             return Ok(Response::Now(Why::NoRoom(room).into()));
         }
-        if versions::is_overtaken(&part, &self.proposals) {
+        if versions::is_overtaken(&part, proposals) {
             return Ok(Response::Now(Why::Overtaken(()).into()));
         }
-        feeds::keep_feeds(context.now, &part, &mut self.proposals, &mut self.concurrency, context.replica)?;
+        feeds::keep_feeds(now, &part, proposals, concurrency, context.replica)?;
         let Some((effect_bytes, feed_records)) =
-            portions::effect_bytes(&part, &locks.writes, &self.proposals, context.replica)?
+            portions::effect_bytes(&part, &locks.writes, proposals, context.replica)?
         else {
             return Ok(CONFLICT);
         };
@@ -258,22 +235,22 @@ impl Leader {
         if part.basis.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(Why::Observed(()).into()));
         }
-        let continues_chain = !chains::chained_keys(&part, &self.concurrency).is_empty();
+        let continues_chain = !chains::chained_keys(&part, concurrency).is_empty();
         let mut record = record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
             return Ok(Response::Now(Why::TooLarge(()).into()));
         }
-        if self.proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
-            self.proposals.seal(context.replica);
+        if proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
+            proposals.seal(context.replica);
         }
         if planted!(context.replica, SkipReadLocks) {
             locks.reads = KeySet::default();
         }
-        self.concurrency.lock_prepared(id, locks);
-        self.guests.note_prepared(Id { number: record.part.hold, ..id }, id);
-        versions::assign(context.now, &mut record.part, feed_records, &mut self.proposals, context.replica);
-        self.participant.store(context.now, id, Some(record), &mut self.proposals, context.replica);
+        concurrency.lock_prepared(id, locks);
+        guests.note_prepared(Id { number: record.part.hold, ..id }, id);
+        versions::assign(now, &mut record.part, feed_records, proposals, context.replica);
+        participant.store(now, id, Some(record), proposals, context.replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });
         Ok(if planted!(context.replica, VoteBeforeCommit) { Response::Now(yes) } else { Response::AfterCommit(yes) })
     }
