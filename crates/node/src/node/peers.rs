@@ -78,13 +78,8 @@ impl<E: Engine> Node<E> {
                 if let Ok(unblock) = messages::Unblock::decode(body) {
                     let notice =
                         Notice::Unblock { lane: LaneId::decode(unblock.connection), with_error: unblock.with_error };
-                    self.gateway.dispatcher.handle_notice(
-                        now,
-                        from,
-                        RangeId(unblock.range),
-                        &notice,
-                        &mut self.ranges,
-                    )?;
+                    let range = RangeId(unblock.range);
+                    self.gateway.dispatcher.handle_notice(now, from, range, &notice, &mut self.ranges)?;
                 }
             }
             number if number == messages::FORGET.number => {

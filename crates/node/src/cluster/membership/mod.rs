@@ -115,7 +115,7 @@ impl Membership {
             needed.extend(self.registry.all().map(NodeRecord::id));
         }
         let changes = self.registry.peer_changes(&needed).into_iter();
-        out.extend(changes.map(|(node, address)| Output::Peer { node: node, address }));
+        out.extend(changes.map(|(node, address)| Output::Peer { node, address }));
     }
 
     /// Ignores these nodes from now on. Greetings spread that, also while the system range has no leader.
