@@ -6,7 +6,7 @@ use dstore_kv::{Cursors, Message, Outcome, ScriptCalls};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Entry, LogError, LogIndex, RangeId};
 use dstore_transaction::Locks;
-use dstore_wire::Done;
+use dstore_wire::{Done, Refused};
 
 use crate::error::NodeError;
 use crate::eval::read_set::ReadSet;
@@ -64,7 +64,7 @@ pub(crate) enum Read {
     /// A long read has not finished: it exceeds its limit, waits for memory, or is no longer needed.
     Stopped,
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
-    Elsewhere,
+    Refused(Refused),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
     /// The result of a long write.

@@ -11,6 +11,7 @@ use prost::Message;
 use crate::batch::{Batch, Command, Done, Item, Tracks, Watched, Work, has_caller, publishes};
 use crate::large_answer::{KeptAnswer, take_front};
 use crate::limits::DATABASES;
+use crate::refusal::{RefusalCode, Refused};
 use crate::script::{WireCalls, WireOptions};
 
 /// A gateway's request to the leader of a range to execute a batch.
@@ -60,8 +61,8 @@ pub struct Executed {
     /// The results, in request order.
     #[prost(message, repeated, tag = "1")]
     done: Vec<WireDone>,
-    /// Why nothing was done: see [`Refused`].
-    #[prost(enumeration = "Refused", tag = "2")]
+    /// Why nothing was done: see [`RefusalCode`].
+    #[prost(enumeration = "RefusalCode", tag = "2")]
     pub refused: i32,
     /// Set if the leader keeps the bytes of the replies.
     #[prost(message, optional, tag = "3")]
@@ -92,28 +93,6 @@ pub struct Hint {
     /// Whether many writes of its node meet conflicts, each on another key.
     #[prost(bool, tag = "4")]
     pub is_crowded: bool,
-}
-
-/// Why a leader refused a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
-#[repr(i32)]
-pub enum Refused {
-    /// Not refused.
-    No = 0,
-    /// It does not lead the given term, or does not serve yet.
-    NotLeader = 1,
-    /// It is overloaded.
-    Busy = 2,
-    /// A newer request of the gateway has overtaken this one, or this version cannot read it.
-    Stale = 3,
-    /// It lost leadership after it had started; the result is unknown.
-    Lost = 4,
-    /// The work was done, but its reply is no longer known.
-    Forgotten = 5,
-    /// Nothing was done, and its first piece must go another way: from a range to the coordinator of transactions, or from there to its range.
-    Elsewhere = 6,
-    /// From feature level 10 on: nothing was done, and it should go to the home of the key that its [`Hint`] names.
-    Contended = 7,
 }
 
 const ONE: u32 = 1;
@@ -362,12 +341,12 @@ impl Executed {
 
     /// Encodes the answer of a leader that refused.
     pub fn encode_refusal(why: Refused) -> Bytes {
-        Executed { refused: why as i32, ..Executed::default() }.encode_to_vec().into()
+        Executed { refused: why.code() as i32, ..Executed::default() }.encode_to_vec().into()
     }
 
     /// The same with a hint.
     pub fn encode_hint(why: Refused, hint: Box<Hint>) -> Bytes {
-        Executed { refused: why as i32, hint: Some(hint), ..Executed::default() }.encode_to_vec().into()
+        Executed { refused: why.code() as i32, hint: Some(hint), ..Executed::default() }.encode_to_vec().into()
     }
 
     /// The results. `None` if this version cannot read them.

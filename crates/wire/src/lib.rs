@@ -27,6 +27,7 @@ pub mod placement;
 pub mod plan;
 #[cfg(feature = "planted")]
 mod planted;
+mod refusal;
 mod reply_budget;
 mod request;
 pub mod rollback;
@@ -38,13 +39,14 @@ pub use batch::{
     Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, joining, publishes,
 };
 pub use consensus::{RaftBody, kind_number, kind_of};
-pub use execute::{Execute, Executed, Hint, Refused};
+pub use execute::{Execute, Executed, Hint};
 pub use id_field::{IdField, NumericId};
 pub use limits::{DATABASES, NodeLimits};
 pub use now::Now;
 pub use origin::{LaneId, Origin, SessionId, SessionLane};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
+pub use refusal::{RefusalCode, Refused};
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
 pub use request::{AppliedChanges, AppliedEntry, Outcome, Outgoing, ReplyTo, Request, Told, Touched, Way};
 pub use tables::{PerRange, PerSession};

@@ -9,9 +9,10 @@ use dstore_rpc::RequestId;
 
 use crate::batch::{Batch, Command, Done, publishes};
 use crate::channels::Cause;
-use crate::execute::{Hint, Refused};
+use crate::execute::Hint;
 use crate::origin::{Origin, SessionLane};
 use crate::placement::FinishedPart;
+use crate::refusal::Refused;
 use crate::reply_budget::Charge;
 
 /// The receiver of an outcome.

@@ -328,7 +328,7 @@ impl Batches {
         if seat.member.ticket.is_none() && seat.member.request.batch.items.len() == 1 {
             self.alone.push_back(seat);
         } else {
-            outbox.answer(seat.member.request, Err(Refused::Elsewhere));
+            outbox.answer(seat.member.request, Err(Refused::Unbatched));
         }
     }
 
@@ -357,7 +357,7 @@ impl Batches {
             match (&why, cause) {
                 (Some(Why::Dismissed(tickets)), _) if is_dismissed(&tickets.all) => {
                     mark!(GuestDismissed);
-                    outbox.answer(seat.member.request, Err(Refused::NotLeader));
+                    outbox.answer(seat.member.request, Err(Refused::Dismissed));
                 }
                 _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, outbox),
                 (Some(Why::Dismissed(_)), _) => staying.push(seat),

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_rpc::Status;
 use dstore_wire::large_answer::{DISCARD, FETCH, Fetch, Fetched, KeptAnswer};
-use dstore_wire::{Claim, Executed, Refused, SessionLane, bytes_of, planted};
+use dstore_wire::{Claim, Executed, RefusalCode, SessionLane, bytes_of, planted};
 use prost::Message as _;
 
 use super::queue::{Place, SubBatch};
@@ -107,7 +107,7 @@ impl Sender {
         if planted!(self, CallUnfetchedNotExecuted) {
             return self.give_up(fetching.lane, "NOQUORUM not executed", false);
         }
-        self.take_back(now, fetching.lane, first, Refused::Lost);
+        self.take_back(now, fetching.lane, first, RefusalCode::Lost);
         None
     }
 

@@ -32,7 +32,7 @@ use dstore_storage::RangeId;
 use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{EXECUTE, UNBLOCK, Unblock};
 use dstore_wire::{
-    Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, Refused, ReplyBudget,
+    Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, RefusalCode, ReplyBudget,
     ReplyTo, Request, SessionId, SessionLane, Way, Work,
 };
 use prost::Message as _;
@@ -249,22 +249,22 @@ impl Sender {
     }
 
     /// A sub-batch was refused or its outcome is unknown: retries it if that is safe.
-    pub fn take_back(&mut self, now: Time, id: SessionLane, first: u64, why: Refused) {
+    pub fn take_back(&mut self, now: Time, id: SessionLane, first: u64, why: RefusalCode) {
         let sub_batch = self.queues.get_mut(id).and_then(Queue::sub_batch_mut);
         let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.first == first) else { return };
         sub_batch.needs_leader |= sub_batch.place == Place::Here;
         match why {
-            Refused::Elsewhere => {
+            RefusalCode::Elsewhere => {
                 self.queues.get_or_default(id).redirect(now, &self.router, self.timeout);
                 return self.retries.due.push_back(id);
             }
-            Refused::Contended => {
+            RefusalCode::Contended => {
                 self.queues.get_or_default(id).send_home(&self.router);
                 return self.retries.due.push_back(id);
             }
-            Refused::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
+            RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
             // Either it ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
-            Refused::Lost | Refused::Forgotten if sub_batch.batch.writes() => {
+            RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
             _ => {}
@@ -299,7 +299,7 @@ impl Sender {
                 sub_batch.place = Place::Kept(answer);
                 self.large_answers.add(id, answer, executed, self.out.budget.claim_for_fetch());
             }
-            Ok(Ok(executed)) if executed.refused() == Refused::No => {
+            Ok(Ok(executed)) if executed.refused() == RefusalCode::No => {
                 return self.take_answer(now, id, executed.done());
             }
             Ok(Ok(executed)) => {

@@ -239,7 +239,7 @@ impl Queue {
         router.joined(unwatched.map(|(item, _)| item))
     }
 
-    /// The sub-batch in flight was [not for its receiver](dstore_wire::Refused::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    /// The sub-batch in flight was [not for its receiver](dstore_wire::RefusalCode::Elsewhere). Its first item goes the other way, and the rest is queued again.
     pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
@@ -272,7 +272,7 @@ impl Queue {
         });
     }
 
-    /// The sub-batch in flight has [met a conflict](dstore_wire::Refused::Contended), and goes to the home of that key.
+    /// The sub-batch in flight has [met a conflict](dstore_wire::RefusalCode::Contended), and goes to the home of that key.
     pub(super) fn send_home(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.home_of(&sub_batch.batch, sub_batch.contended.take());

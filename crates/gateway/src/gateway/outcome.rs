@@ -28,7 +28,7 @@ impl Gateway {
                 let finished = self.dispatcher.sender.complete(env.now.mono, id, first, outcomes);
                 self.finish(env, finished);
             }
-            Err(why) => self.dispatcher.sender.take_back(env.now.mono, id, first, why),
+            Err(why) => self.dispatcher.sender.take_back(env.now.mono, id, first, why.code()),
         }
     }
 

@@ -269,7 +269,7 @@ impl<E: Engine> Node<E> {
         let refused = if has_left || !self.admits(from.node) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {
-            Refused::Stale
+            Refused::Unreadable
         } else if let Some(replica) = self.ranges.get_mut(range).filter(|replica| replica.generation() >= generation) {
             if let Some(batch) = execute.batch(now.mono, self.gateway.subscribers()) {
                 if stamp > 0 && batch.writes() {
@@ -284,7 +284,7 @@ impl<E: Engine> Node<E> {
                 self.drain_range(now, range);
                 return self.process.take_failure();
             }
-            Refused::Stale
+            Refused::Unreadable
         } else {
             Refused::NotLeader
         };

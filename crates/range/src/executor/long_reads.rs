@@ -237,7 +237,8 @@ impl Running {
                     Ok(Read::Answer(Answer { done, events: Vec::new(), script_calls: None, cursors }))
                 }
                 Err(ViewError::TooMuch) => Ok(Read::Stopped),
-                Err(ViewError::NotHere | ViewError::Locked) => Ok(Read::Elsewhere),
+                Err(ViewError::NotHere) => Ok(Read::Refused(Refused::WrongRange)),
+                Err(ViewError::Locked) => Ok(Read::Refused(Refused::Locked)),
                 Err(error) => Err(error.into()),
             }
         });

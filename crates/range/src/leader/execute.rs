@@ -91,7 +91,7 @@ impl Leader {
             Ran::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
             Ran::Refused(why) => context.scheduler.refuse(task, why),
             Ran::Joins if context.executor.has_homes() => self.guests.hand_over(context.now, task, context.scheduler),
-            Ran::Joins => context.scheduler.refuse(task, Refused::Elsewhere),
+            Ran::Joins => context.scheduler.refuse(task, Refused::Unbatched),
             Ran::HasHome(hint) => context.scheduler.refuse_with(task, Refused::Contended, hint),
             Ran::Blocks(nothing) => waking::block(task, nothing, &mut self.proposals, &mut self.concurrency, context),
             Ran::Waits(Reason::LongRead) => return Ok(Some(task)),
@@ -205,7 +205,7 @@ impl Leader {
     /// The first piece of a batch needs keys of other ranges.
     fn not_here(&self, batch: &Batch) -> Ran {
         mark!(BatchNotHere);
-        if guests::is_home_of_script(batch, &self.proposals) { Ran::Joins } else { Ran::Refused(Refused::Elsewhere) }
+        if guests::is_home_of_script(batch, &self.proposals) { Ran::Joins } else { Ran::Refused(Refused::WrongRange) }
     }
 
     /// Runs the next piece of a batch. Seals the open entry first if the effects do not fit into it.

@@ -107,7 +107,7 @@ impl Guests {
         let Batch { first, items } = task.batch();
         let count = if task.batch().taker().is_some() { 1 } else { joining(items).count() };
         let batch = match count {
-            0 => return scheduler.refuse(task, Refused::Elsewhere),
+            0 => return scheduler.refuse(task, Refused::Unbatched),
             count if count < items.len() => Arc::new(Batch { first: *first, items: items[..count].to_vec() }),
             _ => task.request.batch.clone(),
         };

@@ -152,7 +152,7 @@ impl LongWrites {
     ) -> Result<Step, ViewError> {
         if matches!(self.phase, Phase::Idle) {
             let next = match concurrency.status(Holder::LongWrite(self.queue[0].token)) {
-                HoldStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Elsewhere)),
+                HoldStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
                 HoldStatus::Waiting(None) => None,
                 HoldStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
                 // A write passes those that wait for memory.
@@ -200,7 +200,8 @@ impl LongWrites {
             match watch::are_unchanged(context.now, watched, reading, proposals, concurrency, context.replica) {
                 Ok(true) => {}
                 Ok(false) => return Ok(Step::Refuse(Done::Block(None))),
-                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Step::Return(Refused::Elsewhere)),
+                Err(ViewError::NotHere) => return Ok(Step::Return(Refused::WrongRange)),
+                Err(ViewError::Locked) => return Ok(Step::Return(Refused::Locked)),
                 Err(error) => return Err(error),
             }
         }
@@ -321,7 +322,7 @@ impl LongWrite {
             let are_foreign = |changes: &[Change]| ownership.iter().any(|own| own.check_changes(changes).is_err());
             let outcome = match result {
                 Ok((outcome, new)) if are_foreign(&outcome.changes) || are_foreign(&new.changes) => {
-                    return Ok(Read::Elsewhere);
+                    return Ok(Read::Refused(Refused::WrongRange));
                 }
                 Ok((outcome, _)) if !claim.hold(outcome.reply.bytes_len()) => None,
                 Ok((mut outcome, new)) => {
@@ -335,7 +336,8 @@ impl LongWrite {
                     claim.hold(bytes_of(&outcome)).then_some(outcome)
                 }
                 Err(ViewError::TooMuch) => None,
-                Err(ViewError::NotHere | ViewError::Locked) => return Ok(Read::Elsewhere),
+                Err(ViewError::NotHere) => return Ok(Read::Refused(Refused::WrongRange)),
+                Err(ViewError::Locked) => return Ok(Read::Refused(Refused::Locked)),
                 Err(error) => return Err(error.into()),
             };
             Ok(Read::Written(Box::new(Written { outcome, staged, script_calls, stamp, locks, expires_at_ms, cursors })))

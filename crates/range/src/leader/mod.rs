@@ -237,7 +237,7 @@ impl Leader {
             Reason::Quorum | Reason::LongRead => unreachable!("reads need no leader"),
         };
         if let Some(task) = task {
-            scheduler.refuse(task, Refused::Stale);
+            scheduler.refuse(task, Refused::Cancelled);
         }
     }
 
@@ -342,7 +342,7 @@ impl Leader {
             Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
             Read::Survey(surveyed) => self.eviction.take_survey(context.now.mono, token, *surveyed),
             Read::Uses(known, next) => self.briefing.send(token, (known, next), context),
-            Read::Elsewhere if is_long_write => self.step_long_write(Step::Return(Refused::Elsewhere), context)?,
+            Read::Refused(why) if is_long_write => self.step_long_write(Step::Return(why), context)?,
             Read::Written(written) if is_long_write => self.step_long_write(Step::Validate(written), context)?,
             _ => {}
         }

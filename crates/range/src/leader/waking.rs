@@ -111,7 +111,7 @@ impl Leader {
             }
             Tried::NotHere => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
-                context.scheduler.refuse(task, Refused::Elsewhere);
+                context.scheduler.refuse(task, Refused::WrongRange);
                 Served::Done
             }
             Tried::Locked => Served::Locked,

@@ -88,7 +88,7 @@ impl<E: Engine> Range<E> {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };
-        self.scheduler.refuse_with(Task::new(woken.request), Refused::NotLeader, hint);
+        self.scheduler.refuse_with(Task::new(woken.request), Refused::Dismissed, hint);
         Ok(())
     }
 }

@@ -144,7 +144,7 @@ impl<E: Engine> Range<E> {
     /// Answers a batch from the applied state, which was the latest after the batch arrived.
     fn read(&mut self, now: Now, mut task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
         if !self.may_run()? {
-            self.scheduler.refuse(task, Refused::Busy);
+            self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }
         if self.is_busy(waited) {
@@ -184,7 +184,7 @@ impl<E: Engine> Range<E> {
                     return Ok(());
                 }
                 Tried::NotHere if done.is_empty() => {
-                    scheduler.refuse(task, Refused::Elsewhere);
+                    scheduler.refuse(task, Refused::WrongRange);
                     return Ok(());
                 }
                 Tried::Locked if done.is_empty() => {
@@ -213,7 +213,7 @@ impl<E: Engine> Range<E> {
     /// Executes a batch in log order. The result is sent when its entry is applied.
     fn write(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
         if !self.may_run()? {
-            self.scheduler.refuse(task, Refused::Busy);
+            self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
         }
         let is_busy = self.is_busy(waited);
@@ -278,7 +278,7 @@ impl<E: Engine> Range<E> {
             && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
         {
             mark!(BatchLeavesLock);
-            self.scheduler.refuse(waiter.task, Refused::Elsewhere);
+            self.scheduler.refuse(waiter.task, Refused::Locked);
         }
         while self.may_resume_evicting(now)
             && let Some(waiter) = self.scheduler.pop_if(Reason::Eviction, |_| true)
@@ -321,11 +321,11 @@ impl<E: Engine> Range<E> {
                     None => long_reads.cancel(token, Refused::NotLeader, scheduler),
                 }
             }
-            Read::Elsewhere if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
-                long_reads.cancel(token, Refused::Elsewhere, scheduler)
+            Read::Refused(why) if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
+                long_reads.cancel(token, why, scheduler)
             }
             Read::Cut(cut) => self.found_cut(now, token, cut),
-            Read::Elsewhere
+            Read::Refused(_)
             | Read::Nothing
             | Read::Prefetched(_)
             | Read::Written(_)
@@ -371,7 +371,7 @@ impl<E: Engine> Range<E> {
 
     fn cancel(&mut self, reason: Reason, token: Token) {
         if reason == Reason::LongRead {
-            self.long_reads.cancel(token, Refused::Stale, &mut self.scheduler);
+            self.long_reads.cancel(token, Refused::Cancelled, &mut self.scheduler);
         } else if let Some(leader) = &mut self.leader {
             leader.cancel(reason, token, &mut self.scheduler);
         }

@@ -228,7 +228,7 @@ impl BlockingClient {
         transaction.end(context);
         context.outbox.refuse(
             self.single.request.clone(),
-            Refused::NotLeader,
+            Refused::Dismissed,
             Hint { has_waited: true, ..Hint::default() },
         );
     }
