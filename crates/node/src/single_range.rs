@@ -9,7 +9,7 @@
 //! |---|---|
 //! | older peers | no range reports without consent to sharding; no streams of changed keys; the leader tells the sizes |
 //! | operators and their tools | backups without points; the texts of a handover; fewer fields in INFO and in the list of ranges |
-//! | the cost of a request | no stamps pass between ranges; a route has no span; group commit and backpressure ignore other leaders |
+//! | the cost of a request | no stamps or shares of eviction pass between ranges; a route has no span; group commit and backpressure ignore other leaders |
 //! | safety | no keys count as garbage; no split begins while a node is being removed |
 
 use bytes::Bytes;

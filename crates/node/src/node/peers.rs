@@ -263,9 +263,9 @@ impl<E: Engine> Node<E> {
         let Execute { term, epoch, incarnation, connection, fetches, stamp, generation, is_for_home, .. } = execute;
         let is_congested = self.are_leaders_congested();
         // Requests from a removed node are refused: its records are about to be deleted. It stops soon, and its clients reconnect elsewhere.
-
+        let last_to_leave = self.ranges.key_space().only_range().unwrap_or(SYSTEM_RANGE);
         let has_left =
-            self.cluster.registry().is_removed(from.node) && !self.ranges.has_member(SYSTEM_RANGE, from.node);
+            self.cluster.registry().is_removed(from.node) && !self.ranges.has_member(last_to_leave, from.node);
         let refused = if has_left || !self.admits(from.node) {
             Refused::NotLeader
         } else if range == SYSTEM_RANGE || !execute.is_own(from) {

@@ -124,7 +124,11 @@ impl<E: Engine> Ranges<E> {
     /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose report cannot wait.
     #[inline]
     pub(crate) fn share_eviction(&mut self, now: Now) -> Vec<RangeId> {
-        if now.mono < self.quotas.next_look { Vec::new() } else { self.look_at_quotas(now) }
+        if now.mono < self.quotas.next_look || !self.key_space().has_split() {
+            Vec::new()
+        } else {
+            self.look_at_quotas(now)
+        }
     }
 
     #[inline(never)]

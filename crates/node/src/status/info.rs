@@ -114,7 +114,7 @@ fn collect<'a>(
     clients: &'a ClientStats<'a>,
 ) -> Result<Info<'a>, NodeError> {
     let mut totals = Totals::of(node.ranges)?;
-    if let Some(told) = clients.told.get(&USER_RANGE) {
+    if let Some(told) = clients.told.get(&USER_RANGE).filter(|_| !node.ranges.key_space().has_split()) {
         totals.take_sizes(told);
     }
     let mut status = node.status(clients.dispatcher, now, &clients.counts.lookups, &totals)?;

@@ -50,6 +50,14 @@ impl LongWork {
         LongWork { wanted: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
+    /// Limits even work that only reads, because it keeps the long writes of its range waiting.
+    pub(crate) fn within_write_limit(self) -> LongWork {
+        LongWork {
+            read_bytes_max: if self.read_bytes_max == u64::MAX { READ_BYTES_MAX } else { self.read_bytes_max },
+            ..self
+        }
+    }
+
     pub(crate) fn set_limit(&mut self, read_bytes_max: u64) {
         self.read_bytes_max = read_bytes_max;
     }

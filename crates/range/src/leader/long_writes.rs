@@ -72,6 +72,8 @@ struct LongWrite {
     claim: Claim,
     /// Number of failed attempts.
     tries: u32,
+    /// Whether an attempt has failed on the lock of a transaction.
+    has_met_lock: bool,
 }
 
 #[derive(Default)]
@@ -112,7 +114,7 @@ impl LongWrites {
     ) {
         let (batch, claim) = (task.request.batch.clone(), executor.pool().replies.claim());
         let token = scheduler.park(now, task, Reason::LongWrite, resume);
-        self.queue.push_back(LongWrite { token, batch, claim, tries: 0 });
+        self.queue.push_back(LongWrite { token, batch, claim, tries: 0, has_met_lock: false });
     }
 
     pub(super) fn first(&self) -> Option<Token> {
@@ -232,18 +234,14 @@ impl LongWrites {
         // It gets an entry of its own, which has the full size available, and comes after the time of the open one.
         proposals.seal(context.replica);
         let next_ms = context.replica.next_stamp(context.now).ms();
+        let is_current = write.is_current(&written, self.since, proposals, concurrency, context);
         let Written { locks, staged, expires_at_ms, stamp, .. } = &mut *written;
-        // From its first portion on, the write holds all its keys.
-        let is_current = staged.portions.has_begun() || {
-            let Validation { is_unchanged, was_held } = concurrency.validate(holder, &locks.reads, self.since, &[]);
-            (is_unchanged || planted!(context.replica, MissChangesMeanwhile)) && concurrency.may_lock(locks, was_held)
-        };
         if !is_current || expires_at_ms.is_some_and(|at_ms| at_ms <= next_ms) || staged.is_overdue(next_ms) {
-            return Ok(write.retry(written.locks, concurrency));
+            return Ok(write.retry(written.locks, concurrency, context.executor));
         } else if staged.portions.is_empty() {
             return Ok(Step::Commit(written));
         } else if !staged.portions.has_begun() {
-            concurrency.grant_to_long_write(write.token, locks.clone());
+            concurrency.grant_to_long_write(write.token, write.wanted(locks.clone()));
         }
         mark!(LongWriteStaged);
         let mut changes = staged.portions.changes().expect("the portion is loaded").clone();
@@ -303,7 +301,8 @@ impl LongWrite {
         let (batch, work, handle) = (self.batch.clone(), &self.batch.items[0].work, CancelOnDrop::default());
         #[cfg(feature = "planted")]
         let batch = super::planted::hide_kill(replica.planted, batch);
-        let (long, pool) = (LongWork::new(work, self.claim.clone(), &handle), executor.pool().clone());
+        let (long, pool) =
+            (LongWork::new(work, self.claim.clone(), &handle).within_write_limit(), executor.pool().clone());
         let (range, settings, now_ms) = (replica.id(), executor.settings().clone(), replica.date_ms(*now));
         let stamp = Stamp::next(replica.state().applied().stamp.as_u64(), now_ms);
         let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
@@ -345,17 +344,56 @@ impl LongWrite {
         handle
     }
 
+    /// Whether the evaluation of the state `since` is still valid, and no lock forbids its next entry.
+    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
+    fn is_current(
+        &mut self,
+        Written { outcome, locks, staged, .. }: &Written,
+        since: Stamp,
+        proposals: &Proposals,
+        concurrency: &mut ConcurrencyManager,
+        context: &Context<'_, impl Engine>,
+    ) -> bool {
+        // From its first portion on, the write holds all its keys.
+        if staged.portions.has_begun() && !staged.portions.is_empty() {
+            return true;
+        }
+        let Validation { is_unchanged, was_held } =
+            concurrency.validate(Holder::LongWrite(self.token), &locks.reads, since, &[]);
+        let is_free = if staged.portions.is_empty() {
+            // The commit takes no locks, so it obeys those of others as a plain command does.
+            !outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes))
+                && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
+        } else {
+            concurrency.may_lock(locks, was_held)
+        };
+        self.has_met_lock |= !is_free;
+        is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
+    }
+
+    /// The hold for work on these keys. Transactions may go on reading them, until one has made an attempt fail.
+    fn wanted(&self, mut locks: Locks) -> Locks {
+        if !self.has_met_lock {
+            locks.reads.join(&std::mem::take(&mut locks.writes));
+        }
+        locks
+    }
+
     /// The attempt that needed these locks has met a conflict. The next one runs under a hold.
-    fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager) -> Step {
+    fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
         self.tries += 1;
-        let locks = match self.tries {
+        let reads = match self.tries {
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
-            LOCKS_ALL_FROM.. => Locks { reads: KeySet::everything(), writes: KeySet::everything() },
-            _ => locks,
+            LOCKS_ALL_FROM.. => KeySet::everything(),
+            _ => locks.reads,
         };
-        concurrency.request_for_long_write(self.token, locks);
+        concurrency.request_for_long_write(self.token, self.wanted(Locks { reads, writes: locks.writes }));
+        if let HoldStatus::Waiting(_) = concurrency.status(Holder::LongWrite(self.token)) {
+            // The work ahead of it may need the memory that it was granted.
+            self.claim = executor.pool().replies.claim();
+        }
         Step::Wait
     }
 }

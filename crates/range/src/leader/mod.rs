@@ -69,7 +69,6 @@ pub(crate) struct Leader {
     proposals: Proposals,
     concurrency: ConcurrencyManager,
     participant: Participant,
-
     long_writes: LongWrites,
     gateways: Gateways,
     guests: Guests,
@@ -287,7 +286,7 @@ impl Leader {
         self.concurrency.blocked().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Sweeps, unless the node holds that back ; and answers blocked clients whose timeout has ended.
+    /// Sweeps, unless the node holds that back; and answers blocked clients whose timeout has ended.
     pub(crate) fn handle_timeout(
         &mut self,
         holds_sweeps: bool,
@@ -312,7 +311,10 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            self.eviction.swept(context.now.mono, is_sweeping);
+            // Under the hold of a long write, the sweep may have skipped records that eviction counts as freed.
+            if !self.concurrency.is_held_by_long_write() {
+                self.eviction.swept(context.now.mono, is_sweeping);
+            }
             self.briefing.step(context);
             if has_more || is_sweeping {
                 self.sweeper.hurry(context.now.mono);

@@ -134,7 +134,7 @@ impl Proposals {
         self.term
     }
 
-    /// Begins to follow the ownership , from the applied state on.
+    /// Begins to follow the ownership, from the applied state on.
     pub(super) fn follow(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));

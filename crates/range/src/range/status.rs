@@ -83,7 +83,7 @@ pub struct Backlog {
 }
 
 impl<E: Engine> Range<E> {
-    /// The replica's status. Meant for timers and events: neither a request nor an ordinary turn builds one.
+    /// The replica's status. Meant for timers, events and INFO: neither a command on data nor an ordinary turn builds one.
     #[inline]
     pub fn status(&self) -> ReplicaStatus<'_> {
         let (replica, raft) = (&self.replica, self.replica.raft());

@@ -261,7 +261,6 @@ impl Reshaper {
 }
 
 impl Leader {
-    /// Takes the next step of its job, at the end of a turn.
     /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
     pub(crate) fn follow_plan(
         &mut self,
