@@ -57,6 +57,14 @@ pub(crate) fn asks_for_point(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
+/// The version behind FROM, if the work is a `KV.WATCH` that only follows a feed.
+pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
+    match work {
+        Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
+        Work::One(_) | Work::Block { .. } | Work::Watch { .. } => None,
+    }
+}
+
 /// What became of a [`DraftRequest`].
 #[derive(Debug)]
 pub(crate) enum Drafted {

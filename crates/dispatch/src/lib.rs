@@ -14,6 +14,7 @@
 //! | `send` | cuts a session's work into sub-batches and sends each exactly once: retries, deadlines, large answers |
 //! | `evaluate` | evaluates work over this node's replicas and over records fetched from other nodes |
 //! | `commit` | the coordinator: batches, locks, Prepare, Finish and recovery |
+//! | `draft`, `status` | what `commit` and `evaluate` exchange; what operators see |
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
 //! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
 

@@ -71,7 +71,7 @@ impl BlockedGuests {
         if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE) { PATIENCE } else { Duration::ZERO }
     }
 
-    /// The transaction of a connection of any node.
+    /// The transaction of a lane of any node.
     pub(super) fn name_of(&self, node: NodeId, lane: LaneId) -> Option<TransactionName> {
         self.by_lane.get(&(node, lane)).copied()
     }
@@ -111,7 +111,7 @@ impl Coordinator {
         }
     }
 
-    /// The same for one connection, whose ticket has just ended.
+    /// The same for one lane, whose ticket has just ended.
     #[inline]
     pub(crate) fn dismiss(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         let is_its = |name: &TransactionName| {

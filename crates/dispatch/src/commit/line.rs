@@ -42,7 +42,7 @@ const SINGLE_BATCHES_MAX: u32 = 4;
 #[derive(Debug, Default)]
 pub(super) struct Line {
     pub(super) waiting: VecDeque<Seat>,
-    /// The number of the batch that the next one waits for.
+    /// The batch that the next one waits for.
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
@@ -73,7 +73,7 @@ impl Line {
         of_blocking.or_else(|| self.regulars.pause(now, writers(&self.waiting)))
     }
 
-    /// The batch with this number begins.
+    /// The batch with this name begins.
     pub(super) fn begin(&mut self, now: Time, name: TransactionName, seats: &[Seat]) {
         self.running = Some(name);
         self.regulars.note_begun(now, writers(seats));

@@ -90,7 +90,7 @@ impl Scatter {
             return Some(seat);
         }
         let locate =
-            |key: &[u8]| self.ranges.binary_search_by_key(&cache.range_at(key), |asked| asked.party.range).ok();
+            |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.party.range).ok();
         let items = seat.member.request.batch.items.iter().map(|item| divide(item, locate));
         let is_remote = |item: &Divided| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
         let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {

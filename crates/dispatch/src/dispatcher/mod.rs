@@ -32,7 +32,7 @@ use crate::status::{OpenTransaction, TransactionCounts};
 ///
 /// # Errors
 ///
-/// A [`NodeError`] from any method means that the engine has failed: the node must stop.
+/// A `NodeError` from any method means that the engine has failed: the node must stop.
 pub struct Dispatcher {
     /// The queues of the sessions, and the range cache.
     pub sender: Sender,

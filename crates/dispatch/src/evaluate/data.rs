@@ -116,8 +116,9 @@ impl<'a> AllData<'a> {
         Ok(match (drafted, self.lacking.get()) {
             (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
             (_, Some(source)) => {
+                let Some(range) = source.range() else { return Ok(Evaluated::Drafted(Drafted::Unavailable)) };
                 mark!(FetchFailed);
-                Evaluated::Drafted(source.range().map_or(Drafted::Unavailable, Drafted::Unreachable))
+                Evaluated::Drafted(Drafted::Unreachable(range))
             }
             _ if !misses.is_empty() => Evaluated::Missed(misses, spent),
             (Err(ViewError::TooMuch), _) => Evaluated::TooMuch,

@@ -7,7 +7,6 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_kv::{Change, Direction, Need, View, ViewError, Visitor};
 use dstore_range::{LocalFeeds, covers, span_of};
-use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::feed::{self, Feed};
 use dstore_storage::layout::tag;
@@ -71,10 +70,7 @@ impl Input<'_, '_> {
 
 impl<'b, 'a> MergedFeeds<'b, 'a> {
     pub(super) fn new(data: &'b AllData<'a>, sources: &'a Sources, work: &Work) -> Self {
-        let cursor = match work {
-            Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
-            Work::One(_) | Work::Block { .. } | Work::Watch { .. } => None,
-        };
+        let cursor = crate::draft::feed_cursor(work);
         MergedFeeds {
             data,
             sources: &sources.all,

@@ -18,7 +18,7 @@ use super::{Finished, Sender, Target, send_unblock, sub_batches};
 const ASK_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Sender {
-    /// Asks the leaders about slow sub-batches. Returns the sessions whose sub-batch is past its deadline, for [`Sender::time_out`].
+    /// Asks the leaders about slow sub-batches. Returns the lanes whose sub-batch is past its deadline, for [`Sender::time_out`].
     pub fn check_deadlines(&mut self, now: Time, working_on: impl Fn(&Awaited) -> Awaited) -> Vec<SessionLane> {
         let interval = ASK_INTERVAL.min(self.timeout / 4);
         self.router.homes.expire(now);

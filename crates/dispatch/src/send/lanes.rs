@@ -5,10 +5,10 @@
 //!                 └──> lane of range B ──> outcomes ──┴──> in the order of the requests
 //! ```
 //!
-//! Each lane has a [`Queue`], and at the ranges its own numbers and
-//! request record. So a merge, which keeps one record for each lane, loses none that is needed.
+//! Each lane has a [`Queue`], and at the ranges its own numbers and request record.
+//! So a merge, which keeps one record for each lane, loses none that is needed.
 //!
-//! Invariants: a wave is dealt out by one range cache, so the commands for a key share a lane. Nothing else of the session is in flight during a wave.
+//! Invariants: a wave is dealt out by one state of the range cache, so the commands for a key share a lane. Nothing else of the session is in flight during a wave.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

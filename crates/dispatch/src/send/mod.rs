@@ -1,9 +1,9 @@
 //! [`Sender`]: sends the work of sessions to the leaders of its ranges, and resends it when leadership moves.
 //!
 //! ```text
-//!  submit ──> Queue ─form──> SubBatch ─route──> Here ── complete ──────────────────────> Finished
-//!                              ^        ├──> Sent ── handle_reply ──> Kept ──fetch──> Finished
-//!                              └─retry──┴─── Held <── refused, lost, or a new leader
+//!  submit ──> Queue ──form──> SubBatch ──route──> Here ── complete ──────────────────────> Finished
+//!                                ^          ├───> Sent ── handle_reply ──> Kept ──fetch──> Finished
+//!                                └──retry───┴──── Held <── refused, lost, or a new leader
 //! ```
 //!
 //! A sub-batch that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
@@ -67,7 +67,7 @@ pub struct Finished {
     pub is_uncertain: bool,
 }
 
-/// Sessions whose sub-batch has come back without an outcome.
+/// Lanes whose sub-batch has come back without an outcome.
 #[derive(Default)]
 struct Retries {
     /// No leader accepts it; it is due at `next_at`.
@@ -101,7 +101,7 @@ pub struct Sender {
     queues: Queues,
     /// The sum of their bytes.
     waiting_bytes: usize,
-    /// The sessions of sub-batches at other nodes, by the token of the call.
+    /// The lanes of sub-batches at other nodes, by the token of the call.
     calls: BTreeMap<u64, SessionLane>,
     retries: Retries,
     large_answers: LargeAnswers,
@@ -174,7 +174,7 @@ impl Sender {
         queue.sub_batch().is_none()
     }
 
-    /// Forms a session's next sub-batch, if there is one. Returns the session or its lane, which must be routed then.
+    /// Forms a session's next sub-batch, if there is one. Returns its lane, which must be routed then.
     #[inline]
     pub fn form(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let queue = self.queues.own.get_mut(id)?;
@@ -184,7 +184,7 @@ impl Sender {
         queue.form(&self.router, self.timeout, watches).then_some(id.first_lane())
     }
 
-    /// Sends a session's sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
+    /// Sends a lane's sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
     #[inline]
     pub(crate) fn route(&mut self, now: Time, id: SessionLane) -> Option<(Target, Request)> {
         if self.fences.are_needed && self.holds_at_fence(now, id) {
@@ -395,7 +395,7 @@ impl Sender {
 
     /// Retries the held sub-batches if it is time.
     #[inline]
-    pub fn handle_timeout(&mut self, now: Time) {
+    pub(crate) fn handle_timeout(&mut self, now: Time) {
         if !self.retries.held.is_empty() && now >= self.retries.next_at {
             self.retry_held(now);
         }
@@ -403,7 +403,7 @@ impl Sender {
 
     /// When a retry or a fetch is due.
     #[inline]
-    pub fn next_due(&self, now: Time) -> Time {
+    pub(crate) fn next_due(&self, now: Time) -> Time {
         let retry = if self.retries.held.is_empty() { Time::FAR_FUTURE } else { self.retries.next_at };
         if self.large_answers.is_any_waiting() { retry.min(now + CLAIM_INTERVAL) } else { retry }
     }
@@ -423,7 +423,7 @@ impl Sender {
         self.retries.due.extend(held);
     }
 
-    /// The next session whose sub-batch must be routed again.
+    /// The next lane whose sub-batch must be routed again.
     #[inline]
     pub fn pop_retry(&mut self) -> Option<SessionLane> {
         self.retries.due.pop_front()

@@ -13,7 +13,7 @@ use super::router::Target;
 /// What a node tells a leader about its clients.
 #[derive(Debug)]
 pub enum Notice {
-    /// No client waits any more for the work of this connection.
+    /// No client waits any more for the work of this lane.
     Leave(Origin),
     /// End a client's wait early.
     Unblock {

@@ -1,4 +1,4 @@
-//! [`Queue`]: divides a session's work into [`SubBatch`]s, by the [`Router`].
+//! [`Queue`]: divides a session's work into [sub-batches](SubBatch), by the [`Router`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub type Watches = Vec<(u64, Watched)>;
 /// The items of a session that are in flight to one range.
 #[derive(Debug)]
 pub(super) struct SubBatch {
-    /// It stays with this receiver until its outcome is known, even if the map changes.
+    /// It stays with this receiver until its outcome is known, even if the range cache changes.
     pub(super) target: Target,
     pub(super) way: Way,
     pub(super) batch: Arc<Batch>,
@@ -244,7 +244,7 @@ impl Queue {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
-        // After a split, the map names another range.
+        // After a split, the range cache names another range.
         let is_new = |target: &Target| {
             *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.way == Way::ToHome)
         };

@@ -31,9 +31,9 @@ pub(crate) struct Leaders {
     figures: BTreeMap<RangeId, RangeTold>,
     figure_calls: BTreeSet<u64>,
     asked_at: Option<Time>,
-    /// For WAIT: the token of the last call, the leader of each call in flight, and each range's last answer with its token.
+    /// For WAIT: the token of the last call, the leader and ranges of each call in flight, and each range's last answer with its token.
     last_question: u64,
-    questions: BTreeMap<u64, NodeId>,
+    questions: BTreeMap<u64, (NodeId, Vec<u64>)>,
     followers: BTreeMap<RangeId, (u64, RangeTold)>,
 }
 
@@ -64,13 +64,13 @@ impl Leaders {
         self.followers.retain(|range, _| ranges.leader(*range).is_some());
         let mut by_leader = BTreeMap::<NodeId, Vec<u64>>::new();
         for (range, leader) in ranges.leaders() {
-            if leader != me && !self.questions.values().any(|asked| *asked == leader) {
+            if leader != me && !self.questions.values().any(|(asked, _)| *asked == leader) {
                 by_leader.entry(leader).or_default().push(range.0);
             }
         }
         for (leader, ranges) in by_leader {
-            self.last_question = ask(leader, "ROLE", ranges, out);
-            self.questions.insert(self.last_question, leader);
+            self.last_question = ask(leader, "ROLE", ranges.clone(), out);
+            self.questions.insert(self.last_question, (leader, ranges));
         }
     }
 
@@ -98,8 +98,15 @@ impl Leaders {
         let ranges = CLIENTS.decode_reply(result).unwrap_or_default().ranges.into_iter();
         if self.figure_calls.remove(&token) {
             self.figures.extend(ranges.map(|told| (RangeId(told.range), told)));
-        } else if self.questions.remove(&token).is_some() {
-            self.followers.extend(ranges.map(|told| (RangeId(told.range), (token, told))));
+        } else if let Some((_, asked)) = self.questions.remove(&token) {
+            for range in asked.into_iter().map(RangeId) {
+                if self.followers.get(&range).is_some_and(|(question, _)| *question < token) {
+                    self.followers.remove(&range);
+                }
+            }
+            for told in ranges {
+                self.followers.entry(RangeId(told.range)).or_insert((token, told));
+            }
         }
     }
 }

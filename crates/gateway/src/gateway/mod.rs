@@ -1,10 +1,10 @@
 //! [`Gateway`]: holds the parts, and passes events between them.
 //!
-//! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `dispatch` to
+//! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `local` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session.
 
 mod discovery;
-mod dispatch;
+mod local;
 mod outcome;
 mod request;
 mod scripts;

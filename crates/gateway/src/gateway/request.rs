@@ -1,4 +1,4 @@
-//! The way of a request: it is admitted, may have to wait, and goes to the dispatcher or to `dispatch`.
+//! The way of a request: it is admitted, may have to wait, and goes to the dispatcher or to `local`.
 
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ impl Gateway {
             ) {
                 self.collect_from_threads();
             }
-            return self.dispatch(env, id, &command);
+            return self.run_local(env, id, &command);
         }
         let mut expects = Expects::Reply;
         if command.may_wait() {

@@ -12,11 +12,10 @@ pub(super) use self::batch::{BatchClient, Seat, Setback};
 use std::time::Duration;
 
 use dstore_raft::Time;
-use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_transaction::Member;
 use dstore_transaction::messages::TransactionName;
-use dstore_wire::{Done, Request, Work};
+use dstore_wire::{Done, Request};
 
 use self::blocking::BlockingClient;
 use self::feed::FeedClient;
@@ -52,9 +51,7 @@ impl Run {
     pub(super) fn alone(seat: Seat) -> Run {
         let name = TransactionName::Lane(seat.member.request.origin.lane);
         Run::of_seat(name, seat, |single, timeout| match &single.request.batch.items[0].work {
-            Work::One(command)
-                if command.spec.id == CommandId::KvWatch && dstore_kv::feed_cursor(&command.args).is_some() =>
-            {
+            work if crate::draft::feed_cursor(work).is_some() => {
                 Client::Feed(FeedClient::new(BlockingClient::new(single, timeout)))
             }
             _ if timeout.is_some() => Client::Blocking(BlockingClient::new(single, timeout)),

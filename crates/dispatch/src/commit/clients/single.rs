@@ -29,7 +29,7 @@ impl SingleClient {
             Event::Confirmed { has_written } => self.succeed(has_written, transaction, context),
             Event::Refused(refusal) => transaction.retry(refusal, context),
             Event::Obstructed(obstacle) => transaction.back_off(obstacle, context),
-            Event::Lagged => transaction.back_off(Obstacle::Replicas, context),
+            Event::Lagged | Event::Regroup(_) => transaction.back_off(Obstacle::Replicas, context),
             Event::Reshaped { is_void: true } => {
                 transaction.forget_conflicts();
                 transaction.begin_attempt(context);
@@ -38,7 +38,7 @@ impl SingleClient {
             Event::Lost => self.answer(Err(Refused::Lost), transaction, context),
             Event::Reshaped { is_void: false } => {}
             // This client is no batch, and never leaves its transaction idle.
-            Event::Reserved(..) | Event::Regroup(_) | Event::Answer(..) | Event::Applied | Event::Timeout => {}
+            Event::Reserved(..) | Event::Answer(..) | Event::Applied | Event::Timeout => {}
         }
     }
 

@@ -302,6 +302,14 @@ impl Transaction {
             }
             // It begins again, on other data than what was validated.
             Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting { is_long: true },
+            // The work has waited so long for a thread that its holds were given up. Without them, it would run in vain.
+            Drafted::Frozen(_)
+                if matches!(self.phase, Phase::Drafting { is_long: false })
+                    && self.holding.number() == 0
+                    && !self.holding.wanted().is_empty() =>
+            {
+                self.begin_attempt(context)
+            }
             Drafted::Frozen(basis) => {
                 self.phase = Phase::Drafting { is_long: true };
                 self.validate_holds(&basis, context);

@@ -31,7 +31,7 @@ const BYTES_HERE_MAX: usize = 8 << 20;
 
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.
-    pub(super) fn dispatch(&mut self, env: Env<'_>, id: SessionId, command: &Command) {
+    pub(super) fn run_local(&mut self, env: Env<'_>, id: SessionId, command: &Command) {
         let Command { spec, args, .. } = command;
         // Monitors see EXEC after its commands. RESET is shown only to the remaining monitors.
         let is_shown_last = matches!(spec.id, CommandId::Exec | CommandId::Reset);
