@@ -1,12 +1,12 @@
-/* Batches that are drafted over each other's changes, and a plain read that passes their locks, in one range with one key.
+/* Batches that are evaluated over each other's changes, and a plain read that passes their locks, in one range with one key.
  *
  * The range has an applied state and the state at the end of its log. Its uncommitted entries commit together, or an election
- * loses them. A draft reads a replica that may lag. If that shows a batch as prepared which is known to be committed, the draft
+ * loses them. An evaluation reads a replica that may lag. If that shows a batch as prepared which is known to be committed, the evaluation
  * reads the batch's change, and names it in `after`. Finish may come at any time after the outcome, as it does from a recovery.
  *
  * Of the other ranges and of commit.pml only the result is left: a batch may abort until it commits, and may commit once its part
- * here is committed. It must then have read the ideal store's value. That holds in each of its ranges, so it is serializable.
- * Any number of elections, trimmings of the history, and holds happen.
+ * here is committed. It must then have read the ideal store's value. That is true in each of its ranges, so it is serializable.
+ * Any number of elections, trimmings of the history, and unreplicated locks happen.
  *
  * Options:
  *   BATCHES  2 or 3; each reads and writes the key, or only reads it and is validated
@@ -55,7 +55,7 @@ View latest, applied, replica;
 Batch batch[BATCHES + 1];
 byte begins, written_at;        /* history: where it begins, and the last plain write in it, or 0 */
 byte record;                    /* see PREPARED */
-byte holder, floor;             /* the batch that holds the key, and the least `since` that the hold vouches for */
+byte holder, floor;             /* the batch that holds the key, and the least `since` that the unreplicated lock vouches for */
 byte ideal, writes, uncommitted_write;
 
 /* The plain read. `moments` has the values of the ideal store since it came, and is empty until then. */
@@ -87,14 +87,14 @@ inline end_hold() {
   floor = 0
 }
 
-/* The batches of the hold's own node count too. The grant tells a lower stamp, but only to let the draft begin. */
+/* The batches of the unreplicated lock's own node count too. The grant tells a lower stamp, but only to let the evaluation begin. */
 inline grant(b) {
   changed_at((PLANTED(floor_skips_batches) -> 255 : 0));
   holder = b;
   floor = (changed > applied.stamp -> changed : applied.stamp)
 }
 
-/* Without `knows`, the draft reads below the prepared part: it takes that for aborted, or will meet its lock. */
+/* Without `knows`, the evaluation reads below the prepared part: it takes that for aborted, or will meet its lock. */
 inline draft(b, knows) {
   batch[b].phase = DRAFTED;
   batch[b].since = replica.stamp;
@@ -111,7 +111,7 @@ inline end_batch(b, how) {
   batch[b].seen = 0
 }
 
-/* Prepare if it `changes` the key, else Validate. The value was the ideal one all the time since the draft, as no value comes back. */
+/* Prepare if it `changes` the key, else Validate. The value was the ideal one all the time since the evaluation, as no value comes back. */
 inline vote(b, changes) {
   changed_at(KNOWN(b));
   if

@@ -59,7 +59,7 @@ typedef Part {
   unsigned record : 2;          /* committed state */
   unsigned entry : 2;           /* uncommitted */
   unsigned term : 2;
-  unsigned seen : 2;            /* the value that the draft read */
+  unsigned seen : 2;            /* the value that the evaluation read */
   bit behind;                   /* the entry follows the other transaction's */
   bit fenced;                   /* the id is not above the fence; matters only in the named term */
   bit yes, acknowledged;        /* messages */
@@ -119,7 +119,7 @@ inline vote(p) {
   fi
 }
 
-/* `willing` is false for any other cause of a No: short history, holds, waiters, moved keys, a third transaction.
+/* `willing` is false for any other cause of a No: short history, unreplicated locks, waiters, moved keys, a third transaction.
  * Such a No, delayed, also stands for that of a deposed leader of the named term. */
 inline prepare(p, willing) {
   if

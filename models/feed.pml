@@ -36,7 +36,7 @@ end:
   /* Time passes, and an entry commits. */
   :: d_step { R.open_stamp < STAMP_MAX -> R.open_stamp++ }
   :: d_step { R.stamp = R.open_stamp }
-  /* A call under a hold, Prepare, and Finish. */
+  /* A call under an unreplicated lock, Prepare, and Finish. */
   :: d_step { R.version == 0 && R.open_stamp < STAMP_MAX -> R.open_stamp++; R.version = R.open_stamp }
   :: d_step { R.version != 0 -> R.prepared = true; R.stamp = R.open_stamp }
   :: d_step { R.prepared -> CHECK(nothing_skipped, R.version > cursor); R.version = 0; R.prepared = false }

@@ -1,8 +1,8 @@
-/* Progress through holds: two transactions over two ranges with one key each. read.pml checks that holds are safe.
+/* Progress through unreplicated locks: two transactions over two ranges with one key each. read.pml checks that unreplicated locks are safe.
  *
- * Every draft chooses anew what it reads and writes, as a script may. A part that no hold covers may always be refused.
- * Validate is treated as a Prepare that only reads. Up to FAULTS times, a hold vanishes, or a repeated request is granted
- * as a stray hold. Only stray holds time out, so no timeout can hide a deadlock.
+ * Every evaluation chooses anew what it reads and writes, as a script may. A part that no unreplicated lock covers may always be refused.
+ * Validate is treated as a Prepare that only reads. Up to FAULTS times, an unreplicated lock vanishes, or a repeated request is granted
+ * as a stray lock. Only stray locks time out, so no timeout can hide a deadlock.
  */
 #include "common.pml"
 
@@ -31,7 +31,7 @@ bool no_deadlock = true, attempts_bounded = true, no_overtaking = true, nothing_
 #define DONE 3
 
 typedef Part {
-  unsigned wanted : 2;    /* the union of all drafts */
+  unsigned wanted : 2;    /* the union of all evaluations */
   unsigned unsent : 2;    /* message: a Prepare on its way */
   unsigned waiting : 2;
   unsigned held : 2;
@@ -76,7 +76,7 @@ inline draft(p) {
   if
   :: part[p].unsent = READ
   :: part[p].unsent = WRITE
-  :: part[p].unsent = NONE; TRY(!PLANTED(unused_hold_stays) -> part[p].held = NONE) /* no Prepare will end this hold */
+  :: part[p].unsent = NONE; TRY(!PLANTED(unused_hold_stays) -> part[p].held = NONE) /* no Prepare will end this unreplicated lock */
   fi;
   TRY(part[p].unsent > part[p].wanted || PLANTED(keys_not_united) -> part[p].wanted = part[p].unsent);
   part[p].granted = 0

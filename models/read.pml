@@ -1,7 +1,7 @@
-/* A read-only transaction over two ranges with one key each: draft, history, holds and Validate.
+/* A read-only transaction over two ranges with one key each: evaluation, history, unreplicated locks and Validate.
  *
  * It meets one transaction that writes both keys, and WRITES plain writes. Range 0 also meets any number of elections,
- * trimmings of its history, and holds that end and are granted again. Its key may move away and back once.
+ * trimmings of its history, and unreplicated locks that end and are granted again. Its key may move away and back once.
  * Prepare uses the same test, CURRENT. commit.pml assumes its result, `current_true`.
  */
 #include "common.pml"
@@ -20,8 +20,8 @@ typedef Range {
   byte stamp, value;
   byte begins, changed;   /* history: where it begins, and the key's last change in it, or 0 */
   byte prepared_at;       /* the stamp of the writer's Prepared, or 0 */
-  byte floor;             /* the least `since` that the hold vouches for */
-  byte since, seen;       /* the coordinator's replica; fixed by the draft */
+  byte floor;             /* the least `since` that the unreplicated lock vouches for */
+  byte since, seen;       /* the coordinator's replica; fixed by the evaluation */
   bit finished, held, away, drafted, yes
 };
 Range range[2];

@@ -1,6 +1,6 @@
 /* One transaction while LEFT splits off RIGHT, and then absorbs it again unless one of them declines.
  *
- * The transaction writes the key that moves, and a key that stays in LEFT or in OTHER. Its draft may use any earlier owner.
+ * The transaction writes the key that moves, and a key that stays in LEFT or in OTHER. Its evaluation may use any earlier owner.
  * Messages, recoveries and elections are as in commit.pml. A step names a range, and never follows a key.
  *
  * A range has up to two uncommitted entries: one for the record, and one for the shape behind it. A leader reads its neighbour
@@ -51,7 +51,7 @@ typedef Range {
 };
 Range range[3];
 byte coordinator;
-byte moving, staying;           /* the ranges that the draft chose for its keys; they may be the same */
+byte moving, staying;           /* the ranges that the evaluation chose for its keys; they may be the same */
 bit no;                         /* message: some part has said No */
 bit was_sealed, was_ready;      /* what a replica of RIGHT may show */
 hidden byte i, j;

@@ -107,8 +107,8 @@ impl Ledger {
     }
 
     fn add(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
-        let parties = part.parties.iter().map(|party| party.range.0);
-        let parts = self.open.entry(id).or_insert_with(|| Parts { unseen: parties.collect(), ..Parts::default() });
+        let participants = part.participants.iter().map(|participant| participant.range.0);
+        let parts = self.open.entry(id).or_insert_with(|| Parts { unseen: participants.collect(), ..Parts::default() });
         parts.unseen.remove(&range);
         self.awaited.entry(range).or_default().remove(&id);
         if is_committed {

@@ -159,7 +159,7 @@ impl Manifest {
             return Ok(());
         }
         let mut spans = self.ranges.iter().map(RangeBackup::data_span).collect::<Result<Vec<_>, _>>()?;
-        let has_library = spans.pop() == Some(dstore_range::library_span());
+        let has_library = spans.pop() == Some(dstore_range::metadata_span());
         let end = spans.iter().try_fold(&[tag::USER][..], |end, span| (span.start == end).then_some(&span.end[..]));
         let is_whole = has_library && end == Some(&[tag::USER + 1]);
         if is_whole { Ok(()) } else { Err("its ranges do not cover all keys".to_owned()) }

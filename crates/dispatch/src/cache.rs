@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{RangeId, Term};
-use dstore_transaction::messages::Party;
+use dstore_transaction::messages::Participant;
 use dstore_wire::PerRange;
 
 /// How requests reach a range.
@@ -37,7 +37,7 @@ pub(crate) struct ReadState {
     pub(crate) applied: Option<Stamp>,
     /// The highest stamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// A transaction has waited in vain for this stamp. No transaction takes holds that need the replica until the stamp is applied.
+    /// A transaction has waited in vain for this stamp. No transaction takes locks that need the replica until the stamp is applied.
     pub(crate) missed: u64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct ReadState {
 struct Entry {
     /// The highest known generation; 0 before the first split.
     generation: u64,
-    /// The keys of that generation, while the range is among the owners.
+    /// The keys of the highest known generation, while the range is among the owners.
     span: Option<Range<Bytes>>,
     route: Route,
     /// None while the range can take part in no transaction.
@@ -211,9 +211,9 @@ impl RangeCache {
     }
 
     /// A range with its current term, if it has a leader and can take part in transactions.
-    pub(crate) fn party(&self, range: RangeId) -> Option<Party> {
+    pub(crate) fn participant(&self, range: RangeId) -> Option<Participant> {
         let (_, term) = self.entries.get(range).filter(|entry| entry.state.is_some())?.route.leader?;
-        Some(Party { range, term })
+        Some(Participant { range, term })
     }
 
     pub(crate) fn state(&self, range: RangeId) -> Option<&ReadState> {

@@ -13,14 +13,14 @@ pub(crate) enum Merge {
     Whole,
     /// Each reply has an element for each key: MGET.
     ByKey,
-    /// Each is a number: EXISTS.
+    /// Each reply is a number: EXISTS.
     Sum,
 }
 
 /// A command's share for one range.
 #[derive(Debug)]
 pub(crate) struct Share {
-    /// The place of that range, as `locate` has told it.
+    /// The place of the range, as `locate` has told it.
     pub(crate) range: usize,
     pub(crate) read: Read,
 }

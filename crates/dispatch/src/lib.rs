@@ -11,10 +11,10 @@
 //! | module | job |
 //! |---|---|
 //! | `dispatcher` | connects the others with the leaders of ranges, here and on other nodes |
-//! | `send` | cuts a session's work into sub-batches and sends each exactly once: retries, deadlines, large answers |
+//! | `send` | divides a session's work into sub-batches and sends each exactly once: retries, deadlines, large answers |
 //! | `evaluate` | evaluates work over this node's replicas and over records fetched from other nodes |
 //! | `commit` | the coordinator: batches, locks, Prepare, Finish and recovery |
-//! | `draft`, `status` | what `commit` and `evaluate` exchange; what operators see |
+//! | `evaluation`, `status` | what `commit` and `evaluate` exchange; what operators see |
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
 //! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
 
@@ -30,8 +30,8 @@ mod cache;
 mod commit;
 mod dispatcher;
 mod divide;
-mod draft;
 mod evaluate;
+mod evaluation;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod send;

@@ -21,23 +21,23 @@ pub struct TransactionCounts {
 /// A transaction whose client waits for this node's coordinator.
 #[derive(Clone, Copy, Debug)]
 pub struct OpenTransaction {
-    /// The id of its client.
+    /// The id of the transaction's client.
     pub client: u64,
-    /// When its request arrived.
+    /// When the transaction's request arrived.
     pub arrived: Time,
-    /// The name of its phase.
+    /// The name of the transaction's phase.
     pub phase: &'static str,
-    /// A range that it waits for.
+    /// A range that the transaction waits for.
     pub range: Option<RangeId>,
-    /// Whether it waits for a leader to grant a hold.
-    pub awaits_hold: bool,
-    /// Its attempts that met a conflict.
+    /// Whether the transaction waits for a leader to grant a lock.
+    pub awaits_lock: bool,
+    /// The transaction's attempts that met a conflict.
     pub conflicts: u32,
 }
 
 impl OpenTransaction {
-    /// That of a request which is in no transaction, without what is its own.
+    /// The status of a request that is in no transaction. The caller fills in the request's own fields.
     pub(crate) fn waiting(phase: &'static str, range: Option<RangeId>) -> OpenTransaction {
-        OpenTransaction { client: 0, arrived: Time::default(), phase, range, awaits_hold: false, conflicts: 0 }
+        OpenTransaction { client: 0, arrived: Time::default(), phase, range, awaits_lock: false, conflicts: 0 }
     }
 }

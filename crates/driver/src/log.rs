@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use dstore_node::{Applied, LIBRARY_RANGE, NodeError, all_ranges, applied, ranges_in};
+use dstore_node::{Applied, METADATA_RANGE, NodeError, all_ranges, applied, ranges_in};
 use dstore_storage::{Engine, Log, LogError, LogIndex, LogOp, RangeId, Reader, SegmentLog};
 
 /// Interval between checks of the progress.
@@ -79,7 +79,7 @@ impl NodeLog {
             if let LogOp::Append { entries, .. } = op {
                 self.unflushed_bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
                 // A child's first entry. Only flushes delete the logs of ranges that are gone.
-                if entries.first().is_some_and(|entry| entry.index == FIRST_INDEX) && op.range() > LIBRARY_RANGE {
+                if entries.first().is_some_and(|entry| entry.index == FIRST_INDEX) && op.range() > METADATA_RANGE {
                     self.unflushed_bytes += self.unflushed_bytes_max / SPLITS_PER_FLUSH;
                 }
             }

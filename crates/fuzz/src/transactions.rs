@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use dstore_kv::Change;
-use dstore_range::{Shape, is_prepared, library_span, spans_of};
+use dstore_range::{Shape, is_prepared, metadata_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::{
-    Action, Answer, Envelope, Hold, Part, Party, Portion, Record, Step, Verdict, Wait, WireChange, WireLocks,
+    Action, Answer, Envelope, LockRequest, Part, Participant, Portion, Record, Step, Verdict, Wait, WireChange,
+    WireLocks,
 };
 use dstore_transaction::{KeySet, LockBag, Locks};
 use prost::Message as _;
@@ -21,7 +22,7 @@ pub(crate) fn envelope(body: &[u8]) {
             Action::Wait(wait) => check_part(&wait.part),
             Action::Stage(portion) => check_part(&Part { changes: portion.changes, ..Part::default() }),
             Action::KeepTurn(keys) => check_locks(&WireLocks { reads: *keys, ..WireLocks::default() }),
-            Action::Hold(hold) => check_locks(&(&Locks::from(&*hold)).into()),
+            Action::Lock(request) => check_locks(&(&Locks::from(&*request)).into()),
             _ => {}
         }
     }
@@ -31,7 +32,9 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let actions = [
         Action::Validate(part().into()),
         Action::Prepare(part().into()),
-        Action::Hold(Hold { reads: part().locks.reads, writes: part().locks.writes, ..Hold::default() }.into()),
+        Action::Lock(
+            LockRequest { reads: part().locks.reads, writes: part().locks.writes, ..LockRequest::default() }.into(),
+        ),
         Action::Wait(Wait { part: part(), keys: vec![key::encode(0, b"k")], ..Wait::default() }.into()),
         Action::Finish(true),
         Action::Stage(Portion { number: 1, changes: part().changes, ..Portion::default() }.into()),
@@ -68,7 +71,7 @@ pub(crate) fn span(stored: &[u8]) {
 
 pub(crate) fn spans() -> Vec<Vec<u8>> {
     let (users, cut) = (key::user_span(), Bytes::from(key::encode_prefix(0, b"h")));
-    [users.start.into()..cut.clone(), cut..users.end.into(), library_span()]
+    [users.start.into()..cut.clone(), cut..users.end.into(), metadata_span()]
         .map(|span| Shape::first(span).encode().to_vec())
         .into()
 }
@@ -102,9 +105,9 @@ fn part() -> Part {
     ];
     let mut locks = Locks::shared((key::encode(0, b"a")..key::encode(0, b"j")).into());
     changes.iter().for_each(|change| locks.writes.add_change(change));
-    let parties = vec![
-        Party { range: RangeId(1), term: dstore_storage::Term(2) },
-        Party { range: RangeId(3), term: dstore_storage::Term(2) },
+    let participants = vec![
+        Participant { range: RangeId(1), term: dstore_storage::Term(2) },
+        Participant { range: RangeId(3), term: dstore_storage::Term(2) },
     ];
-    Part { locks: (&locks).into(), changes: changes.map(WireChange::from).into(), parties, ..Part::default() }
+    Part { locks: (&locks).into(), changes: changes.map(WireChange::from).into(), participants, ..Part::default() }
 }

@@ -45,7 +45,7 @@ impl Descriptors {
 
     /// The range of clients that every node holds: the library, or the only range.
     pub(crate) fn core(&self) -> RangeId {
-        if self.ranges.len() > 1 { dstore_range::LIBRARY_RANGE } else { USER_RANGE }
+        if self.ranges.len() > 1 { dstore_range::METADATA_RANGE } else { USER_RANGE }
     }
 
     pub(crate) fn assignment(&self, id: RangeId) -> Option<&Assignment> {
@@ -75,7 +75,7 @@ impl Descriptors {
 
     /// Whether a range was merged away. The first ranges never are.
     pub(crate) fn is_gone(&self, id: RangeId) -> bool {
-        (dstore_range::LIBRARY_RANGE.0 + 1..self.horizon()).contains(&id.0)
+        (dstore_range::METADATA_RANGE.0 + 1..self.horizon()).contains(&id.0)
             && !self.ranges.contains_key(&id)
             && !self.is_reshaping(id)
     }

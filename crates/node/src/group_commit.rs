@@ -9,7 +9,7 @@
 //! So the maximum delay grows by the time that recent commits have queued.
 //!
 //! An entry that only ends transactions waits for the next writer, up to five times the maximum delay: no client waits for it, and it would
-//! delay the next one. That is long enough for a busy home to fetch and draft its next batch.
+//! delay the next one. That is long enough for a busy home to fetch and evaluate its next batch.
 //!
 //! The group may never come, for example if one program awaits the replies on all its connections. After such waits the node backs off, so that
 //! at most 1/30 of the time is lost.

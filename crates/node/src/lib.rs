@@ -74,9 +74,9 @@ pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
 pub use dstore_range::{
-    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, LIBRARY_RANGE, MemoryScratch,
+    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, METADATA_RANGE, MemoryScratch,
     NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level, departed_at,
-    is_prepared, library_span, spans_of, stored_shape, stored_span,
+    is_prepared, metadata_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind};
-use dstore_range::{Applied, Entry, LIBRARY_RANGE, NodeError, SYSTEM_RANGE, Shape, Tombstone, library_span};
+use dstore_range::{Applied, Entry, METADATA_RANGE, NodeError, SYSTEM_RANGE, Shape, Tombstone, metadata_span};
 use dstore_storage::layout::{local, system, tag};
 use dstore_storage::{Direction, EngineError, Log, LogIndex, RangeId, Reader, WriteOp};
 use dstore_wire::kind_of;
@@ -29,7 +29,7 @@ pub fn first_ranges(cuts: &[Bytes]) -> Vec<(RangeId, Option<Range<Bytes>>)> {
     let bounds = [&[Bytes::from_static(&[tag::USER])], cuts, &[Bytes::from_static(&[tag::USER + 1])]].concat();
     let mut spans: Vec<_> = bounds.windows(2).map(|pair| Some(pair[0].clone()..pair[1].clone())).collect();
     spans.insert(SYSTEM_RANGE.0 as usize, None);
-    spans.insert(LIBRARY_RANGE.0 as usize, Some(library_span()));
+    spans.insert(METADATA_RANGE.0 as usize, Some(metadata_span()));
     (0..).map(RangeId).zip(spans).collect()
 }
 

@@ -14,7 +14,7 @@
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{LIBRARY_RANGE, Range, ReplicaStatus, SYSTEM_RANGE, Shape};
+use dstore_range::{METADATA_RANGE, Range, ReplicaStatus, SYSTEM_RANGE, Shape};
 use dstore_storage::layout::{key, tag};
 use dstore_storage::{Direction, Engine, EngineError, EngineStats, RangeId};
 use dstore_wire::placement::Policy;
@@ -59,14 +59,14 @@ impl KeySpace {
     /// Whether every node holds a range.
     #[inline]
     pub(crate) fn is_everywhere(self, id: RangeId) -> bool {
-        id == SYSTEM_RANGE || id == LIBRARY_RANGE || (id == USER_RANGE && !self.has_split)
+        id == SYSTEM_RANGE || id == METADATA_RANGE || (id == USER_RANGE && !self.has_split)
     }
 
     /// Finds the replica with the library. The first range has the library until it applies the first split.
     #[inline]
     pub(crate) fn library<'a, E: Engine>(self, get: impl Fn(RangeId) -> Option<&'a Range<E>>) -> Option<&'a Range<E>> {
         if self.has_split
-            && let Some(library) = get(LIBRARY_RANGE)
+            && let Some(library) = get(METADATA_RANGE)
         {
             return Some(library);
         }
@@ -87,7 +87,7 @@ pub(crate) fn extent(shape: Option<&Shape>) -> Shape {
 
 /// Whether a range with this shape is only on its assigned nodes.
 pub(crate) fn follows_assignment(id: RangeId, shape: Option<&Shape>) -> bool {
-    shape.is_some() && id != LIBRARY_RANGE
+    shape.is_some() && id != METADATA_RANGE
 }
 
 /// Whether the data of a user range can have this shape. Only the first range can have none.
@@ -98,8 +98,8 @@ pub(crate) fn may_have(id: RangeId, shape: Option<&Shape>) -> bool {
 /// Whether a split of `parent` can create this child. The first split creates the library, and no other split does.
 pub(crate) fn may_create(parent: Option<&Shape>, child: RangeId, shape: &Shape) -> bool {
     match parent {
-        None => child == LIBRARY_RANGE,
-        Some(parent) => child != LIBRARY_RANGE && shape.span.end == parent.span.end,
+        None => child == METADATA_RANGE,
+        Some(parent) => child != METADATA_RANGE && shape.span.end == parent.span.end,
     }
 }
 

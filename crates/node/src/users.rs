@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_gateway::{LibraryContact, Witness};
 use dstore_kv::{Shared, View, ViewError, Visitor};
 use dstore_raft::{NodeId, Time};
-use dstore_range::{LIBRARY_RANGE, NodeError};
+use dstore_range::{METADATA_RANGE, NodeError};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::{Direction, Engine, RangeId, WriteOp};
 
@@ -71,7 +71,7 @@ pub(crate) fn logged(ranges: &Ranges<impl Engine>) -> Result<Shared, NodeError> 
     let mut records = BTreeMap::from_iter(metadata::scan(engine, span.clone(), usize::MAX, copy)?);
     let is_wanted = |key: &[u8]| span.start[..] <= *key && *key < span.end[..];
     // A crash may have undone the first split. The library's log then continues that of the only range.
-    for range in [USER_RANGE, LIBRARY_RANGE].into_iter().filter(|range| ranges.is_everywhere(*range)) {
+    for range in [USER_RANGE, METADATA_RANGE].into_iter().filter(|range| ranges.is_everywhere(*range)) {
         let applied = metadata::applied(engine, range)?.position.index;
         metadata::visit_logged(log, range, applied, |_, entry| {
             for op in entry.ops {

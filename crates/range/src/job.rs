@@ -75,8 +75,8 @@ pub(crate) enum Read {
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The keys of a range, or of its future child.
     Tally(Box<Tally>),
-    /// Where to split a range; empty if there is no good cut.
-    Cut(Bytes),
+    /// Where to split a range; empty if there is no good split key.
+    SplitKey(Bytes),
     /// The log entries from this index on, or the error.
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
 }

@@ -14,7 +14,7 @@
 //! |---|---|
 //! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
 //! | `leader` | the state of one term: open entry, overlay, steps of transactions, long writes, sweeps, eviction, splits and merges |
-//! | `concurrency` | the concurrency manager: locks, holds, the history of changes, blocked clients |
+//! | `concurrency` | the concurrency manager: prepared and unreplicated locks, the history of changes, blocked clients |
 //! | `context` | the parts below, as one argument |
 //! | `executor` | work on the loop within its budgets; reads, prefetches and long reads, on followers too |
 //! | `replica` | what every member does: Raft, log writes, applying, snapshots, retention |
@@ -64,7 +64,7 @@ pub use format::level::{
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
-pub use format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, library_span, spans_of};
+pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, metadata_span, spans_of};
 pub use format::transaction_record::is_prepared;
 pub use job::{Job, ReadDone, Reading};
 pub use leader::check::CheckStatus;
@@ -75,8 +75,8 @@ pub use pool::data_size::{ClusterSize, DataSize};
 pub use pool::removals::Removals;
 pub use range::Range;
 pub use range::command::RangeCommand;
-pub use range::cut::group_of;
 pub use range::home::AppliedView;
+pub use range::split_key::group_of;
 pub use range::status::{Backlog, ReplicaStatus};
 pub use replica::RangeCounts;
 pub use replica::applied::Applied;

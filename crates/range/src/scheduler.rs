@@ -105,7 +105,7 @@ pub(crate) enum Resume {
 
 /// A batch in the table.
 #[derive(Debug)]
-pub(crate) struct Waiter {
+pub(crate) struct ParkedTask {
     pub(crate) task: Task,
     pub(crate) resume: Resume,
     pub(crate) since: Time,
@@ -115,7 +115,7 @@ pub(crate) struct Waiter {
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
     /// By reason, then in the order in which they began to wait.
-    waiting: [BTreeMap<Token, Waiter>; REASONS],
+    waiting: [BTreeMap<Token, ParkedTask>; REASONS],
     /// The batches that must end with their connection. A short read need not: it does no harm.
     cancellable: BTreeMap<(Origin, Token), Reason>,
     last_token: Token,
@@ -142,17 +142,17 @@ impl Scheduler {
         if reason == Reason::LongRead || matches!(resume, Resume::Write(_)) {
             self.cancellable.insert((task.origin(), token), reason);
         }
-        self.waiting[reason as usize].insert(token, Waiter { task, resume, since: now });
+        self.waiting[reason as usize].insert(token, ParkedTask { task, resume, since: now });
         token
     }
 
     /// The batches that wait for this reason, oldest first.
-    pub(crate) fn waiting(&self, reason: Reason) -> &BTreeMap<Token, Waiter> {
+    pub(crate) fn waiting(&self, reason: Reason) -> &BTreeMap<Token, ParkedTask> {
         &self.waiting[reason as usize]
     }
 
     /// Removes a batch, if it still waits.
-    pub(crate) fn take(&mut self, reason: Reason, token: Token) -> Option<Waiter> {
+    pub(crate) fn take(&mut self, reason: Reason, token: Token) -> Option<ParkedTask> {
         let waiter = self.waiting[reason as usize].remove(&token)?;
         self.cancellable.remove(&(waiter.task.origin(), token));
         Some(waiter)
@@ -160,7 +160,7 @@ impl Scheduler {
 
     /// Removes the oldest batch that waits for this reason, if it `is_due`.
     #[inline]
-    pub(crate) fn pop_if(&mut self, reason: Reason, is_due: impl FnOnce(&Waiter) -> bool) -> Option<Waiter> {
+    pub(crate) fn pop_if(&mut self, reason: Reason, is_due: impl FnOnce(&ParkedTask) -> bool) -> Option<ParkedTask> {
         let (&token, _) = self.waiting(reason).first_key_value().filter(|(_, waiter)| is_due(waiter))?;
         self.take(reason, token)
     }
@@ -189,10 +189,10 @@ impl Scheduler {
     /// Returns a batch to its gateway, if it still waits.
     pub(crate) fn cancel(&mut self, reason: Reason, token: Token, why: Refused) {
         match self.take(reason, token) {
-            Some(Waiter { task, .. }) if reason == Reason::Key => {
+            Some(ParkedTask { task, .. }) if reason == Reason::Key => {
                 self.refuse_with(task, why, Hint { has_waited: true, ..Hint::default() })
             }
-            Some(Waiter { task, .. }) => self.refuse(task, why),
+            Some(ParkedTask { task, .. }) => self.refuse(task, why),
             None => {}
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_node::{Descriptor, LIBRARY_RANGE, Plan, SYSTEM_RANGE};
+use dstore_node::{Descriptor, METADATA_RANGE, Plan, SYSTEM_RANGE};
 use dstore_raft::Configuration;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{system, tag};
@@ -41,8 +41,8 @@ impl Catalog {
     /// Whether a range is only where it is assigned. All others are on every node.
     fn is_placed(&self, range: RangeId) -> bool {
         self.allows_sharding()
-            && self.descriptors.contains_key(&LIBRARY_RANGE)
-            && ![SYSTEM_RANGE, LIBRARY_RANGE].contains(&range)
+            && self.descriptors.contains_key(&METADATA_RANGE)
+            && ![SYSTEM_RANGE, METADATA_RANGE].contains(&range)
     }
 
     /// The assignments of such ranges.

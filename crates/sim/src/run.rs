@@ -485,7 +485,7 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         read_bytes_max: *Random::new(!seed.rotate_left(1)).pick(&[128 << 20, 128 << 20, 20_000, 1_500]),
         // Sometimes so few that a collection is logged in portions.
         staged_records_max: *Random::new(!seed.rotate_left(2)).pick(&[4_000, 20, 3]),
-        // Sometimes so little that most long drafts spill.
+        // Sometimes so little that most long evaluations spill.
         fetched_bytes_max: *Random::new(!seed.rotate_left(9)).pick(&[64 << 20, 2_000]),
         warm_up_records: 0,
         group_commit_max: Duration::ZERO,

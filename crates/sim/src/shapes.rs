@@ -1,6 +1,6 @@
 //! Checks which keys the replicas of one node own: during splits, merges and moves, and at rest.
 
-use dstore_node::{LIBRARY_RANGE, SYSTEM_RANGE, Shape};
+use dstore_node::{METADATA_RANGE, SYSTEM_RANGE, Shape};
 use dstore_storage::layout::{key, local, tag};
 use dstore_storage::{Log, RangeId};
 
@@ -37,9 +37,10 @@ pub(crate) fn gap(shapes: &Shapes) -> Option<String> {
     }
     spans.sort_unstable();
     let all = key::user_span();
-    let is_whole = spans.pop().is_some_and(|(start, _)| start == [tag::LIBRARY] && shapes.contains_key(&LIBRARY_RANGE))
-        && spans.iter().try_fold(&all.start[..], |next, (start, end)| (next == *start).then_some(*end))
-            == Some(&all.end[..]);
+    let is_whole =
+        spans.pop().is_some_and(|(start, _)| start == [tag::LIBRARY] && shapes.contains_key(&METADATA_RANGE))
+            && spans.iter().try_fold(&all.start[..], |next, (start, end)| (next == *start).then_some(*end))
+                == Some(&all.end[..]);
     (!is_whole).then(|| format!("the ranges do not cover all keys: {shapes:?}"))
 }
 
@@ -49,7 +50,7 @@ fn leftover(machine: &Machine, shapes: &Shapes) -> Option<String> {
     records.retain(|(key, _)| {
         local::range_of(key).is_none_or(|range| !shapes.contains_key(&range) && *key != local::retired_key(range))
     });
-    if shapes.contains_key(&LIBRARY_RANGE) {
+    if shapes.contains_key(&METADATA_RANGE) {
         records.extend(machine.records(&[tag::FEED]..&[tag::FEED + 1]));
         let keys = machine.records(&[tag::USER]..&[tag::USER + 1]).into_iter();
         records.extend(keys.filter(|(key, _)| !shapes.values().flatten().any(|shape| shape.span.contains(key))));
@@ -70,7 +71,7 @@ mod tests {
         let shape = |&(start, end): &(&'static [u8], &'static [u8])| Some(Shape::first(start.into()..end.into()));
         let library = shape(&(&[tag::LIBRARY], &[tag::LIBRARY + 1]));
         let others = (3..).map(RangeId).zip(spans.iter().map(shape));
-        [(SYSTEM_RANGE, None), (LIBRARY_RANGE, library)].into_iter().chain(others).collect()
+        [(SYSTEM_RANGE, None), (METADATA_RANGE, library)].into_iter().chain(others).collect()
     }
 
     #[test]

@@ -216,7 +216,7 @@ fn a_snapshot_that_skips_the_first_split_leaves_no_old_feeds() {
 
 /// A watched key has expired by the coordinator's clock, and not yet by its leader's.
 #[test]
-fn exec_fails_if_its_draft_finds_a_watched_key_expired() {
+fn exec_fails_if_its_evaluation_finds_a_watched_key_expired() {
     let mut options = options(932_861_742, epoch());
     options.narrow.cuts = Some(true);
     assert_good(options.seed, "--cuts always", &run(options));

@@ -2,16 +2,19 @@
 
 use dstore_storage::RangeId;
 
-use crate::messages::{Id, Party};
+use crate::messages::{Id, Participant};
 
 /// What a committed part adds to the *balance* of its range, modulo 2^64. Balances are stored, so this must never change.
 ///
 /// The amounts of all parts of a transaction add up to zero, and those of only some parts almost certainly do not. So the balances
 /// of all ranges add up to zero if every transaction is written in all of its ranges or in none.
-pub fn balance_of(id: Id, parties: &[Party], range: RangeId) -> u64 {
+pub fn balance_of(id: Id, participants: &[Participant], range: RangeId) -> u64 {
     let hash =
-        |at: usize| [id.node.0, id.incarnation.0, id.number, (at % parties.len()) as u64].into_iter().fold(0, mix);
-    parties.iter().position(|party| party.range == range).map_or(0, |at| hash(at).wrapping_sub(hash(at + 1)))
+        |at: usize| [id.node.0, id.incarnation.0, id.number, (at % participants.len()) as u64].into_iter().fold(0, mix);
+    participants
+        .iter()
+        .position(|participant| participant.range == range)
+        .map_or(0, |at| hash(at).wrapping_sub(hash(at + 1)))
 }
 
 /// A step of `SplitMix64`.

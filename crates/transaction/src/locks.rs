@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::key_set::{KeyBag, KeySet};
-use crate::messages::{Hold, Part, WireLocks};
+use crate::messages::{LockRequest, Part, WireLocks};
 
 /// The keys that some work reads and writes in one range. Readers share a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,9 +55,9 @@ impl From<&WireLocks> for Locks {
     }
 }
 
-impl From<&Hold> for Locks {
-    fn from(hold: &Hold) -> Locks {
-        Locks { reads: (&hold.reads).into(), writes: (&hold.writes).into() }
+impl From<&LockRequest> for Locks {
+    fn from(request: &LockRequest) -> Locks {
+        Locks { reads: (&request.reads).into(), writes: (&request.writes).into() }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use dstore_raft::Time;
 
-use crate::messages::{Id, Part, Party};
+use crate::messages::{Id, Part, Participant};
 
 /// A part that a leader has prepared and not finished.
 #[derive(Clone, Copy, Debug)]
@@ -21,7 +21,7 @@ pub struct Overdue {
     /// The transaction.
     pub id: Id,
     /// Its parts.
-    pub parties: Vec<Party>,
+    pub participants: Vec<Participant>,
     /// Whether only its record is left.
     pub is_committed: bool,
     /// Whether its coordinator may revoke it.

@@ -27,7 +27,7 @@ fn member(number: u64) -> Bytes {
     [&head(number)[..], b"member"].concat().into()
 }
 
-/// A span between two cuts.
+/// A span between two split keys.
 fn any_span(random: &mut Random, keys_max: u64) -> (Range<Bytes>, Model) {
     let cut = |number: u64| Bytes::from(key::encode_prefix((number / 8) as u8, NAMES[number as usize % 8]));
     let start = random.below(KEYS);

@@ -21,7 +21,7 @@ pub struct NodeLimits {
     /// The same for a command or MULTI that writes: no other client is served meanwhile. A larger one runs on another
     /// thread.
     pub read_bytes_max: u64,
-    /// Memory for the records that a long draft has fetched; at most a quarter of the largest reply counts. Long work has half as much
+    /// Memory for the records that a long evaluation has fetched; at most a quarter of the largest reply counts. Long work has half as much
     /// for the records of the values that it creates. More go to the disk.
     pub fetched_bytes_max: usize,
     /// If a long write creates more records than this, they are logged in portions of so many.

@@ -194,7 +194,7 @@ planted_bugs! {
     ReadPastPrepared,
     /// Validation does not look at prepared parts.
     ValidatePastPrepared,
-    /// A draft counts as current although its hold has ended.
+    /// An evaluation counts as current although its lock has ended.
     TrustEndedHold,
     /// A new leader takes its empty history for a complete one.
     HistoryFromZero,
@@ -208,7 +208,7 @@ planted_bugs! {
     IgnorePreparedGuests,
     /// A home runs a guest that has come again, or came in an earlier term.
     IgnoreTickets,
-    /// A draft that has read a committed batch counts as current, whatever has changed behind that batch.
+    /// An evaluation that has read a committed batch counts as current, whatever has changed behind that batch.
     IgnoreChangesAfterBatch,
     /// A leader's reads see the changes of a batch whose outcome is open.
     ReadUndecided,
@@ -290,7 +290,7 @@ planted_bugs! {
     KeepCachesAtNewLeader,
     /// Leaders tell nodes without a replica of no changed key.
     NoRemoteInvalidations,
-    /// A draft takes records that were fetched at different moments for those of the latest.
+    /// An evaluation takes records that were fetched at different moments for those of the latest.
     MixFetchedStates,
     /// A leader answers a fetch for keys that it does not own.
     FetchPastSpan,

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  own clients ──> gathered in a turn ──> batch ── a conflict ──> the home of the key, through the gateway
-//!  guests ───────> the line of a range ─> batch ── a conflict ──> the line again, which then holds the key
+//!  guests ───────> the line of a range ─> batch ── a conflict ──> the line again, which then locks the key
 //!                                           └───── anything else ─> apart: alone, or back to the gateway
 //! ```
 //!
@@ -18,15 +18,15 @@ use dstore_storage::RangeId;
 use dstore_transaction::messages::{Refusal, TransactionName, Why};
 use dstore_wire::{Hint, Refused, Request, Way};
 
-use super::clients::{BatchClient, Run, Seat, Setback};
+use super::clients::{ActiveTransaction, BatchClient, BatchFailure, Seat};
 use super::conflicts::Conflicts;
-use super::holding::BatchHolds;
 use super::line::{Line, LineId};
+use super::locking::BatchLocks;
 use super::outbox::{Outbox, Output};
 use super::scatter::Scatter;
-use crate::draft::Regroup;
+use crate::evaluation::Regroup;
 
-/// A batch takes no further member beyond these. Its draft may end earlier.
+/// A batch takes no further member beyond these limits. Its evaluation may end earlier.
 const MEMBERS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
@@ -36,7 +36,7 @@ const MEMBERS_MIN: usize = 8;
 /// A line refuses further guests.
 const WAITING_MAX: usize = 16_384;
 
-/// A member that was in so many refused batches runs alone. Then it holds all its keys, so it cannot starve.
+/// A member that was in so many refused batches runs alone. Then it locks all its keys, so it cannot starve.
 const REFUSALS_MAX: u32 = 5;
 
 /// A member whose key is taken goes home from so many conflicts on.
@@ -47,8 +47,8 @@ const TAKEN_MAX: u32 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Reads,
-    /// Those that cannot travel as commands.
-    DraftedReads,
+    /// Reads that cannot travel as commands.
+    EvaluatedReads,
     Writes,
     TrackedWrites,
 }
@@ -130,10 +130,10 @@ impl Batches {
             return None;
         }
         let mut scatter = Scatter::new(now, outbox);
-        let drafted = Vec::from_iter(
+        let evaluated = Vec::from_iter(
             take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|seat| scatter.add(seat, outbox.ranges)),
         );
-        self.gathered.entry(Kind::DraftedReads).or_default().extend(drafted);
+        self.gathered.entry(Kind::EvaluatedReads).or_default().extend(evaluated);
         Some((self.next_name(), scatter))
     }
 
@@ -144,16 +144,16 @@ impl Batches {
     }
 
     /// The next transaction to begin.
-    pub(super) fn poll(&mut self, now: Time, outbox: &Outbox<'_>) -> Option<Run> {
+    pub(super) fn poll(&mut self, now: Time, outbox: &Outbox<'_>) -> Option<ActiveTransaction> {
         if let Some(seat) = self.alone.pop_front() {
-            return Some(Run::alone(seat));
+            return Some(ActiveTransaction::alone(seat));
         }
         let name = self.next_name();
-        let (seats, line, holds) = self.next_of_line(now, name, outbox).or_else(|| self.next_gathered())?;
+        let (seats, line, locks) = self.next_of_line(now, name, outbox).or_else(|| self.next_gathered())?;
         if seats.len() > 1 {
             mark!(RequestsBatched);
         }
-        Some(Run::of_batch(now, name, seats, line, holds))
+        Some(ActiveTransaction::of_batch(now, name, seats, line, locks))
     }
 
     fn next_of_line(
@@ -161,7 +161,7 @@ impl Batches {
         now: Time,
         name: TransactionName,
         outbox: &Outbox<'_>,
-    ) -> Option<(Vec<Seat>, Option<LineId>, BatchHolds)> {
+    ) -> Option<(Vec<Seat>, Option<LineId>, BatchLocks)> {
         while let Some(id) = self.due.pop_first() {
             let Some(line) = self.lines.get_mut(&id).filter(|line| line.running.is_none()) else { continue };
             if let Some(until) = line.rests_until(now) {
@@ -172,18 +172,18 @@ impl Batches {
             let seats = take_batch(&mut line.waiting, MEMBERS_MAX - line.shrinkage);
             if !seats.is_empty() {
                 line.begin(now, name, &seats);
-                let holds = line.holds(now, id, &seats, outbox);
-                return Some((seats, Some(id), holds));
+                let locks = line.locks(now, id, &seats, outbox);
+                return Some((seats, Some(id), locks));
             }
         }
         None
     }
 
-    fn next_gathered(&mut self) -> Option<(Vec<Seat>, Option<LineId>, BatchHolds)> {
+    fn next_gathered(&mut self) -> Option<(Vec<Seat>, Option<LineId>, BatchLocks)> {
         while let Some(mut gathered) = self.gathered.first_entry() {
             match take_batch(gathered.get_mut(), MEMBERS_MAX - self.shrinkage) {
                 seats if seats.is_empty() => _ = gathered.remove(),
-                seats => return Some((seats, None, BatchHolds::default())),
+                seats => return Some((seats, None, BatchLocks::default())),
             }
         }
         None
@@ -204,8 +204,8 @@ impl Batches {
     }
 
     /// A batch takes long. The requests behind it may need other ranges, so they stop waiting for it.
-    pub(super) fn pass(&mut self, name: TransactionName, attempt: &BatchClient) {
-        if let Some(id) = attempt.line {
+    pub(super) fn pass(&mut self, name: TransactionName, batch: &BatchClient) {
+        if let Some(id) = batch.line {
             self.line(id).running.take_if(|running| *running == name);
         }
     }
@@ -215,101 +215,101 @@ impl Batches {
         &mut self,
         now: Time,
         name: TransactionName,
-        mut attempt: BatchClient,
+        mut batch: BatchClient,
         outbox: &mut Outbox<'_>,
     ) {
-        self.pass(name, &attempt);
-        if let Some(id) = attempt.line {
-            if !attempt.woken.is_empty() {
+        self.pass(name, &batch);
+        if let Some(id) = batch.line {
+            if !batch.woken.is_empty() {
                 mark!(WokenReturned);
             }
-            let lent = attempt.woken.drain(..).filter(|woken| woken.transaction.is_none());
+            let lent = batch.woken.drain(..).filter(|woken| woken.transaction.is_none());
             outbox.outputs.extend(lent.filter_map(|woken| Some(Output::Return(id.home()?, woken.member))));
-            if !attempt.ranges.is_empty() {
-                self.line(id).note_ranges(std::mem::take(&mut attempt.ranges));
+            if !batch.ranges.is_empty() {
+                self.line(id).note_ranges(std::mem::take(&mut batch.ranges));
             }
         }
-        self.resize(&attempt);
-        if attempt.writes && attempt.line.is_none_or(|id| id == LineId::Reserving) {
-            self.count_conflicts(&attempt, outbox);
+        self.resize(&batch);
+        if batch.writes && batch.line.is_none_or(|id| id == LineId::Reserving) {
+            self.count_conflicts(&batch, outbox);
         }
-        let mut seats = std::mem::take(&mut attempt.seats);
-        attempt.postponed.retain(|seat| !seat.has_left);
-        self.handle_taken(now, &mut attempt, outbox);
+        let mut seats = std::mem::take(&mut batch.seats);
+        batch.postponed.retain(|seat| !seat.has_left);
+        self.handle_taken(now, &mut batch, outbox);
         if seats.extract_if(.., |seat| seat.has_left).count() > 0 {
-            // The setback may be theirs, and its places count them.
-            attempt.setback = Some(Setback::Regroup(Regroup::Outdated));
+            // The members that have left may have caused the failure, and its places count them.
+            batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
-        match attempt.setback.take() {
-            None => attempt.line.into_iter().for_each(|id| self.line(id).note_success(now)),
-            Some(Setback::Regroup(Regroup::Outdated)) => {}
-            Some(Setback::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, outbox)),
-            Some(Setback::Regroup(Regroup::TooMany)) => {
+        match batch.failure.take() {
+            None => batch.line.into_iter().for_each(|id| self.line(id).note_success(now)),
+            Some(BatchFailure::Regroup(Regroup::Outdated)) => {}
+            Some(BatchFailure::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, outbox)),
+            Some(BatchFailure::Regroup(Regroup::TooMany)) => {
                 let is_long = seats.len() == 1;
                 seats.drain(..).for_each(|seat| self.set_apart(Seat { is_long, ..seat }, outbox));
             }
-            Some(Setback::Regroup(Regroup::Leaving(places))) => {
+            Some(BatchFailure::Regroup(Regroup::Leaving(places))) => {
                 let mut at = 0..;
                 let leaving = seats.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
                 leaving.for_each(|seat| self.set_apart(seat, outbox));
             }
-            Some(Setback::Regroup(Regroup::Fewer(count))) => {
+            Some(BatchFailure::Regroup(Regroup::Fewer(count))) => {
                 seats.get_mut(count).into_iter().for_each(|seat| seat.begins_batch = true)
             }
-            Some(Setback::Refused(refusal)) => seats = self.handle_refusal(now, &attempt, seats, refusal, outbox),
+            Some(BatchFailure::Refused(refusal)) => seats = self.handle_refusal(now, &batch, seats, refusal, outbox),
         }
-        seats.append(&mut attempt.postponed);
-        self.retry(attempt.line, seats);
+        seats.append(&mut batch.postponed);
+        self.retry(batch.line, seats);
     }
 
     /// Counts the conflicts of a batch of this node's own writes.
-    fn count_conflicts(&mut self, attempt: &BatchClient, outbox: &Outbox<'_>) {
+    fn count_conflicts(&mut self, batch: &BatchClient, outbox: &Outbox<'_>) {
         let (mut met, mut is_refused) =
-            (Vec::from_iter(attempt.postponed.iter().filter_map(|seat| seat.taken.clone())), false);
-        if let Some(Setback::Refused(Refusal { why: None, keys })) = &attempt.setback {
-            met.extend(causes(&attempt.seats, keys, outbox).into_iter().flatten());
+            (Vec::from_iter(batch.postponed.iter().filter_map(|seat| seat.taken.clone())), false);
+        if let Some(BatchFailure::Refused(Refusal { why: None, keys })) = &batch.failure {
+            met.extend(causes(&batch.seats, keys, outbox).into_iter().flatten());
             is_refused = true;
         }
-        let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { attempt.size - met.len() } else { 0 };
-        self.conflicts.note_batch(attempt.size, spared, met.iter().map(|(_, key)| key));
+        let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
+        self.conflicts.note_batch(batch.size, spared, met.iter().map(|(_, key)| key));
     }
 
     /// The members whose keys were taken join the next batch. If that is no rare accident, they go home.
-    fn handle_taken(&mut self, now: Time, attempt: &mut BatchClient, outbox: &mut Outbox<'_>) {
-        let taken = attempt.postponed.iter().filter(|seat| seat.taken.is_some()).count();
-        let is_accident = self.conflicts.is_accident(taken, attempt.size);
-        for mut seat in std::mem::take(&mut attempt.postponed) {
+    fn handle_taken(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
+        let taken = batch.postponed.iter().filter(|seat| seat.taken.is_some()).count();
+        let is_accident = self.conflicts.is_accident(taken, batch.size);
+        for mut seat in std::mem::take(&mut batch.postponed) {
             seat.refusals += u32::from(seat.taken.is_some());
             match seat.taken.take() {
                 Some(cause) if !is_accident || seat.refusals >= TAKEN_MAX => self.send_home(now, seat, cause, outbox),
-                _ => attempt.postponed.push(seat),
+                _ => batch.postponed.push(seat),
             }
         }
     }
 
     /// Halves the batches after a failure, and lets them grow slowly.
-    fn resize(&mut self, attempt: &BatchClient) {
-        let half = attempt.seats.len().div_ceil(2);
-        if let Some(Line { shrinkage, .. }) = attempt.line.map(|id| self.line(id)) {
-            if matches!(attempt.setback, Some(Setback::Apart | Setback::Regroup(Regroup::TooMany)))
+    fn resize(&mut self, batch: &BatchClient) {
+        let half = batch.seats.len().div_ceil(2);
+        if let Some(Line { shrinkage, .. }) = batch.line.map(|id| self.line(id)) {
+            if matches!(batch.failure, Some(BatchFailure::Apart | BatchFailure::Regroup(Regroup::TooMany)))
                 && half >= MEMBERS_MIN
             {
                 *shrinkage = (*shrinkage).max(MEMBERS_MAX - half);
-            } else if attempt.setback.is_none() {
+            } else if batch.failure.is_none() {
                 *shrinkage = shrinkage.saturating_sub(1);
             }
             return;
         }
-        match attempt.setback {
+        match batch.failure {
             None => self.shrinkage = self.shrinkage.saturating_sub(1),
-            Some(Setback::Apart | Setback::Regroup(Regroup::TooMany)) => {
+            Some(BatchFailure::Apart | BatchFailure::Regroup(Regroup::TooMany)) => {
                 self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half)
             }
-            Some(Setback::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),
+            Some(BatchFailure::Refused(_)) => self.shrinkage = self.shrinkage.max(MEMBERS_MAX - half.max(MEMBERS_MIN)),
             Some(
-                Setback::Regroup(Regroup::Leaving(_))
-                | Setback::Regroup(Regroup::Fewer(_))
-                | Setback::Regroup(Regroup::Outdated),
+                BatchFailure::Regroup(Regroup::Leaving(_))
+                | BatchFailure::Regroup(Regroup::Fewer(_))
+                | BatchFailure::Regroup(Regroup::Outdated),
             ) => {}
         }
     }
@@ -336,14 +336,14 @@ impl Batches {
     fn handle_refusal(
         &mut self,
         now: Time,
-        attempt: &BatchClient,
+        batch: &BatchClient,
         seats: Vec<Seat>,
         Refusal { why, keys }: Refusal,
         outbox: &mut Outbox<'_>,
     ) -> Vec<Seat> {
-        let is_repeated = attempt.line.is_none_or(|id| self.note_refusal(now, id, attempt, (&why, &keys), outbox));
+        let is_repeated = batch.line.is_none_or(|id| self.note_refusal(now, id, batch, (&why, &keys), outbox));
         let (causes, mut staying) = (causes(&seats, &keys, outbox), Vec::new());
-        let reserves = attempt.line.is_none()
+        let reserves = batch.line.is_none()
             && seats.first().map(Kind::of) == Some(Kind::Writes)
             && self.conflicts.need_reservations();
         let is_accident = self.conflicts.is_accident(causes.iter().flatten().count(), seats.len());
@@ -351,9 +351,8 @@ impl Batches {
             seat.refusals += 1;
             let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
             // Where two homes meet, the one in the lower range takes the work of both.
-            let is_better = |(range, _): &(RangeId, Bytes)| {
-                attempt.line.is_none_or(|own| LineId::Home(*range) < own && is_repeated)
-            };
+            let is_better =
+                |(range, _): &(RangeId, Bytes)| batch.line.is_none_or(|own| LineId::Home(*range) < own && is_repeated);
             match (&why, cause) {
                 (Some(Why::Dismissed(tickets)), _) if is_dismissed(&tickets.all) => {
                     mark!(GuestDismissed);
@@ -365,9 +364,9 @@ impl Batches {
                 (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
                     self.send_home(now, seat, cause, outbox)
                 }
-                (None, None) if attempt.line.is_none() && keys.is_empty() && !reserves => {
-                    let id = attempt.locks.keys().next().copied().map_or(LineId::Reserving, LineId::Home);
-                    self.line(id).want(&attempt.locks);
+                (None, None) if batch.line.is_none() && keys.is_empty() && !reserves => {
+                    let id = batch.locks.keys().next().copied().map_or(LineId::Reserving, LineId::Home);
+                    self.line(id).want(&batch.locks);
                     self.line_up(id, seat, outbox);
                 }
                 (None, _) => staying.push(seat),
@@ -378,12 +377,12 @@ impl Batches {
         staying
     }
 
-    /// Tells a line what its next batch must hold. True if it meets conflicts again and again.
+    /// Tells a line what its next batch must lock. True if it meets conflicts again and again.
     fn note_refusal(
         &mut self,
         now: Time,
         id: LineId,
-        attempt: &BatchClient,
+        batch: &BatchClient,
         (why, keys): (&Option<Why>, &[Bytes]),
         outbox: &Outbox<'_>,
     ) -> bool {
@@ -394,7 +393,7 @@ impl Batches {
         }
         let was_last = std::mem::replace(&mut line.has_conflicted, true);
         if keys.is_empty() || was_last {
-            line.want(&attempt.locks);
+            line.want(&batch.locks);
         }
         keys.iter().fold(was_last, |is_repeated, key| line.note_conflict(now, key, outbox) | is_repeated)
     }

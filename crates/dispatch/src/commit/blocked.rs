@@ -1,8 +1,8 @@
 //! [`BlockedGuests`]: the clients that wait at this node, as their home, for keys of several ranges.
 //!
-//! Each is a transaction with a place among the blocked clients of every such range. So a leader can offer it a key, like any client that
-//! waits at a coordinator. But that takes several commits, so the leaders send writes of these keys here. The batch that fills a key then
-//! serves the client too, and *borrows* its transaction until it knows its own outcome.
+//! Each guest is a transaction with a place among the blocked clients of every such range. So a leader can offer it a key, like any client that waits
+//! at a coordinator. But that takes several commits, so the leaders send writes of these keys here. The batch that fills a key then serves the client
+//! too, and *borrows* its transaction until it knows its own outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,29 +15,29 @@ use dstore_transaction::{Member, Waiter, Waiters, awaited_keys};
 use dstore_wire::{Command, LaneId, Origin};
 
 use super::Coordinator;
-use super::clients::{BatchClient, Run};
+use super::clients::{ActiveTransaction, BatchClient};
 use super::line::LineId;
 use crate::cache::RangeCache;
 
 /// A blocking command behind so many waiting clients will get no element soon.
 const LONG_QUEUE: usize = 8;
 
-/// Such a command waits so long for other requests that could share its batch.
+/// A blocking command behind a long queue waits so long for other requests that could share its batch.
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct BlockedGuests {
-    /// For each home and data key: when each arrived, and the name of its transaction.
+    /// For each home and data key: when each guest arrived, and the name of its transaction.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
-    /// The name of the latest of each lane.
+    /// The name of the latest transaction of each lane.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
-    /// By the batch that has served them; each with its name.
-    borrowed: BTreeMap<TransactionName, Vec<(TransactionName, Run)>>,
+    /// The borrowed transactions with their names, by the batch that has served them.
+    borrowed: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
 }
 
 impl BlockedGuests {
-    fn add(&mut self, name: TransactionName, transaction: &Run) {
+    fn add(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
         let Some((home, Member { request, .. })) = transaction.guest() else { return };
         self.by_lane.insert((request.origin.node, request.origin.lane), name);
         for key in request.batch.commands().flat_map(awaited_keys) {
@@ -45,7 +45,7 @@ impl BlockedGuests {
         }
     }
 
-    pub(super) fn remove(&mut self, name: TransactionName, transaction: &Run) {
+    pub(super) fn remove(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
         let Some((home, Member { request, .. })) = transaction.guest() else { return };
         let lane = (request.origin.node, request.origin.lane);
         if self.by_lane.get(&lane) == Some(&name) {
@@ -83,11 +83,12 @@ impl Coordinator {
         self.blocked.by_key.contains_key(&home)
     }
 
-    /// Those that wait for a data key, if there are any.
+    /// The guests that wait for a data key, if there are any.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
         // A guest may be taking an element that a leader has offered it. If it kept the batches from serving the guests behind it,
         // their elements would have to be offered too, and so on.
-        let is_in_line = |name: &TransactionName| !self.transactions.get(name).is_some_and(Run::is_taking);
+        let is_in_line =
+            |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_taking);
         let line = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_in_line);
         Some(Waiters::of(line.map(|name| self.waiter(home, name))))
     }
@@ -107,22 +108,25 @@ impl Coordinator {
     ) {
         let guests = self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.guest()?)));
         for name in Vec::from_iter(guests.filter(|(_, (home, guest))| !is_valid(*home, guest)).map(|(name, _)| name)) {
-            self.with(now, ranges, name, Run::dismiss);
+            self.with(now, ranges, name, ActiveTransaction::dismiss);
         }
     }
 
-    /// The same for one lane, whose ticket has just ended.
+    /// Ends the wait of one lane's guest, whose ticket has just ended.
     #[inline]
     pub(crate) fn dismiss(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         let is_its = |name: &TransactionName| {
-            self.transactions.get(name).and_then(Run::guest).is_some_and(|(_, it)| it.request.origin == origin)
+            self.transactions
+                .get(name)
+                .and_then(ActiveTransaction::guest)
+                .is_some_and(|(_, it)| it.request.origin == origin)
         };
         if let Some(name) = self.blocked.name_of(origin.node, origin.lane).filter(is_its) {
-            self.with(now, ranges, name, Run::dismiss);
+            self.with(now, ranges, name, ActiveTransaction::dismiss);
         }
     }
 
-    /// Takes the transactions that the draft of a batch has served out of service. The caller has seen that they wait.
+    /// Takes the transactions that the evaluation of a batch has served out of service. The caller has seen that they wait.
     pub(super) fn borrow(&mut self, batch: TransactionName, woken: &[Waiter]) {
         for name in woken.iter().filter_map(|woken| woken.transaction) {
             if let Some(transaction) = self.transactions.remove(&name) {
@@ -133,32 +137,32 @@ impl Coordinator {
         }
     }
 
-    /// A batch has ended. The guests that it has borrowed end with it, or wait again; those that have found nothing in it begin to.
+    /// A batch has ended. The guests that it has borrowed end with it, or wait again; those that have found nothing in it begin to wait.
     pub(super) fn settle_blocked(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
         batch: TransactionName,
-        attempt: &mut BatchClient,
+        client: &mut BatchClient,
     ) {
         for (name, transaction) in self.blocked.borrowed.remove(&batch).unwrap_or_default() {
             let event = match transaction.guest() {
-                _ if attempt.woken.is_empty() => Run::end,
-                Some((_, guest)) if attempt.has_dismissed(&guest) => Run::dismiss,
-                _ => Run::resume_wait,
+                _ if client.woken.is_empty() => ActiveTransaction::end,
+                Some((_, guest)) if client.has_dismissed(&guest) => ActiveTransaction::dismiss,
+                _ => ActiveTransaction::resume_wait,
             };
             self.transactions.insert(name, transaction);
             self.with(now, ranges, name, event);
         }
-        let Some(home) = attempt.line.and_then(LineId::home) else { return };
-        for (seat, nothing) in attempt.blocked.drain(..) {
-            // An earlier copy of it has lost its ticket.
+        let Some(home) = client.line.and_then(LineId::home) else { return };
+        for (seat, nothing) in client.blocked.drain(..) {
+            // An earlier copy of the request has lost its ticket.
             self.dismiss(now, ranges, seat.member.request.origin);
             let name = self.batches.next_name();
-            let transaction = Run::of_blocked(name, home, seat, nothing);
+            let transaction = ActiveTransaction::of_blocked(name, home, seat, nothing);
             self.blocked.add(name, &transaction);
             self.transactions.insert(name, transaction);
-            self.with(now, ranges, name, Run::begin_wait);
+            self.with(now, ranges, name, ActiveTransaction::begin_wait);
         }
     }
 }

@@ -17,13 +17,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_transaction::messages::{Action, Id, Party, Refusal, Subject, TransactionName, Verdict, Why};
+use dstore_transaction::messages::{Action, Id, Participant, Refusal, Subject, TransactionName, Verdict, Why};
 use dstore_transaction::{LockBag, Locks, Overdue};
 use dstore_wire::{Outgoing, Told, planted};
 use prost::Message as _;
 
 use super::outbox::{Outbox, Output};
-use crate::draft::Draft;
+use crate::evaluation::Evaluation;
 
 /// Recovery gives a large transaction time to reach its ranges at this rate.
 const BYTES_PER_MS: u64 = 5_000;
@@ -41,20 +41,20 @@ enum Phase {
 struct Commit {
     name: TransactionName,
     phase: Phase,
-    parties: Vec<Party>,
-    /// Those that have not answered in this phase.
-    pending: Vec<Party>,
+    participants: Vec<Participant>,
+    /// The participants that have not answered in this phase.
+    pending: Vec<Participant>,
     sent_at: Time,
-    /// When it began, or a pending party last answered.
+    /// When the transaction began, or a pending participant last answered.
     advanced_at: Time,
     /// Whether the coordinator can no longer take a forgotten part for a refused one.
     may_forget: bool,
     /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](dstore_transaction::messages::Part::is_awaited).
     is_awaited: bool,
     is_batch: bool,
-    /// Set if this node may revoke it: the time in which a healthy range votes.
+    /// Set if this node may revoke the transaction: the time in which a healthy range votes.
     vote_time: Option<Duration>,
-    /// Whether another node may revoke it.
+    /// Whether another node may revoke the transaction.
     must_confirm: bool,
     /// A range whose leader has said that it cannot vote now.
     stalled: Option<RangeId>,
@@ -63,12 +63,12 @@ struct Commit {
 }
 
 impl Commit {
-    fn new(now: Time, parties: Vec<Party>, may_forget: bool) -> Commit {
-        let (pending, locks, messages) = (parties.clone(), Vec::new(), Vec::new());
+    fn new(now: Time, participants: Vec<Participant>, may_forget: bool) -> Commit {
+        let (pending, locks, messages) = (participants.clone(), Vec::new(), Vec::new());
         Commit {
             name: TransactionName::default(),
             phase: Phase::Voting,
-            parties,
+            participants,
             pending,
             sent_at: now,
             advanced_at: now,
@@ -87,8 +87,8 @@ impl Commit {
     /// Any other gets half a request timeout more.
     fn silent_range(&self, now: Time, request_timeout: Duration, outbox: &Outbox<'_>) -> Option<RangeId> {
         let late = now.since(self.advanced_at).checked_sub(self.vote_time.filter(|_| self.phase == Phase::Voting)?)?;
-        self.pending.iter().map(|party| party.range).find(|range| {
-            late >= request_timeout / 2 || self.stalled == Some(*range) || outbox.ranges.party(*range).is_none()
+        self.pending.iter().map(|participant| participant.range).find(|range| {
+            late >= request_timeout / 2 || self.stalled == Some(*range) || outbox.ranges.participant(*range).is_none()
         })
     }
 
@@ -97,7 +97,7 @@ impl Commit {
     }
 
     fn enter(&mut self, now: Time, id: Id, phase: Phase, outbox: &mut Outbox<'_>) {
-        (self.phase, self.pending) = (phase, self.parties.clone());
+        (self.phase, self.pending) = (phase, self.participants.clone());
         self.send(now, id, outbox);
     }
 
@@ -113,7 +113,7 @@ impl Commit {
             Phase::Finishing { commits } => Action::Finish(commits),
             Phase::Forgetting => Action::Forget(()),
         };
-        self.pending.iter().for_each(|party| outbox.send(*party, (id, self.name), action.clone()));
+        self.pending.iter().for_each(|participant| outbox.send(*participant, (id, self.name), action.clone()));
     }
 }
 
@@ -121,9 +121,9 @@ impl Commit {
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     all: BTreeMap<Id, Commit>,
-    /// The locks of those that are not finished.
+    /// The locks of the transactions that are not finished.
     locked: LockBag,
-    /// Whether each is committed, from its last vote until all parts are finished.
+    /// Whether each transaction is committed, from its last vote until all parts are finished.
     finishing: BTreeMap<Id, bool>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
@@ -162,30 +162,30 @@ impl Commits {
         self.locked.conflicts_with(locks)
     }
 
-    /// The single keys that cause such a conflict.
+    /// The single keys that conflict with an earlier transaction of this node.
     pub(super) fn conflicting_keys(&self, locks: &Locks) -> impl Iterator<Item = Bytes> {
         locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
 
-    /// Sends the parts of a draft, which has one for each party. Takes its changes and messages.
+    /// Sends the parts of an evaluation, which has one for each participant. Takes its changes and messages.
     pub(super) fn prepare(
         &mut self,
         now: Time,
         (name, timeout): (TransactionName, Duration),
-        parties: Vec<Party>,
-        draft: &mut Draft,
+        participants: Vec<Participant>,
+        evaluation: &mut Evaluation,
         outbox: &mut Outbox<'_>,
     ) -> Id {
-        let (id, messages) = (outbox.next_id(), std::mem::take(&mut draft.messages));
-        let mut commit = Commit { name, messages, ..Commit::new(now, parties, true) };
-        let bytes: u64 = draft.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
-        for (party, (locks, part)) in commit.parties.iter().zip(draft.parts.values_mut()) {
-            (part.parties, part.timeout_ms) =
-                (commit.parties.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
-            part.is_revocable = outbox.has_isolation && commit.parties.len() > 1;
+        let (id, messages) = (outbox.next_id(), std::mem::take(&mut evaluation.messages));
+        let mut commit = Commit { name, messages, ..Commit::new(now, participants, true) };
+        let bytes: u64 = evaluation.parts.values().map(|(_, part)| part.encoded_len() as u64).sum();
+        for (participant, (locks, part)) in commit.participants.iter().zip(evaluation.parts.values_mut()) {
+            (part.participants, part.timeout_ms) =
+                (commit.participants.clone(), timeout.as_millis() as u64 + bytes / BYTES_PER_MS);
+            part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
             commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
-            (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.basis.is_batch);
-            outbox.send(*party, (id, name), Action::Prepare(std::mem::take(part).into()));
+            (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);
+            outbox.send(*participant, (id, name), Action::Prepare(std::mem::take(part).into()));
             self.locked.add(locks);
             commit.locks.push(locks.clone());
         }
@@ -197,7 +197,7 @@ impl Commits {
     pub(super) fn recover(
         &mut self,
         now: Time,
-        Overdue { id, parties, is_committed, is_revocable }: Overdue,
+        Overdue { id, participants, is_committed, is_revocable }: Overdue,
         may_forget: bool,
         outbox: &mut Outbox<'_>,
     ) {
@@ -207,7 +207,7 @@ impl Commits {
             false if planted!(self, RecoveryAborts) => Phase::Finishing { commits: false },
             false => Phase::Voting,
         };
-        let mut commit = Commit::new(now, parties, may_forget || planted!(self, ForgetBeforeCoordinator));
+        let mut commit = Commit::new(now, participants, may_forget || planted!(self, ForgetBeforeCoordinator));
         commit.must_confirm = is_revocable && !planted!(self, CommitUnconfirmed);
         self.all.entry(id).or_insert(commit).enter(now, id, phase, outbox);
     }
@@ -221,7 +221,7 @@ impl Commits {
         outbox: &mut Outbox<'_>,
     ) -> Option<(TransactionName, Result<(), Refusal>)> {
         let commit = self.all.get_mut(&id)?;
-        let at = commit.pending.iter().position(|party| party.range == range)?;
+        let at = commit.pending.iter().position(|participant| participant.range == range)?;
         let is_no = planted!(self, NotLeaderCountsAsNo) && verdict == Verdict::NotLeader(());
         commit.is_awaited |=
             commit.phase == Phase::Voting && matches!(&verdict, Verdict::Yes(yes) if yes.continues_chain);
@@ -231,8 +231,8 @@ impl Commits {
                 if let Phase::Revoking { silent } = phase {
                     refusal = Refusal { why: Some(Why::Stalled(silent.0)), keys: Vec::new() };
                 }
-                if commit.parties.len() > 1 {
-                    commit.parties.retain(|party| party.range != range);
+                if commit.participants.len() > 1 {
+                    commit.participants.retain(|participant| participant.range != range);
                 }
                 commit.enter(now, id, Phase::Finishing { commits: false }, outbox);
                 self.finishing.insert(id, false);
@@ -273,8 +273,8 @@ impl Commits {
         commit.locks.drain(..).for_each(|locks| self.locked.remove(&locks));
         self.finishing.remove(&id);
         if commit.phase == (Phase::Finishing { commits: true }) && commit.may_forget {
-            // `repeat` sends it, so that many transactions share an entry.
-            (commit.phase, commit.pending) = (Phase::Forgetting, commit.parties.clone());
+            // `repeat` sends the Forget, so that many transactions share an entry.
+            (commit.phase, commit.pending) = (Phase::Forgetting, commit.participants.clone());
             return commit.is_awaited.then_some((commit.name, Ok(())));
         }
         self.all.remove(&id);

@@ -19,10 +19,10 @@ const RECENT_KEYS: usize = 16;
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// Each grows while its share is exceeded, and shrinks otherwise.
+    /// Each counter grows while its share is exceeded, and shrinks otherwise.
     waste: usize,
     crowding: usize,
-    /// The hashes of the last keys.
+    /// The hashes of the keys of the last conflicts.
     recent: VecDeque<u64>,
 }
 

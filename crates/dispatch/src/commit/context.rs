@@ -16,7 +16,7 @@ use crate::status::TransactionCounts;
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     pub(super) request_timeout: Duration,
-    /// After this time without a message, leaders end holds and begin recovery.
+    /// After this time without a message, leaders end locks and begin recovery.
     pub(super) election_timeout: Duration,
     pub(super) has_isolation: bool,
     pub(super) last_id: Id,
@@ -40,7 +40,7 @@ pub(super) struct Context<'a> {
 }
 
 impl Shared {
-    /// Steps are repeated, and holds renewed, at this interval.
+    /// Steps are repeated, and locks renewed, at this interval.
     pub(super) fn interval(&self) -> Duration {
         self.election_timeout / 4
     }

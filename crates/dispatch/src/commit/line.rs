@@ -10,9 +10,9 @@ use dstore_transaction::Locks;
 use dstore_transaction::messages::TransactionName;
 
 use super::clients::Seat;
-use super::holding::BatchHolds;
+use super::group_pause::{CLIENTS_MAX, GroupPause};
+use super::locking::BatchLocks;
 use super::outbox::Outbox;
-use super::regulars::{CLIENTS_MAX, Regulars};
 
 /// Names a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,7 +29,7 @@ impl LineId {
     }
 }
 
-/// A key of another range that has caused two conflicts within this time is held by all batches, for as long again.
+/// A key of another range that has caused two conflicts within this time is locked by all batches, for as long again.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
 
 /// Further keys are not remembered.
@@ -46,54 +46,54 @@ pub(super) struct Line {
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// By how many members its batches are smaller than they could be. On a saturated node, a large batch is too slow and falls apart.
+    /// By how many members the line's batches are smaller than they could be. On a saturated node, a large batch is too slow and falls apart.
     pub(super) shrinkage: usize,
-    /// The next batch holds these keys too.
+    /// The next batch locks these keys too.
     wanted: BTreeMap<RangeId, Locks>,
     /// The keys of recent conflicts, each with the time at which it is forgotten, and whether it had several.
     contended: BTreeMap<Bytes, (Time, bool)>,
     /// The ranges of the last batch.
     ranges: Vec<RangeId>,
-    /// How many batches in a row had only one.
+    /// How many batches in a row had only one range.
     single_batches: u32,
-    regulars: Regulars,
+    group_pause: GroupPause,
 }
 
 impl Line {
-    /// Whether it has nothing to do and nothing to remember.
+    /// Whether the line has nothing to do and nothing to remember.
     pub(super) fn is_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
         self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
     }
 
-    /// The time until which all its requests wait for others to join them, if they do.
+    /// The time until which all the line's requests wait for others to join them, if they do.
     pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
         let first = self.waiting.front()?;
         let of_blocking = self.waiting.iter().all(|seat| now < seat.rests_until).then_some(first.rests_until);
-        of_blocking.or_else(|| self.regulars.pause(now, writers(&self.waiting)))
+        of_blocking.or_else(|| self.group_pause.pause(now, writers(&self.waiting)))
     }
 
     /// The batch with this name begins.
     pub(super) fn begin(&mut self, now: Time, name: TransactionName, seats: &[Seat]) {
         self.running = Some(name);
-        self.regulars.note_begun(now, writers(seats));
+        self.group_pause.note_begun(now, writers(seats));
     }
 
     /// A batch has answered its members.
     pub(super) fn note_success(&mut self, now: Time) {
         self.has_conflicted = false;
-        self.regulars.note_answered(now, writers(&self.waiting));
+        self.group_pause.note_answered(now, writers(&self.waiting));
     }
 
-    /// A draft had parts in these ranges.
+    /// An evaluation had parts in these ranges.
     pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
         self.ranges = ranges;
     }
 
-    /// A key has caused a conflict, so the next batch holds it. True if that has happened shortly before too.
+    /// A key has caused a conflict, so the next batch locks it. True if that has happened shortly before too.
     pub(super) fn note_conflict(&mut self, now: Time, data_key: &Bytes, outbox: &Outbox<'_>) -> bool {
-        hold(&mut self.wanted, data_key, outbox);
+        want_key(&mut self.wanted, data_key, outbox);
         let is_repeated = self.contended.get(data_key).is_some_and(|(until, _)| now < *until);
         if is_repeated || self.contended.len() < CONTENDED_MAX {
             // A copy: the key may share its memory with a large message.
@@ -102,31 +102,31 @@ impl Line {
         is_repeated
     }
 
-    /// A key can be held no more.
+    /// Later batches no longer lock this key.
     pub(super) fn forget(&mut self, data_key: &Bytes) {
         self.contended.remove(data_key);
     }
 
-    /// The next batch holds all of these keys.
+    /// The next batch locks all of these keys.
     pub(super) fn want(&mut self, locks: &BTreeMap<RangeId, Locks>) {
         locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
     }
 
-    /// What a batch of these members needs before its draft. It holds their keys in the line's own range, which is mostly led here.
-    /// Otherwise a plain write of a hot key would always come between its draft and its Prepare.
-    pub(super) fn holds(&mut self, now: Time, id: LineId, seats: &[Seat], outbox: &Outbox<'_>) -> BatchHolds {
+    /// What a batch of these members needs before its evaluation. It locks their keys in the line's own range, which is mostly led here. Otherwise a
+    /// plain write of a hot key would always come between its evaluation and its Prepare.
+    pub(super) fn locks(&mut self, now: Time, id: LineId, seats: &[Seat], outbox: &Outbox<'_>) -> BatchLocks {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
         self.contended
             .iter()
             .filter(|(_, (_, is_repeated))| *is_repeated)
-            .for_each(|(key, _)| hold(&mut wanted, key, outbox));
+            .for_each(|(key, _)| want_key(&mut wanted, key, outbox));
         let is_reservation = id == LineId::Reserving && outbox.has_isolation;
-        let is_held =
+        let is_locked =
             |range: &RangeId| id == LineId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
         for command in seats.iter().flat_map(|seat| seat.member.request.batch.commands()) {
             for key in command.data_keys() {
-                let Some(owner) = outbox.ranges.owner_of(&key).filter(is_held) else { continue };
+                let Some(owner) = outbox.ranges.owner_of(&key).filter(is_locked) else { continue };
                 let locks = wanted.entry(owner).or_default();
                 locks.reads.add_record(&key);
                 if command.spec.writes() {
@@ -135,7 +135,7 @@ impl Line {
             }
         }
         let heard = |range: &RangeId| Some((*range, outbox.ranges.state(*range)?.heard));
-        BatchHolds {
+        BatchLocks {
             wanted,
             is_reservation,
             inviting: id.home().filter(|_| self.single_batches < SINGLE_BATCHES_MAX),
@@ -144,12 +144,12 @@ impl Line {
     }
 }
 
-/// The number of these requests that do not block, as far as it matters to [`Regulars`].
+/// The number of these requests that do not block, as far as it matters to [`GroupPause`].
 fn writers<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> usize {
     seats.into_iter().filter(|seat| seat.member.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
 }
 
-fn hold(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {
+fn want_key(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {
     if let Some(Locks { reads, writes }) =
         outbox.ranges.owner_of(data_key).map(|range| wanted.entry(range).or_default())
     {

@@ -7,10 +7,10 @@ mod commits;
 mod conflicts;
 mod context;
 mod crossings;
-mod holding;
+mod group_pause;
 mod line;
+mod locking;
 mod outbox;
-mod regulars;
 mod scatter;
 mod staging;
 mod transaction;
@@ -27,13 +27,13 @@ use dstore_wire::{LaneId, NodeLimits, Origin, Request};
 
 use self::batches::Batches;
 use self::blocked::BlockedGuests;
-use self::clients::{Run, Seat};
+use self::clients::{ActiveTransaction, Seat};
 use self::context::{Context, Shared};
 use self::line::LineId;
 pub(crate) use self::outbox::Output;
 use self::scatter::{Scatter, Scattered};
 use crate::cache::RangeCache;
-use crate::draft::Drafted;
+use crate::evaluation::Evaluated;
 use crate::status::{OpenTransaction, TransactionCounts};
 
 /// Runs the requests of this node's clients that need several ranges. It keeps nothing on disk.
@@ -41,13 +41,13 @@ use crate::status::{OpenTransaction, TransactionCounts};
 pub(crate) struct Coordinator {
     shared: Shared,
 
-    transactions: BTreeMap<TransactionName, Run>,
+    transactions: BTreeMap<TransactionName, ActiveTransaction>,
     batches: Batches,
     blocked: BlockedGuests,
-    /// By their numbers, which rise.
+    /// The reads that travel as commands, by their numbers, which rise.
     scatters: BTreeMap<TransactionName, Scatter>,
     timers: BTreeSet<(Time, TransactionName)>,
-    /// Those that have their holds, and wait for this node's replicas.
+    /// The transactions that have their locks, and wait for this node's replicas.
     catching_up: BTreeSet<TransactionName>,
     repeats_at: Time,
 
@@ -77,14 +77,14 @@ impl Coordinator {
     /// A replica on this node has applied entries.
     pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
         for name in self.catching_up.clone() {
-            self.with(now, ranges, name, |run, context| run.transaction.handle_applied(context));
+            self.with(now, ranges, name, |active, context| active.transaction.handle_applied(context));
         }
     }
 
     /// A range has another span, or is gone.
     pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         for name in Vec::from_iter(self.transactions.keys().copied()) {
-            self.with(now, ranges, name, |run, _| run.transaction.handle_reshaped(range));
+            self.with(now, ranges, name, |active, _| active.transaction.handle_reshaped(range));
         }
     }
 
@@ -96,15 +96,15 @@ impl Coordinator {
     /// Takes a request of a local client. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_request(&mut self, now: Time, ranges: &mut RangeCache, request: Request) {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
-        self.with(now, ranges, name, Run::end);
+        self.with(now, ranges, name, ActiveTransaction::end);
         if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
             self.batches.gather(Seat::new(Member { request, ticket: None }, deadline));
         } else {
-            self.begin(now, ranges, Run::alone(Seat::new(Member { request, ticket: None }, deadline)));
+            self.begin(now, ranges, ActiveTransaction::alone(Seat::new(Member { request, ticket: None }, deadline)));
         }
     }
 
-    /// Takes a request that a range has handed over, because it is led here and is the request's home. The same for its result.
+    /// Takes a request that a range has handed over, because it is led here and is the request's home. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_guest(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, guest: Member) {
         self.shared.counts.guests += 1;
         let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
@@ -124,43 +124,43 @@ impl Coordinator {
             scatter.send(number, &mut self.shared.outbox(ranges));
             self.scatters.extend((!scatter.has_ended()).then_some((number, scatter)));
         }
-        while let Some(run) = self.batches.poll(now, &self.shared.outbox(ranges)) {
-            self.begin(now, ranges, run);
+        while let Some(active) = self.batches.poll(now, &self.shared.outbox(ranges)) {
+            self.begin(now, ranges, active);
         }
         true
     }
 
-    fn begin(&mut self, now: Time, ranges: &mut RangeCache, run: Run) {
-        let name = run.transaction.name();
+    fn begin(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
+        let name = active.transaction.name();
         // A member that leaves its batch may be one that its client has given up.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
-            place.insert(run);
-            self.with(now, ranges, name, |run, context| run.transaction.begin_attempt(context));
+            place.insert(active);
+            self.with(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
         }
     }
 
-    /// The range in whose line a batch runs, if that batch waits for its draft.
-    pub(crate) fn drafting_line(&self, name: TransactionName) -> Option<RangeId> {
-        self.transactions.get(&name).filter(|run| run.transaction.awaits_draft())?.batch()?.line?.home()
+    /// The range in whose line a batch runs, if that batch waits for its evaluation.
+    pub(crate) fn evaluating_line(&self, name: TransactionName) -> Option<RangeId> {
+        self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.line?.home()
     }
 
-    /// Takes the result of [`Output::Draft`].
-    pub(crate) fn handle_drafted(
+    /// Takes the result of [`Output::Evaluate`].
+    pub(crate) fn handle_evaluated(
         &mut self,
         now: Time,
         ranges: &mut RangeCache,
         name: TransactionName,
-        drafted: Drafted,
+        evaluated: Evaluated,
     ) {
-        if let Drafted::Done(draft) = &drafted {
-            self.borrow(name, &draft.woken);
+        if let Evaluated::Done(evaluation) = &evaluated {
+            self.borrow(name, &evaluation.woken);
         }
-        self.with(now, ranges, name, |run, context| run.transaction.handle_drafted(drafted, context));
+        self.with(now, ranges, name, |active, context| active.transaction.handle_evaluated(evaluated, context));
     }
 
     /// The job of an [`Output::Load`] has ended.
     pub(crate) fn handle_loaded(&mut self, now: Time, ranges: &mut RangeCache, name: TransactionName) {
-        self.with(now, ranges, name, |run, context| run.transaction.stage(context));
+        self.with(now, ranges, name, |active, context| active.transaction.stage(context));
     }
 
     /// Takes a leader's answer.
@@ -183,11 +183,11 @@ impl Coordinator {
             }
             self.end_reads(now, ranges, ended);
         } else if !commits.has(subject.id) {
-            self.with(now, ranges, subject.name, |run, context| {
-                run.transaction.handle_answer(subject, verdict, context)
+            self.with(now, ranges, subject.name, |active, context| {
+                active.transaction.handle_answer(subject, verdict, context)
             });
         } else if let Some((name, vote)) = commits.handle_answer(now, subject, verdict, &mut outbox) {
-            self.with(now, ranges, name, |run, context| run.transaction.handle_vote(subject.id, vote, context));
+            self.with(now, ranges, name, |active, context| active.transaction.handle_vote(subject.id, vote, context));
         }
     }
 
@@ -219,15 +219,17 @@ impl Coordinator {
     /// A client of this node no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
     pub(crate) fn leave(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         self.batches.leave(|request| request.origin == origin);
-        for batch in self.transactions.values_mut().filter_map(Run::batch_mut) {
+        for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_mut) {
             batch.leave(origin);
         }
-        self.with(now, ranges, TransactionName::Lane(origin.lane), Run::end);
+        self.with(now, ranges, TransactionName::Lane(origin.lane), ActiveTransaction::end);
     }
 
     /// A client of this node has closed its sending side.
     pub(crate) fn note_end_of_input(&mut self, lane: LaneId) {
-        self.transactions.entry(TransactionName::Lane(lane)).and_modify(|run| run.transaction.note_end_of_input());
+        self.transactions
+            .entry(TransactionName::Lane(lane))
+            .and_modify(|active| active.transaction.note_end_of_input());
     }
 
     /// Ends the wait of a client of any node early: CLIENT UNBLOCK.
@@ -240,7 +242,7 @@ impl Coordinator {
     ) {
         let own = Some(TransactionName::Lane(lane)).filter(|_| node == self.node());
         let Some(name) = self.blocked.name_of(node, lane).or(own) else { return };
-        self.with(now, ranges, name, |run, context| run.unblock(with_error, context));
+        self.with(now, ranges, name, |active, context| active.unblock(with_error, context));
     }
 
     /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
@@ -270,12 +272,12 @@ impl Coordinator {
         let due: Vec<TransactionName> =
             self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
         for name in due {
-            if let Some(attempt) = self.transactions.get(&name).and_then(Run::batch)
-                && attempt.is_slow(now, self.shared.interval())
+            if let Some(batch) = self.transactions.get(&name).and_then(ActiveTransaction::batch)
+                && batch.is_slow(now, self.shared.interval())
             {
-                self.batches.pass(name, attempt);
+                self.batches.pass(name, batch);
             }
-            self.with(now, ranges, name, Run::handle_timeout);
+            self.with(now, ranges, name, ActiveTransaction::handle_timeout);
         }
     }
 
@@ -321,8 +323,8 @@ impl Coordinator {
                 open.push(OpenTransaction { client: origin.lane.client(), arrived: batch.items[0].arrived, ..status });
             }
         };
-        for run in self.transactions.values() {
-            run.describe(ranges, &self.shared.commits, &mut add);
+        for active in self.transactions.values() {
+            active.describe(ranges, &self.shared.commits, &mut add);
         }
         let queued = self.batches.waiting().map(|waiting| ("queued", waiting));
         let reading = self.scatters.values().flat_map(Scatter::waiting).map(|waiting| ("validating", waiting));
@@ -341,20 +343,20 @@ impl Coordinator {
         now: Time,
         ranges: &mut RangeCache,
         name: TransactionName,
-        input: impl FnOnce(&mut Run, &mut Context<'_>),
+        input: impl FnOnce(&mut ActiveTransaction, &mut Context<'_>),
     ) {
-        let Some(run) = self.transactions.get_mut(&name) else { return };
+        let Some(active) = self.transactions.get_mut(&name) else { return };
         let context = &mut self.shared.context(now, ranges);
-        self.timers.remove(&(run.timer(), name));
+        self.timers.remove(&(active.timer(), name));
         self.catching_up.remove(&name);
-        input(run, context);
-        run.handle_events(context);
-        if !run.transaction.has_ended() {
-            self.timers.insert((run.timer(), name));
-            self.catching_up.extend(run.is_catching_up().then_some(name));
-        } else if let Some(run) = self.transactions.remove(&name) {
-            self.blocked.remove(name, &run);
-            if let Some(mut batch) = run.into_batch() {
+        input(active, context);
+        active.handle_events(context);
+        if !active.transaction.has_ended() {
+            self.timers.insert((active.timer(), name));
+            self.catching_up.extend(active.is_catching_up().then_some(name));
+        } else if let Some(active) = self.transactions.remove(&name) {
+            self.blocked.remove(name, &active);
+            if let Some(mut batch) = active.into_batch() {
                 self.settle_blocked(now, ranges, name, &mut batch);
                 self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
             }

@@ -5,21 +5,21 @@ use std::collections::VecDeque;
 use dstore_raft::NodeId;
 use dstore_storage::RangeId;
 use dstore_transaction::Member;
-use dstore_transaction::messages::{Action, Id, Party, Step, Subject, TransactionName};
+use dstore_transaction::messages::{Action, Id, Participant, Step, Subject, TransactionName};
 use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
 
 use crate::cache::RangeCache;
-use crate::draft::DraftRequest;
+use crate::evaluation::EvaluationRequest;
 
 /// An action for the dispatcher. Outputs are carried out in order.
 #[derive(Debug)]
 pub(crate) enum Output {
     /// Pass a step to a node, which may be this one. It may be lost.
     Step(NodeId, Step),
-    /// Evaluate a batch; then call [`Coordinator::handle_drafted`](super::Coordinator::handle_drafted).
-    Draft(DraftRequest),
-    /// The draft for this transaction is no longer needed. Its result must not be passed in.
-    CancelDraft(TransactionName),
+    /// Evaluate a batch; then call [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
+    Evaluate(EvaluationRequest),
+    /// The evaluation for this transaction is no longer needed. Its result must not be passed in.
+    CancelEvaluation(TransactionName),
     /// Run this on another thread, then call [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
     /// Pass the result of a request to the gateway.
@@ -41,7 +41,12 @@ pub(super) struct Outbox<'a> {
 
 impl Outbox<'_> {
     /// Sends a step to the current leader. Without one it goes to this node, which may know that the range is gone.
-    pub(super) fn send(&mut self, Party { range, term }: Party, (id, name): (Id, TransactionName), action: Action) {
+    pub(super) fn send(
+        &mut self,
+        Participant { range, term }: Participant,
+        (id, name): (Id, TransactionName),
+        action: Action,
+    ) {
         let step = Step { subject: Subject { range, id, name }, term: term.0, action: Some(action) };
         self.outputs.push_back(Output::Step(self.ranges.leader(range).unwrap_or(self.last_id.node), step));
     }

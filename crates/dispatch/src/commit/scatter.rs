@@ -9,7 +9,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::read::{OUTDATED, Read, Reads, Replies};
-use dstore_transaction::messages::{Action, Id, Party, TransactionName};
+use dstore_transaction::messages::{Action, Id, Participant, TransactionName};
 use dstore_wire::{Batch, Done};
 
 use super::clients::Seat;
@@ -17,18 +17,18 @@ use super::outbox::Outbox;
 use crate::cache::RangeCache;
 use crate::divide::{self, Divided, Merge, divide};
 
-/// A request is sent so often before it needs a draft. The first time, this node may not have heard from a leader for long.
+/// A request is sent so often before it needs an evaluation. The first time, this node may not have heard from a leader for long.
 const ROUNDS_MAX: u32 = 3;
 
 /// What became of a request.
 pub(super) enum Scattered {
     Done(Seat, Vec<Done>),
-    /// It has no result. Its seat says whether it may be sent again.
+    /// The request has no result. Its seat says whether it may be sent again.
     Failed(Seat),
 }
 
 impl Scattered {
-    /// Its work, if that has a result.
+    /// The request's work, if that has a result.
     pub(super) fn done(&self) -> Option<&Batch> {
         if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }
     }
@@ -46,10 +46,10 @@ struct Reader {
     is_outdated: bool,
 }
 
-/// One range.
+/// A range that gets commands.
 #[derive(Debug)]
 struct Asked {
-    party: Party,
+    participant: Participant,
 
     is_remote: bool,
     commands: Vec<Read>,
@@ -62,7 +62,7 @@ struct Asked {
 pub(super) struct Scatter {
     pub(super) id: Id,
     pub(super) began: Time,
-    /// None once it has its result.
+    /// None once the reader has its result.
     readers: Vec<Option<Reader>>,
     /// The ranges with a leader, in the order of their ids.
     ranges: Vec<Asked>,
@@ -73,24 +73,24 @@ impl Scatter {
     pub(super) fn new(now: Time, outbox: &mut Outbox<'_>) -> Scatter {
         let asked = |range: &RangeId| {
             Some(Asked {
-                party: outbox.ranges.party(*range)?,
+                participant: outbox.ranges.participant(*range)?,
                 is_remote: outbox.ranges.applied(*range).is_none(),
                 commands: Vec::new(),
                 senders: Vec::new(),
             })
         };
         let mut ranges = Vec::from_iter(outbox.ranges.ids().iter().filter_map(asked));
-        ranges.sort_by_key(|asked| asked.party.range);
+        ranges.sort_by_key(|asked| asked.participant.range);
         Scatter { id: outbox.next_id(), began: now, readers: Vec::new(), ranges, pieces: Vec::new() }
     }
 
-    /// Adds a request that only reads. Returns it if a draft is better: over local replicas, that moves no values between nodes.
+    /// Adds a request that only reads. Returns it if an evaluation is better: over local replicas, that moves no values between nodes.
     pub(super) fn add(&mut self, seat: Seat, cache: &RangeCache) -> Option<Seat> {
         if seat.rounds >= ROUNDS_MAX {
             return Some(seat);
         }
         let locate =
-            |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.party.range).ok();
+            |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.participant.range).ok();
         let items = seat.member.request.batch.items.iter().map(|item| divide(item, locate));
         let is_remote = |item: &Divided| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
         let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {
@@ -112,10 +112,11 @@ impl Scatter {
     /// Sends the commands. The answers are about this name.
     pub(super) fn send(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) {
         self.ranges.retain(|asked| !asked.commands.is_empty());
-        for Asked { party, commands, .. } in &mut self.ranges {
+        for Asked { participant, commands, .. } in &mut self.ranges {
             mark!(ReadsScattered);
-            let reads = Reads { since: outbox.ranges.known_stamp(party.range), commands: std::mem::take(commands) };
-            outbox.send(*party, (self.id, name), Action::Read(reads));
+            let reads =
+                Reads { since: outbox.ranges.known_stamp(participant.range), commands: std::mem::take(commands) };
+            outbox.send(*participant, (self.id, name), Action::Read(reads));
         }
     }
 
@@ -126,13 +127,13 @@ impl Scatter {
 
     /// The requests without a result, each with a range that it may wait for.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
-        let range = self.ranges.first().map(|asked| asked.party.range);
+        let range = self.ranges.first().map(|asked| asked.participant.range);
         self.readers.iter().flatten().map(move |reader| (range, &reader.seat))
     }
 
     /// Takes the answer of a range; none if it has refused all commands. Returns the requests that this completes.
     pub(super) fn handle_replies(&mut self, range: RangeId, replies: Option<Replies>) -> Vec<Scattered> {
-        let Some(at) = self.ranges.iter().position(|asked| asked.party.range == range) else { return Vec::new() };
+        let Some(at) = self.ranges.iter().position(|asked| asked.participant.range == range) else { return Vec::new() };
         let Replies { counts, lengths, mut data } = replies.unwrap_or_default();
         let (mut counts, mut lengths, mut ended) = (counts.into_iter(), lengths.into_iter(), Vec::new());
         for (reader, share) in self.ranges.remove(at).senders {
@@ -142,7 +143,7 @@ impl Scatter {
                 .extend(pieces.map_while(|len| (len as usize <= data.len()).then(|| data.split_to(len as usize))));
             let Some(waiting) = &mut self.readers[reader] else { continue };
             (waiting.shares[share], waiting.missing) = (first..self.pieces.len(), waiting.missing - 1);
-            // It is sent again only when all its leaders have told their stamps.
+            // The request is sent again only when all its leaders have told their stamps.
             waiting.is_outdated |= count == Some(OUTDATED);
             let is_refused = first == self.pieces.len() && count != Some(OUTDATED);
             if waiting.missing == 0 || is_refused {

@@ -1,4 +1,4 @@
-//! [`Staging`]: sends the [`Staged`] records of a draft to their leaders, under its holds and before its Prepare.
+//! [`Staging`]: sends the [`StagedRecords`] of an evaluation to their leaders, under its locks and before its Prepare.
 //!
 //! One portion is in flight at a time, and the next follows when it is committed. A portion that waits in a file is loaded first.
 
@@ -8,20 +8,20 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, Portion, TransactionName};
 
-use super::holding::Holding;
+use super::locking::Locking;
 use super::outbox::{Outbox, Output};
-use crate::draft::{Draft, Staged};
+use crate::evaluation::{Evaluation, StagedRecords};
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct Staging {
-    left: Staged,
+    left: StagedRecords,
     /// When the current portion is sent, or sent again.
     sends_at: Time,
 }
 
 impl Staging {
-    pub(super) fn new(left: Staged) -> Staging {
+    pub(super) fn new(left: StagedRecords) -> Staging {
         Staging { left, sends_at: Time::default() }
     }
 
@@ -41,19 +41,24 @@ impl Staging {
         &mut self,
         now: Time,
         timeout: Duration,
-        draft: &Draft,
-        holding: &Holding,
+        evaluation: &Evaluation,
+        locking: &Locking,
         outbox: &mut Outbox<'_>,
     ) {
         let portions = &self.left.portions;
         let Some((range, changes)) = portions.range().zip(portions.changes()).filter(|_| self.sends_at <= now) else {
             return;
         };
-        let (_, part) = &draft.parts[&range];
-        let (basis, changes) = (part.basis.clone(), changes.iter().cloned().map(Into::into).collect());
-        let portion =
-            Portion { basis, since: part.since, number: portions.number(), has_begun: portions.has_begun(), changes };
-        holding.send(range, Action::Stage(portion.into()), outbox);
+        let (_, part) = &evaluation.parts[&range];
+        let (assumptions, changes) = (part.assumptions.clone(), changes.iter().cloned().map(Into::into).collect());
+        let portion = Portion {
+            assumptions,
+            since: part.since,
+            number: portions.number(),
+            has_begun: portions.has_begun(),
+            changes,
+        };
+        locking.send(range, Action::Stage(portion.into()), outbox);
         self.sends_at = now + timeout;
     }
 

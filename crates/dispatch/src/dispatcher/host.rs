@@ -12,7 +12,7 @@ use crate::evaluate::job::JobDone;
 
 /// The replicas on the dispatcher's node.
 pub trait LocalRanges {
-    /// Their storage engine.
+    /// The storage engine of the replicas.
     type Engine: Engine;
 
     /// A replica to give input to.

@@ -1,4 +1,4 @@
-//! [`Dispatcher`]: holds the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
+//! [`Dispatcher`]: owns the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
 
 mod host;
 mod links;
@@ -24,7 +24,7 @@ pub use self::host::{Event, LocalRanges, Output};
 use self::links::Links;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
-use crate::evaluate::{Drafts, Pages};
+use crate::evaluate::{Evaluations, Pages};
 use crate::send::{Sender, Target};
 use crate::status::{OpenTransaction, TransactionCounts};
 
@@ -37,7 +37,7 @@ pub struct Dispatcher {
     /// The queues of the sessions, and the range cache.
     pub sender: Sender,
     coordinator: Coordinator,
-    drafts: Drafts,
+    evaluations: Evaluations,
     pages: Pages,
     links: Links,
     me: Identity,
@@ -54,7 +54,7 @@ impl Dispatcher {
         Dispatcher {
             sender: Sender::new(me.node, me.incarnation, limits, RangeCache::new(first), pool.replies.clone()),
             coordinator: Coordinator::new(last_id, limits),
-            drafts: Drafts::new(last_id, limits, pool.clone(), seed),
+            evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
             pages: Pages::new(pool.clone(), limits),
             links: Links::default(),
             me,
@@ -69,7 +69,7 @@ impl Dispatcher {
         match self.sender.route(now, lane)? {
             (Target::Range(range), request) => Some((range, request)),
             (Target::Coordinator, request) => {
-                self.drafts.pass_stamp(self.sender.stamp());
+                self.evaluations.pass_stamp(self.sender.stamp());
                 self.coordinator.handle_request(now, self.sender.ranges_mut(), request);
                 None
             }
@@ -83,7 +83,7 @@ impl Dispatcher {
 
     /// Later transactions get versions above this stamp, which this node's replicas may not have reached.
     pub fn pass_stamp(&mut self, stamp: u64) {
-        self.drafts.pass_stamp(stamp);
+        self.evaluations.pass_stamp(stamp);
     }
 
     /// Begins the batches of the requests so far; false if there are none. `has_homes`: whether all nodes know homes.
@@ -152,13 +152,13 @@ impl Dispatcher {
             .deadline()
             .min(self.sender.next_due(now))
             .since(now)
-            .min(self.drafts.poll_timeout(now))
+            .min(self.evaluations.poll_timeout(now))
             .min(self.pages.poll_timeout())
     }
 
     /// The work of the long transactions that are being evaluated.
     pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
-        self.drafts.long_work()
+        self.evaluations.long_work()
     }
 
     /// The transactions whose clients wait at this node.

@@ -12,9 +12,9 @@ use prost::Message as _;
 
 use super::{Dispatcher, Event, LocalRanges, Output};
 use crate::commit::Output as FromCoordinator;
-use crate::draft::{Drafted, Regroup};
 use crate::evaluate::job::{JobDone, JobResult, job};
-use crate::evaluate::{DraftOutput, Served};
+use crate::evaluate::{EvaluationOutput, PageOutput};
+use crate::evaluation::{Evaluated, Regroup};
 use crate::send::{Notice, Sent, Target};
 
 impl Dispatcher {
@@ -93,7 +93,7 @@ impl Dispatcher {
         self.sender.note_stamp(envelope.stamp);
         self.answers.extend(envelope.answers);
         for page in &envelope.pages {
-            self.drafts.handle_page(from, page);
+            self.evaluations.handle_page(from, page);
         }
         for fetch in envelope.fetches.into_iter().filter(|fetch| fetch.subject.id.node == from) {
             self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
@@ -119,10 +119,10 @@ impl Dispatcher {
                 self.unsent.push_back(*page);
             }
             JobResult::Loaded(name) => self.coordinator.handle_loaded(now.mono, self.sender.ranges_mut(), name),
-            JobResult::Spilled(id) => self.drafts.handle_spilled(id),
-            JobResult::Evaluated { token, result, .. } => {
-                if let Some((name, drafted)) = self.drafts.handle_evaluated(token, *result, self.sender.ranges()) {
-                    self.pass_drafted(now, name, drafted, ranges);
+            JobResult::Spilled(id) => self.evaluations.handle_spilled(id),
+            JobResult::Pass { token, result, .. } => {
+                if let Some((name, evaluated)) = self.evaluations.handle_pass(token, *result, self.sender.ranges()) {
+                    self.deliver_evaluated(now, name, evaluated, ranges);
                 }
             }
             JobResult::Freed => {}
@@ -130,19 +130,28 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Gives the coordinator the result of a draft, and the blocked clients that it has served.
-    fn pass_drafted(&mut self, now: Now, name: TransactionName, mut drafted: Drafted, ranges: &mut impl LocalRanges) {
-        if let Drafted::Done(draft) = &drafted
-            && !draft.woken.is_empty()
+    /// Gives the coordinator the result of an evaluation, and the blocked clients that it has served.
+    fn deliver_evaluated(
+        &mut self,
+        now: Now,
+        name: TransactionName,
+        mut evaluated: Evaluated,
+        ranges: &mut impl LocalRanges,
+    ) {
+        if let Evaluated::Done(evaluation) = &evaluated
+            && !evaluation.woken.is_empty()
         {
-            let mut guests = draft.woken.iter().filter_map(|woken| woken.transaction);
-            let home = self.coordinator.drafting_line(name);
+            let mut guests = evaluation.woken.iter().filter_map(|woken| woken.transaction);
+            let home = self.coordinator.evaluating_line(name);
             let home = home.filter(|home| guests.all(|name| self.coordinator.waiter(*home, name).is_some()));
-            if !home.and_then(|home| ranges.replica(home)).is_some_and(|home| home.hand_over_woken(now, &draft.woken)) {
-                drafted = Drafted::Regroup(Regroup::Outdated);
+            if !home
+                .and_then(|home| ranges.replica(home))
+                .is_some_and(|home| home.hand_over_woken(now, &evaluation.woken))
+            {
+                evaluated = Evaluated::Regroup(Regroup::Outdated);
             }
         }
-        self.coordinator.handle_drafted(now.mono, self.sender.ranges_mut(), name, drafted);
+        self.coordinator.handle_evaluated(now.mono, self.sender.ranges_mut(), name, evaluated);
     }
 
     /// Passes the answer of a range that is led here to the coordinator on a node.
@@ -186,12 +195,12 @@ impl Dispatcher {
     #[inline]
     pub fn is_idle(&self) -> bool {
         !self.coordinator.has_output()
-            && self.drafts.is_idle()
+            && self.evaluations.is_idle()
             && self.unsent.is_empty()
             && !self.pages.poll_timeout().is_zero()
     }
 
-    /// Carries out the coordinator's outputs and evaluates its drafts, until there is an event for the rest of the node.
+    /// Carries out the coordinator's outputs and runs its evaluations, until there is an event for the rest of the node.
     pub fn poll(
         &mut self,
         now: Now,
@@ -205,10 +214,11 @@ impl Dispatcher {
                 }
             }
             let spawn = |job| out.push_back(Output::Job(job).into());
-            let polled = self.drafts.poll(now, ranges.readable(), self.sender.ranges(), &self.coordinator, spawn)?;
-            let Some((name, drafted)) = polled else { return self.poll_fetches(now, ranges, out) };
-            let is_point = matches!(&drafted, Drafted::Done(draft) if draft.is_point);
-            self.pass_drafted(now, name, drafted, ranges);
+            let polled =
+                self.evaluations.poll(now, ranges.readable(), self.sender.ranges(), &self.coordinator, spawn)?;
+            let Some((name, evaluated)) = polled else { return self.poll_fetches(now, ranges, out) };
+            let is_point = matches!(&evaluated, Evaluated::Done(evaluation) if evaluation.is_point);
+            self.deliver_evaluated(now, name, evaluated, ranges);
             if is_point && let TransactionName::Lane(lane) = name {
                 return Ok(Some(Event::Point(Origin { node: self.me.node, incarnation: self.me.incarnation, lane })));
             }
@@ -232,42 +242,44 @@ impl Dispatcher {
                 }
             }
             FromCoordinator::Step(to, step) if to == self.me.node => {
-                let (range, is_hold) = (step.subject.range, matches!(step.action, Some(Action::Hold(_))));
+                let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 take_step(now, to, step, ranges)?;
                 // With its grant in this turn, a batch shares its entries with the Finish of the one before it.
-                return Ok(is_hold.then_some(Event::Asked(range)));
+                return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
             FromCoordinator::Return(range, woken) => match ranges.replica(range) {
                 Some(home) => home.take_back(now, woken)?,
                 None => return Ok(Some(Event::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),
             },
-            FromCoordinator::Draft(request) => self.drafts.push(request),
+            FromCoordinator::Evaluate(request) => self.evaluations.push(request),
             FromCoordinator::Load(name, load) => {
                 out.push_back(Output::Job(job(move || Ok(load.run().map(|()| JobResult::Loaded(name))?))).into())
             }
-            FromCoordinator::CancelDraft(name) => self.drafts.cancel(name),
+            FromCoordinator::CancelEvaluation(name) => self.evaluations.cancel(name),
         }
         Ok(None)
     }
 
-    /// Sends the fetches of this node's drafts, and answers those of others.
+    /// Sends the fetches of this node's evaluations, and answers those of others.
     fn poll_fetches(
         &mut self,
         now: Now,
         ranges: &impl LocalRanges,
         out: &mut VecDeque<impl From<Output>>,
     ) -> Result<Option<Event>, NodeError> {
-        while let Some(output) = self.drafts.poll_output() {
+        while let Some(output) = self.evaluations.poll_output() {
             match output {
-                DraftOutput::Fetch(to, fetch) if to == self.me.node => {
+                EvaluationOutput::Fetch(to, fetch) if to == self.me.node => {
                     self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
                     self.pages.wake(now.mono);
                 }
-                DraftOutput::Fetch(to, fetch) => self.links.envelope(to, fetch.encoded_len(), out).fetches.push(fetch),
-                DraftOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
-                DraftOutput::Pin(to, pin) => self.links.envelope(to, pin.encoded_len(), out).pins.push(pin),
-                DraftOutput::Job(job) => out.push_back(Output::Job(job).into()),
+                EvaluationOutput::Fetch(to, fetch) => {
+                    self.links.envelope(to, fetch.encoded_len(), out).fetches.push(fetch)
+                }
+                EvaluationOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
+                EvaluationOutput::Pin(to, pin) => self.links.envelope(to, pin.encoded_len(), out).pins.push(pin),
+                EvaluationOutput::Job(job) => out.push_back(Output::Job(job).into()),
             }
         }
         while let Some(page) = self.unsent.pop_front() {
@@ -275,9 +287,9 @@ impl Dispatcher {
         }
         while let Some(served) = self.pages.poll(now, ranges.readable())? {
             match served {
-                Served::Page(page) => self.send_page(page, out),
-                Served::Job(job) => out.push_back(Output::Job(job).into()),
-                Served::Point(page) => {
+                PageOutput::Page(page) => self.send_page(page, out),
+                PageOutput::Job(job) => out.push_back(Output::Job(job).into()),
+                PageOutput::Point(page) => {
                     let subject = page.subject;
                     self.send_page(page, out);
                     if let Some(origin) = subject.origin() {
@@ -291,7 +303,7 @@ impl Dispatcher {
 
     fn send_page(&mut self, page: Page, out: &mut VecDeque<impl From<Output>>) {
         if page.subject.id.node == self.me.node {
-            return self.drafts.handle_page(self.me.node, &page);
+            return self.evaluations.handle_page(self.me.node, &page);
         }
         let envelope = self.links.envelope(page.subject.id.node, page.encoded_len(), out);
         envelope.stamp = envelope.stamp.max(page.state.map_or(0, |state| state.stamp));

@@ -1,7 +1,7 @@
-//! The draft of a batch: the requests of several clients, each evaluated over the changes of those before it.
+//! The evaluation of a batch: the requests of several clients, each evaluated over the changes of those before it.
 //!
-//! A batch is not a MULTI. Each item has its own limits, and a member that exceeds one, or needs what a batch cannot give, *leaves*: the
-//! draft is dropped and made again without it. One run finds all such members, or all records that the members miss.
+//! A batch is not a MULTI. Each item has its own limits, and a member that exceeds one, or needs what a batch cannot give, *leaves*: the evaluation is
+//! dropped and repeated without it. One pass finds all such members, or all records that the members miss.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -16,38 +16,38 @@ use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 use dstore_transaction::messages::batch::{Guest, Writer};
-use dstore_transaction::messages::{Basis, Part};
+use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
 use super::filled::Filled;
 use super::sources::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
-use crate::draft::{Draft, Drafted, MemberResult, Members, Regroup};
+use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
 
 /// A batch takes no further member once its changes and replies have this size.
 const BYTES_MAX: usize = 512 << 10;
 
-/// A member with more leaves.
+/// A member with more bytes of changes and replies leaves.
 const MEMBER_BYTES_MAX: usize = 2 << 20;
 
 /// Why a member has no result.
-enum Obstacle {
-    /// It cannot run in a batch.
+enum Exclusion {
+    /// The member cannot run in a batch.
     Leaves,
-    /// It uses a key that an earlier member has filled for a blocked client. It can run in the next batch.
+    /// The member uses a key that an earlier member has filled for a blocked client. It can run in the next batch.
     Waits,
 }
 
 /// The result of an item that is not part of the batch yet.
-struct Evaluated {
+struct ItemResult {
     done: Done,
     outcome: Outcome,
     script_calls: Option<Box<ScriptCalls>>,
 }
 
 /// A batch while it is evaluated.
-struct Run<'a, 'b> {
+struct BatchPass<'a, 'b> {
     sources: &'a Sources,
     data: &'b AllData<'a>,
     cursors: &'b mut Cursors,
@@ -70,47 +70,49 @@ struct Run<'a, 'b> {
 }
 
 impl Sources {
-    /// Drafts the first members of a batch, as many as its budget allows. Adds their cost to `meter`.
-    pub(super) fn draft_batch<'a>(
+    /// Evaluates the first members of a batch, as many as its budget allows. Adds their cost to `meter`.
+    pub(super) fn evaluate_batch<'a>(
         &'a self,
         members: &Members,
         data: &AllData<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
-    ) -> Result<Drafted, ViewError> {
+    ) -> Result<Evaluated, ViewError> {
         let library = LibraryUse::new(data);
-        let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.basis().stamp)));
-        let mut run = Run::new(self, members, data, cursors, Block::new(&view));
+        let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
+        let mut pass = BatchPass::new(self, members, data, cursors, Block::new(&view));
         let mut ends = None;
-        let results = run.members(&members.all, || ends = view.ends());
-        _ = meter.count_record(run.spent as usize);
+        let results = pass.members(&members.all, || ends = view.ends());
+        _ = meter.count_record(pass.spent as usize);
         let results = match results? {
             ControlFlow::Continue(results) => results,
-            ControlFlow::Break(drafted) => return Ok(drafted),
+            ControlFlow::Break(evaluated) => return Ok(evaluated),
         };
-        let Run { block, filled, messages, guests, woken, deleted, writers, .. } = run;
+        let BatchPass { block, filled, messages, guests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
         if !planted!(self, HidePassingKeys) {
             add_passing_keys(&mut changes, deleted);
         }
         let (read, (woken, of_woken)): (_, (Vec<_>, Vec<_>)) = (view.finish(), woken.into_iter().unzip());
-        let basis = Basis {
+        let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms(),
             needs_time,
             is_pipeline: results.len() + woken.len() > 1 || results[0].done.len() > 1,
             is_batch: true,
-            ..self.basis().clone()
+            ..self.assumptions().clone()
         };
         let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
         self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !guests.is_empty() {
-            let Some(home) = members.home.and_then(|home| self.place_of(home)) else { return Ok(Drafted::Unavailable) };
+            let Some(home) = members.home.and_then(|home| self.place_of(home)) else {
+                return Ok(Evaluated::Unavailable);
+            };
             shares[home].1.guests = guests;
         }
         let results = results.into_iter().chain(of_woken).collect();
-        let draft = Box::new(Draft { results, woken, messages, ends, ..Draft::default() });
-        Ok(self.with_parts(draft, shares, &basis, library.is_needed(), data))
+        let evaluation = Box::new(Evaluation { results, woken, messages, ends, ..Evaluation::default() });
+        Ok(self.with_parts(evaluation, shares, &assumptions, library.is_needed(), data))
     }
 
     /// Adds what the leaders must know about single keys to their shares.
@@ -125,7 +127,7 @@ impl Sources {
         for key in reused {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
         }
-        // The draft has seen the whole line of its home.
+        // The evaluation has seen the whole line of its home.
         for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
@@ -138,21 +140,21 @@ impl Sources {
     }
 }
 
-impl<'a, 'b> Run<'a, 'b> {
+impl<'a, 'b> BatchPass<'a, 'b> {
     fn new(
         sources: &'a Sources,
         members: &Members,
         data: &'b AllData<'a>,
         cursors: &'b mut Cursors,
         block: Block<'b>,
-    ) -> Run<'a, 'b> {
+    ) -> BatchPass<'a, 'b> {
         let clients =
             members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
         let mut items = clients.flat_map(|member| &member.request.batch.items);
         let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
         let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
         let filled = Filled::new(&sources.waiters);
-        Run {
+        BatchPass {
             sources,
             data,
             cursors,
@@ -175,12 +177,12 @@ impl<'a, 'b> Run<'a, 'b> {
         self.block.bytes_len() + self.reply_bytes
     }
 
-    /// Runs members until the budget is spent. Breaks if the draft must be made again with fewer.
+    /// Runs members until the budget is spent. Breaks if the evaluation must be repeated with fewer.
     fn members(
         &mut self,
         members: &[Member],
         after_first: impl FnOnce(),
-    ) -> Result<ControlFlow<Drafted, Vec<MemberResult>>, ViewError> {
+    ) -> Result<ControlFlow<Evaluated, Vec<MemberResult>>, ViewError> {
         let mut leaving = Vec::new();
         let mut after_first = Some(after_first);
         for (at, member) in members.iter().enumerate() {
@@ -189,11 +191,11 @@ impl<'a, 'b> Run<'a, 'b> {
                     self.blocked.extend(result.blocks.then(|| (self.results.len(), member.clone())));
                     self.results.push(result);
                 }
-                Err(Obstacle::Leaves) => leaving.push(at),
-                Err(Obstacle::Waits) if leaving.is_empty() => {
-                    return Ok(ControlFlow::Break(Drafted::Regroup(Regroup::Fewer(at))));
+                Err(Exclusion::Leaves) => leaving.push(at),
+                Err(Exclusion::Waits) if leaving.is_empty() => {
+                    return Ok(ControlFlow::Break(Evaluated::Regroup(Regroup::Fewer(at))));
                 }
-                Err(Obstacle::Waits) => break,
+                Err(Exclusion::Waits) => break,
             }
             if planted!(self.sources, ShareErrors)
                 && let [.., before, last] = &mut self.results[..]
@@ -209,36 +211,36 @@ impl<'a, 'b> Run<'a, 'b> {
         Ok(if leaving.is_empty() {
             ControlFlow::Continue(std::mem::take(&mut self.results))
         } else {
-            ControlFlow::Break(Drafted::Regroup(Regroup::Leaving(leaving)))
+            ControlFlow::Break(Evaluated::Regroup(Regroup::Leaving(leaving)))
         })
     }
 
-    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Obstacle>, ViewError> {
+    fn member(&mut self, member: &Member) -> Result<Result<MemberResult, Exclusion>, ViewError> {
         let (items, (spent, bytes)) = (&member.request.batch.items, (self.spent, self.bytes()));
         let (mut result, mut has_changed) =
             (MemberResult { done: Vec::with_capacity(items.len()), ..MemberResult::default() }, false);
         let was_due = self.filled.has_due();
         for item in items {
-            let evaluated = self.evaluate(item)?;
+            let item_result = self.evaluate(item)?;
             if self.filled.take_passed() {
-                return Ok(Err(if was_due { Obstacle::Waits } else { Obstacle::Leaves }));
+                return Ok(Err(if was_due { Exclusion::Waits } else { Exclusion::Leaves }));
             }
-            match evaluated {
-                Some(Evaluated { done, .. }) if Found::of(&item.work, &done, item.has_waited).is_some() => {
+            match item_result {
+                Some(ItemResult { done, .. }) if Found::of(&item.work, &done, item.has_waited).is_some() => {
                     result.done = vec![Done::Reply(timeout_reply(&done))];
                     result.blocks = true;
                 }
-                Some(evaluated) => has_changed |= self.add(member, evaluated, &mut result),
-                // This run counts for nothing. The later items may miss more.
+                Some(item_result) => has_changed |= self.add(member, item_result, &mut result),
+                // This pass counts for nothing. The later items may miss more.
                 None if self.data.has_misses() => result.done.push(Done::Block(None)),
-                None => return Ok(Err(Obstacle::Leaves)),
+                None => return Ok(Err(Exclusion::Leaves)),
             }
             self.wake()?;
             while self.serve_blocked_member()? {
                 self.wake()?;
             }
             if self.spent - spent > self.sources.limits().read_bytes_max || self.bytes() > bytes + MEMBER_BYTES_MAX {
-                return Ok(Err(Obstacle::Leaves));
+                return Ok(Err(Exclusion::Leaves));
             }
         }
         if has_changed {
@@ -248,8 +250,8 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     /// Evaluates an item over the changes so far. None if it cannot run in a batch.
-    fn evaluate(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
-        let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.basis().stamp));
+    fn evaluate(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
+        let (sources, stamp) = (self.sources, Stamp::from_u64(self.sources.assumptions().stamp));
         if sources.settings.has_no_room(&item.work).is_some() && !planted!(sources, BatchPastFullDatabase) {
             return Ok(None);
         }
@@ -282,12 +284,12 @@ impl<'a, 'b> Run<'a, 'b> {
         }
         let mut done = done_of(&item.work, encoded_for(item, std::mem::replace(&mut outcome.reply, Reply::Null)));
         let script_calls = meter.take_script_calls().map(|calls| conclude_calls(calls, &mut done));
-        Ok(Some(Evaluated { done, outcome, script_calls }))
+        Ok(Some(ItemResult { done, outcome, script_calls }))
     }
 
     /// Makes the next item of a member part of the batch. True if it changes something, or sends a message.
-    fn add(&mut self, member: &Member, evaluated: Evaluated, result: &mut MemberResult) -> bool {
-        let (Evaluated { done, mut outcome, script_calls }, at) = (evaluated, result.done.len());
+    fn add(&mut self, member: &Member, item_result: ItemResult, result: &mut MemberResult) -> bool {
+        let (ItemResult { done, mut outcome, script_calls }, at) = (item_result, result.done.len());
         let (request, first_message) = (&member.request, self.messages.len());
         let has_changed = !outcome.changes.is_empty() || !outcome.messages.is_empty();
         if !outcome.messages.is_empty() {
@@ -341,11 +343,11 @@ impl<'a, 'b> Run<'a, 'b> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
             if batch.taker().into_iter().flat_map(awaited_keys).any(|key| self.filled.has(&key))
-                && let Some(evaluated) = self.evaluate_blocked(&batch.items[0])?
-                && Found::of(&batch.items[0].work, &evaluated.done, true).is_none()
+                && let Some(item_result) = self.evaluate_blocked(&batch.items[0])?
+                && Found::of(&batch.items[0].work, &item_result.done, true).is_none()
             {
                 let (place, member) = self.blocked.remove(at);
-                self.results[place] = self.add_served(&member, evaluated);
+                self.results[place] = self.add_served(&member, item_result);
                 return Ok(true);
             }
         }
@@ -353,16 +355,16 @@ impl<'a, 'b> Run<'a, 'b> {
     }
 
     /// Evaluates a blocked command again. None if this batch cannot serve it.
-    fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<Evaluated>, ViewError> {
+    fn evaluate_blocked(&mut self, item: &Item) -> Result<Option<ItemResult>, ViewError> {
         let has_room = self.bytes() < BYTES_MAX && self.spent < self.sources.limits().read_bytes_max;
-        let evaluated = if has_room { self.evaluate(item)? } else { None };
+        let item_result = if has_room { self.evaluate(item)? } else { None };
         let has_passed = self.filled.take_passed();
-        Ok(evaluated.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))))
+        Ok(item_result.filter(|it| !has_passed && !matches!(it.done, Done::Reply(Reply::Error(_)))))
     }
 
-    fn add_served(&mut self, member: &Member, evaluated: Evaluated) -> MemberResult {
+    fn add_served(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
         let mut result = MemberResult::default();
-        self.add(member, evaluated, &mut result);
+        self.add(member, item_result, &mut result);
         self.add_guest(member, &result.done);
         result
     }
@@ -377,12 +379,12 @@ impl<'a, 'b> Run<'a, 'b> {
                 continue;
             }
             let item = &waiter.member.request.batch.items[0];
-            let Some(evaluated) = self.evaluate_blocked(item)? else { return Ok(false) };
-            match Found::of(&item.work, &evaluated.done, true) {
+            let Some(item_result) = self.evaluate_blocked(item)? else { return Ok(false) };
+            match Found::of(&item.work, &item_result.done, true) {
                 Some(Found::Nothing) => return Ok(true),
                 Some(Found::NothingForItself | Found::WrongType) => {}
                 None => {
-                    let result = self.add_served(&waiter.member, evaluated);
+                    let result = self.add_served(&waiter.member, item_result);
                     self.woken.push((waiter.clone(), result));
                 }
             }

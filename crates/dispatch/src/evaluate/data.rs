@@ -1,7 +1,7 @@
 //! [`AllData`]: the records of all sources as one view. It notes what it lacks of remote ranges.
 //!
-//! A missing record is guessed to be absent, so that one evaluation finds many misses. A scan of user keys fails with
-//! [`ViewError::NotHere`] instead. After the first miss, nothing that the evaluation returns counts, not even an error.
+//! A missing record is guessed to be absent, so that one pass finds many misses. A scan of user keys fails with [`ViewError::NotHere`] instead. After
+//! the first miss, nothing that the pass returns counts, not even an error.
 //!
 //! A command that [needs](Need) no values asks for [`Stub`]s. For any other command, a record of which only the stub is here is missing.
 
@@ -15,12 +15,12 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, key};
 use dstore_transaction::messages::fetch::{Scan, Stub};
 
-use super::job::Evaluated;
+use super::job::Pass;
 use super::remote::excerpt::{Excerpt, Gap};
 use super::source::{Location, Source};
 use super::sources::Sources;
-use crate::draft::Drafted;
 use crate::evaluate::misses::Misses;
+use crate::evaluation::Evaluated;
 
 /// See the [module](self).
 pub(super) struct AllData<'a> {
@@ -34,7 +34,7 @@ pub(super) struct AllData<'a> {
     seen: Cell<u64>,
     /// What the current command needs.
     need: Cell<Need>,
-    /// Set for a long draft.
+    /// Set for a long evaluation.
     memory: Option<&'a WorkMemory>,
 }
 
@@ -85,7 +85,7 @@ impl<'a> AllData<'a> {
         SourceData { all: self, source }
     }
 
-    /// The draft needs the applied state of a source. Returns its range; if that is unknown, the evaluation fails.
+    /// The evaluation needs the applied state of a source. Returns its range; if that is unknown, the pass fails.
     pub(super) fn need_state(&self, source: &'a Source) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.miss(source, |_, _| ());
@@ -93,45 +93,45 @@ impl<'a> AllData<'a> {
         source.range()
     }
 
-    /// Whether the evaluation has missed records that can be fetched.
+    /// Whether the pass has missed records that can be fetched.
     pub(super) fn has_misses(&self) -> bool {
         !self.misses.borrow().is_empty()
     }
 
-    /// Whether it has needed a source that cannot be fetched, since the last call. The caller drops what it has done since.
+    /// Whether the pass has needed a source that cannot be fetched, since the last call. The caller drops what it has done since.
     pub(super) fn take_lacking(&self) -> bool {
         self.lacking.take().is_some()
     }
 
-    /// False once a long evaluation has had misses, but no new one since the last call. A wrong guess may make a script loop.
+    /// False once a long pass has had misses, but no new one since the last call. A wrong guess may make a script loop.
     pub(super) fn is_worth_more(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
         self.seen.replace(bytes) < bytes || bytes == 0
     }
 
-    /// What became of the evaluation over this view, which has cost `spent`.
-    pub(super) fn judge(&self, drafted: Result<Drafted, ViewError>, spent: u64) -> Result<Evaluated, ViewError> {
+    /// What became of the pass over this view, which has cost `spent`.
+    pub(super) fn judge(&self, evaluated: Result<Evaluated, ViewError>, spent: u64) -> Result<Pass, ViewError> {
         let misses = self.misses.take();
         let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
-        Ok(match (drafted, self.lacking.get()) {
+        Ok(match (evaluated, self.lacking.get()) {
             (Err(error @ (ViewError::Unreadable(_) | ViewError::NotInMemory)), _) => return Err(error),
             (_, Some(source)) => {
-                let Some(range) = source.range() else { return Ok(Evaluated::Drafted(Drafted::Unavailable)) };
+                let Some(range) = source.range() else { return Ok(Pass::Evaluated(Evaluated::Unavailable)) };
                 mark!(FetchFailed);
-                Evaluated::Drafted(Drafted::Unreachable(range))
+                Pass::Evaluated(Evaluated::Unreachable(range))
             }
-            _ if !misses.is_empty() => Evaluated::Missed(misses, spent),
-            (Err(ViewError::TooMuch), _) => Evaluated::TooMuch,
+            _ if !misses.is_empty() => Pass::Missed(misses, spent),
+            (Err(ViewError::TooMuch), _) => Pass::TooMuch,
             // The damage of a peer must not stop this node.
             (Err(error @ ViewError::Corrupt { .. }), _) if has_fetched() => {
                 tracing::warn!("a transaction over records of other nodes has failed: {error}");
-                Evaluated::Drafted(Drafted::Unavailable)
+                Pass::Evaluated(Evaluated::Unavailable)
             }
-            (drafted, _) => Evaluated::Drafted(drafted?),
+            (evaluated, _) => Pass::Evaluated(evaluated?),
         })
     }
 
-    /// Notes a miss. Fails if the evaluation should not go on.
+    /// Notes a miss. Fails if the pass should not go on.
     fn miss(&self, source: &'a Source, note: impl FnOnce(&mut Misses, RangeId)) -> Result<(), ViewError> {
         let mut misses = self.misses.borrow_mut();
         match source.range().filter(|_| !matches!(source.location(), Location::Unreachable)) {
@@ -146,10 +146,10 @@ impl<'a> AllData<'a> {
         Err(ViewError::NotHere)
     }
 
-    /// Whether a record is of a generation that this draft begins. No range has it, and the next round would name another.
+    /// Whether a record is of a generation that this evaluation begins. No range has it, and the next round would name another.
     fn is_new(&self, data_key: &[u8]) -> bool {
         let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
-        generation.is_some_and(|(generation, _)| generation.number >= self.sources.basis().stamp)
+        generation.is_some_and(|(generation, _)| generation.number >= self.sources.assumptions().stamp)
     }
 
     /// The sources that have keys in a span which is not empty.
@@ -205,7 +205,7 @@ impl View for AllData<'_> {
 }
 
 impl SourceData<'_, '_> {
-    /// The source's range. Fails the evaluation if that is unknown.
+    /// The source's range. Fails the pass if that is unknown.
     pub(super) fn range(&self) -> Result<RangeId, ViewError> {
         self.source.range().or_else(|| self.all.need_state(self.source)).ok_or(ViewError::NotHere)
     }

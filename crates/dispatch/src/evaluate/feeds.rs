@@ -1,4 +1,4 @@
-//! [`MergedFeeds`]: shows a draft the feeds of all ranges as if one range had them.
+//! [`MergedFeeds`]: shows an evaluation the feeds of all ranges as if one range had them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +15,7 @@ use dstore_wire::Work;
 use super::data::{AllData, SourceData};
 use super::source::{Location, Source};
 use super::sources::Sources;
-use crate::draft::FeedRead;
+use crate::evaluation::FeedRead;
 
 /// The merge reads so many changes of a range at a time, or fewer with so many bytes.
 const AHEAD_MAX: usize = 64;
@@ -70,7 +70,7 @@ impl Input<'_, '_> {
 
 impl<'b, 'a> MergedFeeds<'b, 'a> {
     pub(super) fn new(data: &'b AllData<'a>, sources: &'a Sources, work: &Work) -> Self {
-        let cursor = crate::draft::feed_cursor(work);
+        let cursor = crate::evaluation::feed_cursor(work);
         MergedFeeds {
             data,
             sources: &sources.all,
@@ -122,7 +122,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
-        // They only count for limits, which is no reason to need all ranges.
+        // The feeds only count for limits, which is no reason to need all ranges.
         for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
             let feeds = LocalFeeds { view: &self.data.of(source), range: self.data.of(source).range()? };
             feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {

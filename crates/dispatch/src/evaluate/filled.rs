@@ -1,8 +1,8 @@
 //! [`Filled`]: the lists, sorted sets and streams that the items of a batch have written, and what became of them.
 //!
-//! A blocked client gets its element before the next command runs. A draft knows only the clients that wait at its home for keys that its
-//! members name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a
-//! client waits for it. A key is *due* if the draft knows such a client but cannot serve it. No later item may use that key.
+//! A blocked client gets its element before the next command runs. An evaluation knows only the clients that wait at its home for keys that its members
+//! name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a client waits for it.
+//! A key is *due* if the evaluation knows such a client but cannot serve it. No later item may use that key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,11 +18,11 @@ use dstore_transaction::Waiters;
 /// See the [module](self).
 pub(super) struct Filled<'a> {
     waiters: &'a BTreeMap<Bytes, Waiters>,
-    /// Each with whether it is due.
+    /// The filled keys, each with whether it is due.
     keys: BTreeMap<Bytes, bool>,
-    /// Those with known clients that were written since the last look.
+    /// The keys with known clients that were written since the last look.
     ready: Vec<Bytes>,
-    /// All that were ever ready.
+    /// All keys that were ever ready.
     served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
     has_passed: Cell<bool>,
@@ -115,7 +115,7 @@ impl View for FilledView<'_> {
         self.below.scan(span, direction, visit)
     }
 
-    /// The same.
+    /// A count of keys would lock them all for the whole batch.
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::Locked)
     }

@@ -6,7 +6,7 @@ use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
 
 use super::misses::Misses;
-use crate::draft::Drafted;
+use crate::evaluation::Evaluated;
 
 /// The result of a job of the dispatcher.
 #[derive(Debug)]
@@ -15,7 +15,7 @@ pub struct JobDone(pub(crate) Result<JobResult, NodeError>);
 #[derive(Debug)]
 pub(crate) enum JobResult {
     /// The job with this token has evaluated work, and has created these cursors.
-    Evaluated { token: u64, result: Box<(Evaluated, Cursors)>, is_long: bool },
+    Pass { token: u64, result: Box<(Pass, Cursors)>, is_long: bool },
     /// The answer to a fetch.
     Page(Box<Page>),
     /// The records that were fetched under this id were written to a scratch file, or that has failed.
@@ -26,10 +26,10 @@ pub(crate) enum JobResult {
     Freed,
 }
 
-/// The result of one evaluation of a draft.
+/// The result of one pass. An evaluation takes another pass when it lacks records or exceeds a limit.
 #[derive(Debug)]
-pub(crate) enum Evaluated {
-    Drafted(Drafted),
+pub(crate) enum Pass {
+    Evaluated(Evaluated),
     /// The work exceeds its limit, waits for memory, or is no longer needed.
     TooMuch,
     /// The work needs records of remote ranges. It has cost so much.
@@ -39,7 +39,7 @@ pub(crate) enum Evaluated {
 impl JobDone {
     /// Whether a command was evaluated that is too long for the loop.
     pub fn is_of_long_command(&self) -> bool {
-        matches!(self.0, Ok(JobResult::Evaluated { is_long: true, .. }))
+        matches!(self.0, Ok(JobResult::Pass { is_long: true, .. }))
     }
 }
 

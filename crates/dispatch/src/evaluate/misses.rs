@@ -1,4 +1,4 @@
-//! [`Misses`]: what one evaluation of a draft lacked of remote ranges, and how far to read ahead.
+//! [`Misses`]: what one pass of an evaluation lacked of remote ranges, and how far to read ahead.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use dstore_transaction::messages::fetch::Scan;
 /// The memory of a fetched record besides its bytes.
 const RECORD_BYTES: u64 = 96;
 
-/// An evaluation stops when its misses take so much memory.
+/// A pass stops when its misses take so much memory.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// A scan reads at least so far: about twenty small records.
@@ -22,13 +22,13 @@ pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_BYTES + (key.len() + value.len()) as u64
 }
 
-/// The misses in one range. Without any, the draft needs only its state.
+/// The misses in one range. Without any, the evaluation needs only its state.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) span: Range<Bytes>,
-    /// Each with whether a stub is enough.
+    /// The missed keys, each with whether a stub is enough.
     pub(crate) keys: BTreeMap<Bytes, bool>,
-    /// Each with whether it continues an earlier one.
+    /// The missed scans, each with whether it continues an earlier one.
     pub(crate) scans: Vec<(Scan, bool)>,
 }
 
@@ -37,9 +37,9 @@ pub(crate) struct Wanted {
 pub(crate) struct Misses {
     ranges: BTreeMap<RangeId, Wanted>,
     bytes: u64,
-    /// Where the last miss was, unless it was that of a walk. It has probably stopped the evaluation.
+    /// Where the last miss was, unless it was that of a walk. It has probably stopped the pass.
     last: Option<(RangeId, Bytes)>,
-    /// Whether a stub was enough for that miss.
+    /// Whether a stub was enough for the last miss.
     last_takes_stub: bool,
 }
 
@@ -57,7 +57,7 @@ impl Misses {
         self.bytes >= BYTES_MAX
     }
 
-    /// The draft needs a range, and assumes this span. This comes before its keys and scans.
+    /// The evaluation needs a range, and assumes this span. This comes before its keys and scans.
     pub(crate) fn add_range(&mut self, range: RangeId, span: &Range<Bytes>) {
         self.ranges.entry(range).or_insert_with(|| Wanted { span: span.clone(), ..Wanted::default() });
     }

@@ -1,11 +1,11 @@
-//! [`Drafts`]: evaluates the work of this node's transactions over all ranges, on the loop or on another thread.
+//! [`Evaluations`]: evaluates the work of this node's transactions over all ranges, on the loop or on another thread.
 //!
 //! ```text
 //!  on the loop ── not in memory ──> cold: another thread, with the loop's limit
 //!       └──────── too much ───────> long: another thread, a few at a time <──┘
 //! ```
 //!
-//! An evaluation that lacks records of [remote] ranges is repeated when they are fetched.
+//! An evaluation runs the work in one or more *passes*. A pass that lacks records of [remote] ranges is repeated when they are fetched.
 
 mod batch;
 mod data;
@@ -34,43 +34,43 @@ use dstore_transaction::messages::{Id, TransactionName};
 use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
 use self::data::AllData;
-use self::job::{Evaluated, JobDone, JobResult, job};
-pub(crate) use self::remote::fetches::DraftOutput;
+use self::job::{JobDone, JobResult, Pass, job};
+pub(crate) use self::remote::fetches::EvaluationOutput;
 use self::remote::fetches::{Fetches, RoundEnd};
-pub(crate) use self::remote::pages::{Pages, Served};
+pub(crate) use self::remote::pages::{PageOutput, Pages};
 use self::sources::Sources;
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
-use crate::draft::{Draft, DraftRequest, Drafted, Regroup};
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 
-/// Long drafts at a time. Fewer than there are reader threads, so that other reads still get through.
+/// Long evaluations at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
 
 /// The node's engine at one moment.
 type FrozenEngine = Arc<dyn Reader + Send + Sync>;
 
-/// A request, through all its evaluations.
+/// A request, through all its passes.
 struct Task {
-    request: DraftRequest,
-    /// Each evaluation gets a twin, and so draws the same random numbers.
+    request: EvaluationRequest,
+    /// Each pass gets a twin, and so draws the same random numbers.
     cursors: Option<Box<Cursors>>,
     long: Option<Box<Long>>,
     has_begun: bool,
 }
 
-/// What a long draft has besides.
+/// What a long evaluation has beyond a short one.
 struct Long {
-    /// The memory for its reply, changes and messages.
+    /// The memory for the evaluation's reply, changes and messages.
     claim: Claim,
-    /// All its evaluations see the same local data.
+    /// All passes see the same local data.
     frozen: Option<(Sources, FrozenEngine)>,
     _slot: Arc<()>,
 }
 
-/// How far the loop has taken an evaluation.
+/// How far the loop has taken a pass.
 enum Begun {
-    Ended(Evaluated),
-    /// It is for another thread. A long draft has a new moment when its data was frozen just now.
+    Ended(Pass),
+    /// The pass is for another thread. A long evaluation has a new moment when its data was frozen just now.
     Elsewhere {
         sources: Box<Sources>,
         data: FrozenEngine,
@@ -79,33 +79,33 @@ enum Begun {
 }
 
 /// Evaluates the work of this node's transactions.
-pub(crate) struct Drafts {
+pub(crate) struct Evaluations {
     pool: NodePool,
     cursors: Cursors,
-    /// They wait for the budget of a turn.
+    /// The tasks that wait for the budget of a turn.
     new: VecDeque<Task>,
-    /// They wait until eviction has caught up with the writes.
-    throttled: VecDeque<DraftRequest>,
-    /// They wait for a thread, or for memory.
-    long: VecDeque<(DraftRequest, Claim)>,
-    /// They wait for pages.
+    /// The requests that wait until eviction has caught up with the writes.
+    throttled: VecDeque<EvaluationRequest>,
+    /// The long requests that wait for a thread, or for memory.
+    long: VecDeque<(EvaluationRequest, Claim)>,
+    /// The tasks that wait for pages.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
-    /// They are on other threads.
+    /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
-    /// Each long draft has a clone, and so has each whose portions are being staged.
+    /// Each long evaluation has a clone, and so has each evaluation whose portions are being staged.
     slots: Arc<()>,
     last_token: u64,
-    /// The stamps of drafts are above this one.
+    /// The stamps of evaluations are above this one.
     passed: u64,
 }
 
 impl Task {
-    fn new(request: DraftRequest) -> Task {
+    fn new(request: EvaluationRequest) -> Task {
         Task { request, cursors: None, long: None, has_begun: false }
     }
 
-    /// The cursors for an evaluation that may not count.
+    /// The cursors for a pass that may not count.
     fn cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
@@ -113,16 +113,16 @@ impl Task {
     }
 }
 
-impl Drafts {
-    /// Creates the one for a start of a node. The seed must differ at every start.
-    pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Drafts {
+impl Evaluations {
+    /// Creates the state for a start of a node. The seed must differ at every start.
+    pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Evaluations {
         let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
         let cursors = Cursors::new(seed);
-        Drafts { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
+        Evaluations { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
     }
 
-    /// Later drafts get versions above this stamp, which this node's replicas may not have reached.
+    /// Later evaluations get versions above this stamp, which this node's replicas may not have reached.
     pub(crate) fn pass_stamp(&mut self, stamp: u64) {
         if stamp < STAMP_MAX {
             self.passed = self.passed.max(stamp);
@@ -130,8 +130,8 @@ impl Drafts {
     }
 
     /// Queues a request.
-    pub(crate) fn push(&mut self, request: DraftRequest) {
-        // A draft with a date has holds, which others wait for.
+    pub(crate) fn push(&mut self, request: EvaluationRequest) {
+        // An evaluation with a date has locks, which others wait for.
         let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
         if waits {
             self.throttled.push_back(request);
@@ -152,7 +152,7 @@ impl Drafts {
         self.fetches.end(name);
     }
 
-    /// The batches of the long drafts that have begun.
+    /// The batches of the long evaluations that have begun.
     pub(crate) fn long_work(&self) -> impl Iterator<Item = &Batch> {
         let begun = self.jobs.values().map(|(task, _)| task).chain(self.fetching.values()).chain(&self.new);
         begun.filter(|task| task.long.is_some()).map(|task| &*task.request.batch)
@@ -171,11 +171,11 @@ impl Drafts {
 
     /// The next output to carry out.
     #[inline]
-    pub(crate) fn poll_output(&mut self) -> Option<DraftOutput> {
+    pub(crate) fn poll_output(&mut self) -> Option<EvaluationOutput> {
         self.fetches.poll_output()
     }
 
-    /// Time until [`Drafts::poll`] may have work.
+    /// Time until [`Evaluations::poll`] may have work.
     #[inline]
     pub(crate) fn poll_timeout(&self, now: Time) -> Duration {
         match (self.new.is_empty(), self.long.is_empty() && self.throttled.is_empty()) {
@@ -197,7 +197,7 @@ impl Drafts {
         cache: &RangeCache,
         coordinator: &Coordinator,
         mut spawn: impl FnMut(Job<JobDone>),
-    ) -> Result<Option<(TransactionName, Drafted)>, NodeError> {
+    ) -> Result<Option<(TransactionName, Evaluated)>, NodeError> {
         while let Some(request) = self.throttled.pop_front_if(|request| {
             !is_throttled(request, &self.pool) || now.mono.since(request.batch.items[0].arrived) >= EVICTION_WAIT_MAX
         }) {
@@ -205,21 +205,21 @@ impl Drafts {
         }
         self.fetches.maybe_tick(now.mono, cache);
         loop {
-            let (task, evaluated) = if let Some((name, round)) = self.fetches.poll_round() {
+            let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
                 let task = self.fetching.remove(&name).expect("its round ends with it");
                 match round {
                     RoundEnd::Done => {
                         self.new.push_back(task);
                         continue;
                     }
-                    RoundEnd::TooMuch if task.long.is_none() => (task, Evaluated::TooMuch),
-                    RoundEnd::TooMuch => (task, Evaluated::Drafted(sources::refusal(FETCHES_TOO_MUCH))),
+                    RoundEnd::TooMuch if task.long.is_none() => (task, Pass::TooMuch),
+                    RoundEnd::TooMuch => (task, Pass::Evaluated(sources::refusal(FETCHES_TOO_MUCH))),
                 }
             } else if let Some(mut task) = self.next() {
-                match self.evaluate(now, &mut task, ranges.clone(), cache, coordinator)? {
-                    Begun::Ended(evaluated) => (task, evaluated),
+                match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
+                    Begun::Ended(pass) => (task, pass),
                     Begun::Elsewhere { sources, data, is_new_moment } => {
-                        let news = (task.request.name, Drafted::Frozen(sources.basis().clone()));
+                        let news = (task.request.name, Evaluated::Frozen(sources.assumptions().clone()));
                         spawn(self.job(task, *sources, data));
                         if is_new_moment {
                             return Ok(Some(news));
@@ -230,7 +230,7 @@ impl Drafts {
             } else {
                 return Ok(None);
             };
-            if let news @ Some(_) = self.conclude(task, evaluated, cache) {
+            if let news @ Some(_) = self.conclude(task, pass, cache) {
                 return Ok(news);
             }
         }
@@ -250,7 +250,7 @@ impl Drafts {
     }
 
     /// Evaluates a task on the loop, or freezes its data for another thread.
-    fn evaluate<'a, E: Engine + 'a>(
+    fn run_pass<'a, E: Engine + 'a>(
         &mut self,
         now: Now,
         task: &mut Task,
@@ -263,16 +263,16 @@ impl Drafts {
             return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
         }
         let Some((bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
-            return Ok(Begun::Ended(Evaluated::Drafted(Drafted::Unavailable)));
+            return Ok(Begun::Ended(Pass::Evaluated(Evaluated::Unavailable)));
         };
         #[cfg(feature = "planted")]
         self.fetches.planted.clone_from(&bare.planted);
         if let Some(long) = &mut task.long {
-            // Its holds may end as soon as it is frozen, so their ranges are pinned first.
+            // The evaluation's locks may end as soon as it is frozen, so their ranges are pinned first.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
             let unasked = sources.unasked(&task.request);
             if !unasked.is_empty() {
-                return Ok(Begun::Ended(Evaluated::Missed(unasked, 0)));
+                return Ok(Begun::Ended(Pass::Missed(unasked, 0)));
             }
             let data =
                 long.frozen.insert((bare, freeze_for(&task.request.batch.items[0].work, engine).into())).1.clone();
@@ -282,7 +282,7 @@ impl Drafts {
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
             let misses = if sources.are_local { Default::default() } else { sources.named_misses(&task.request) };
             if !misses.is_empty() {
-                return Ok(Begun::Ended(Evaluated::Missed(misses, 0)));
+                return Ok(Begun::Ended(Pass::Missed(misses, 0)));
             }
             preload_for(engine, task.request.batches().flat_map(Batch::commands));
         }
@@ -290,34 +290,29 @@ impl Drafts {
         let (batch, cursors) = (&task.request.batch, twin.as_mut().unwrap_or(&mut self.cursors));
         let meter = loop_meter(sources.limits(), &batch.items[0].work);
         let local = OverlayView::of_node(engine, IoMode::NonBlocking);
-        let evaluated = sources.evaluate(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
+        let pass = sources.run_pass(batch, &AllData::new(&local, &sources), cursors, &meter, &|| false);
         self.pool.turn.spend(meter.spent());
-        if let Err(ViewError::NotInMemory) = evaluated {
+        if let Err(ViewError::NotInMemory) = pass {
             let data = freeze_for(&batch.items[0].work, engine).into();
             return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
-        } else if let (Ok(Evaluated::Drafted(_)), Some(twin)) = (&evaluated, twin) {
+        } else if let (Ok(Pass::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
         }
-        Ok(Begun::Ended(evaluated?))
+        Ok(Begun::Ended(pass?))
     }
 
-    /// Goes on after an evaluation. Returns the result, if there is one.
-    fn conclude(
-        &mut self,
-        mut task: Task,
-        evaluated: Evaluated,
-        cache: &RangeCache,
-    ) -> Option<(TransactionName, Drafted)> {
-        let drafted = match evaluated {
-            Evaluated::Drafted(drafted) => Some(drafted),
-            Evaluated::TooMuch => {
-                // These are pinned before the local data is frozen, so that no later split or move fails the draft.
+    /// Goes on after a pass. Returns the result, if there is one.
+    fn conclude(&mut self, mut task: Task, pass: Pass, cache: &RangeCache) -> Option<(TransactionName, Evaluated)> {
+        let evaluated = match pass {
+            Pass::Evaluated(evaluated) => Some(evaluated),
+            Pass::TooMuch => {
+                // The fetched ranges are pinned before the local data is frozen, so that no later split or move fails the evaluation.
                 for range in self.fetches.ranges(task.request.name) {
                     task.request.at_least.entry(range).or_default();
                 }
                 None
             }
-            Evaluated::Missed(misses, spent) => {
+            Pass::Missed(misses, spent) => {
                 task.long.iter().for_each(|long| long.claim.clear());
                 self.fetches.begin_round((&task.request, task.long.is_some()), (misses, spent), cache);
                 self.fetching.insert(task.request.name, task);
@@ -325,46 +320,46 @@ impl Drafts {
             }
         };
         self.fetches.end(task.request.name);
-        self.admit(task.request, task.long.map(|long| long.claim), drafted)
+        self.admit(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
     /// Returns a result if there is one, and memory for it. Otherwise the request is long.
     fn admit(
         &mut self,
-        request: DraftRequest,
+        request: EvaluationRequest,
         claim: Option<Claim>,
-        drafted: Option<Drafted>,
-    ) -> Option<(TransactionName, Drafted)> {
-        let fits = |drafted: &Drafted| {
-            claim.is_some() || (!has_portions(drafted) && self.pool.replies.admits(|| bytes_of(drafted)))
+        evaluated: Option<Evaluated>,
+    ) -> Option<(TransactionName, Evaluated)> {
+        let fits = |evaluated: &Evaluated| {
+            claim.is_some() || (!has_portions(evaluated) && self.pool.replies.admits(|| bytes_of(evaluated)))
         };
-        match drafted.filter(fits) {
-            Some(Drafted::Done(mut draft)) => {
-                draft.staged.iter_mut().for_each(|staged| staged.slot = self.slots.clone());
-                let bytes = draft_bytes(&draft);
-                draft.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
-                Some((request.name, Drafted::Done(draft)))
+        match evaluated.filter(fits) {
+            Some(Evaluated::Done(mut evaluation)) => {
+                evaluation.staged.iter_mut().for_each(|staged| staged.slot = self.slots.clone());
+                let bytes = evaluation_bytes(&evaluation);
+                evaluation.charge = (!self.pool.replies.is_small(bytes)).then(|| self.pool.replies.charge(bytes));
+                Some((request.name, Evaluated::Done(evaluation)))
             }
             None if request.members.is_none() => {
                 self.long.push_back((request, claim.unwrap_or_else(|| self.pool.replies.claim())));
                 None
             }
-            drafted => Some((request.name, drafted.unwrap_or(Drafted::Regroup(Regroup::TooMany)))),
+            evaluated => Some((request.name, evaluated.unwrap_or(Evaluated::Regroup(Regroup::TooMany)))),
         }
     }
 
-    /// An evaluation on another thread has ended. Returns its result, unless it must run again or was cancelled.
-    pub(crate) fn handle_evaluated(
+    /// A pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
+    pub(crate) fn handle_pass(
         &mut self,
         token: u64,
-        (evaluated, cursors): (Evaluated, Cursors),
+        (pass, cursors): (Pass, Cursors),
         cache: &RangeCache,
-    ) -> Option<(TransactionName, Drafted)> {
+    ) -> Option<(TransactionName, Evaluated)> {
         let (task, _) = self.jobs.remove(&token)?;
-        if matches!(evaluated, Evaluated::Drafted(_)) {
+        if matches!(pass, Pass::Evaluated(_)) {
             self.cursors.join(cursors);
         }
-        self.conclude(task, evaluated, cache)
+        self.conclude(task, pass, cache)
     }
 
     /// The job has ended that spills the records which were fetched under this id.
@@ -388,41 +383,41 @@ impl Drafts {
             let data = AllData::new(&local, &sources).with_memory(memory.as_ref());
             let claim = long.as_ref().map(LongWork::claim);
             let is_last_try = || claim.is_some_and(|claim| !claim.waits());
-            let mut evaluate = |meter: &Meter<'_>| sources.evaluate(&batch, &data, &mut cursors, meter, &is_last_try);
-            let evaluated = match &long {
+            let mut evaluate = |meter: &Meter<'_>| sources.run_pass(&batch, &data, &mut cursors, meter, &is_last_try);
+            let pass = match &long {
                 Some(long) => long.metered(sources.limits(), memory.as_ref(), || data.is_worth_more(), evaluate)?,
                 None => evaluate(&loop_meter(sources.limits(), work))?,
             };
-            let evaluated = match evaluated {
-                Evaluated::Drafted(drafted) if claim.is_some_and(|claim| !claim.hold(bytes_of(&drafted))) => {
-                    Evaluated::TooMuch
+            let pass = match pass {
+                Pass::Evaluated(evaluated) if claim.is_some_and(|claim| !claim.hold(bytes_of(&evaluated))) => {
+                    Pass::TooMuch
                 }
-                evaluated => evaluated,
+                pass => pass,
             };
-            Ok(JobResult::Evaluated { token, result: Box::new((evaluated, cursors)), is_long: long.is_some() })
+            Ok(JobResult::Pass { token, result: Box::new((pass, cursors)), is_long: long.is_some() })
         })
     }
 }
 
 /// Whether eviction lags behind the writes to a database that this work may grow.
-fn is_throttled(request: &DraftRequest, pool: &NodePool) -> bool {
+fn is_throttled(request: &EvaluationRequest, pool: &NodePool) -> bool {
     request.batches().any(|batch| may_grow(batch, pool.size.outrun()))
 }
 
-fn has_portions(drafted: &Drafted) -> bool {
-    matches!(drafted, Drafted::Done(draft) if draft.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
+fn has_portions(evaluated: &Evaluated) -> bool {
+    matches!(evaluated, Evaluated::Done(evaluation) if evaluation.staged.as_ref().is_some_and(|staged| !staged.portions.is_empty()))
 }
 
-fn bytes_of(drafted: &Drafted) -> usize {
-    if let Drafted::Done(draft) = drafted { draft_bytes(draft) } else { 0 }
+fn bytes_of(evaluated: &Evaluated) -> usize {
+    if let Evaluated::Done(evaluation) = evaluated { evaluation_bytes(evaluation) } else { 0 }
 }
 
-/// The memory of its replies, changes and messages.
-fn draft_bytes(draft: &Draft) -> usize {
-    let changes = draft.parts.values().flat_map(|(_, part)| &part.changes);
-    let done = draft.done.iter().chain(draft.results.iter().flat_map(|result| &result.done));
+/// The memory of the evaluation's replies, changes and messages.
+fn evaluation_bytes(evaluation: &Evaluation) -> usize {
+    let changes = evaluation.parts.values().flat_map(|(_, part)| &part.changes);
+    let done = evaluation.done.iter().chain(evaluation.results.iter().flat_map(|result| &result.done));
     // Publishing copies a payload.
     let messages =
-        draft.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
+        evaluation.messages.iter().map(|it| size_of_val(it) + it.message.channel.len() + 2 * it.message.payload.len());
     done.map(Done::bytes).chain(messages).chain(changes.map(prost::Message::encoded_len)).sum()
 }

@@ -1,4 +1,4 @@
-//! [`Source`]: where a draft finds the keys of one span.
+//! [`Source`]: where an evaluation finds the keys of one span.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Source {
         Source { range: None, span, location: Location::Unreachable, decided: Decided::default() }
     }
 
-    /// Makes it count as a range that does not answer.
+    /// Makes the source count as a range that does not answer.
     pub(super) fn set_unreachable(&mut self) {
         *self = Source { range: self.range, ..Source::unknown(self.span().clone()) };
     }
@@ -60,7 +60,7 @@ impl Source {
         &self.decided
     }
 
-    /// The committed parts whose changes it shows on top of its state.
+    /// The committed parts whose changes the source shows on top of its state.
     pub(super) fn after(&self) -> Vec<Id> {
         if let Location::Fetched(excerpt) = &self.location {
             excerpt.after().to_vec()
@@ -95,13 +95,13 @@ impl Source {
         self.range.filter(|_| matches!(self.location, Location::Unfetched))
     }
 
-    /// Its applied state; zeros while that is not known.
+    /// The source's applied state; zeros while that is not known.
     #[inline]
     pub(super) fn state(&self) -> State {
         self.state_for(None)
     }
 
-    /// The same for a draft that follows the feed of a data prefix.
+    /// The source's applied state for an evaluation that follows the feed of a data prefix.
     #[inline]
     pub(super) fn state_for(&self, feed: Option<&Bytes>) -> State {
         match &self.location {
@@ -142,8 +142,8 @@ pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&By
     }
 }
 
-/// Sorts sources, and gives each user key exactly one. The news of splits and merges comes range by range, so their spans may overlap or
-/// leave gaps. The library must be among them.
+/// Sorts sources, and gives each user key exactly one. The news of splits and merges comes range by range, so their spans may overlap or leave gaps.
+/// The metadata range must be among them.
 pub(super) fn tile(all: &mut Vec<Source>) {
     // Of two ranges with one start, the earlier one was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));

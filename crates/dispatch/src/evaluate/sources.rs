@@ -1,4 +1,4 @@
-//! [`Sources`]: one applied state of each range. A batch is evaluated over them, and cut into a part for each range.
+//! [`Sources`]: one applied state of each range. A batch is evaluated over them, and divided into a part for each range.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,50 +12,50 @@ use dstore_range::eval::{
     CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, is_of_code, is_of_script,
     nothing_done, why_too_long,
 };
-use dstore_range::{AppliedView, LIBRARY_RANGE, encode_request_record, library_span};
+use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key, tag};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::messages::batch::Guest;
-use dstore_transaction::messages::{Basis, Part, Room, WatchedKey};
+use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
 use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
 use super::data::AllData;
 use super::feeds::{self, MergedFeeds};
-use super::job::Evaluated;
+use super::job::Pass;
 use super::point;
 use super::remote::fetches::Fetches;
 use super::source::{Source, tile};
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
-use crate::draft::{Draft, DraftRequest, Drafted, Members, Regroup, asks_for_point};
 use crate::evaluate::misses::Misses;
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Members, Regroup, asks_for_point};
 
 pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
 
 /// See the [module](self).
 #[derive(Clone)]
 pub(super) struct Sources {
-    /// In the order of their keys, without a gap. The library is the last.
+    /// The sources, in the order of their keys, without a gap. The metadata range is the last.
     pub(super) all: Vec<Source>,
-    /// Whether all are replicas on this node.
+    /// Whether all sources are replicas on this node.
     pub(super) are_local: bool,
-    /// Whether they are, and none shows more than the node's engine.
+    /// Whether all sources are local, and none shows more than the node's engine.
     pub(super) are_plain: bool,
     /// Set for a batch.
     pub(super) members: Option<Arc<Members>>,
     /// Set for a guest that runs alone: its home, and itself.
     guest: Option<(RangeId, Member)>,
-    /// The clients that are blocked at its home, by data key.
+    /// The clients that are blocked at the batch's home, by data key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// A scan that misses also asks so many further ranges.
     pub(super) ranges_ahead: usize,
     pub(super) settings: Arc<Settings>,
-    basis: Basis,
-    pub(super) has_holds: bool,
+    assumptions: Assumptions,
+    pub(super) has_locks: bool,
     /// The ranges that a change of the library may leave out.
     skipped: Vec<RangeId>,
     #[cfg(feature = "planted")]
@@ -63,19 +63,19 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// The sources as they are now, and their engine. None while the node lacks the library.
+    /// The sources as they are now, and their engine. None while the node lacks the metadata range.
     pub(super) fn of<'a, E: Engine + 'a>(
         now: Now,
         ranges: impl Iterator<Item = &'a dstore_range::Range<E>>,
         cache: &RangeCache,
         coordinator: &Coordinator,
-        request: &DraftRequest,
+        request: &EvaluationRequest,
         passed: u64,
     ) -> Option<(Sources, &'a Cached<E>)> {
         let is_of_users = |span: &Range<Bytes>| key::is_users(&span.start) && !span.is_empty();
         let remote = cache
             .states()
-            .filter(|(range, state)| state.applied.is_none() && *range != LIBRARY_RANGE && is_of_users(&state.span));
+            .filter(|(range, state)| state.applied.is_none() && *range != METADATA_RANGE && is_of_users(&state.span));
         let mut all = Vec::from_iter(remote.map(|(range, state)| Source::remote(range, state.span.clone())));
         let (remote_count, mut library, mut latest) = (all.len(), None, passed);
         let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
@@ -91,14 +91,14 @@ impl Sources {
                     waiters = super::waiters::of_batch(local, ownership.span(), &members.all, coordinator);
                 }
                 latest = latest.max(applied.stamp.as_u64());
-                library = library.or((range == LIBRARY_RANGE).then_some(view));
+                library = library.or((range == METADATA_RANGE).then_some(view));
             }
         }
         let library = library?;
         tile(&mut all);
         // A range without a leader would leave a whole batch in doubt. So the members that need it must leave.
         let is_leaderless =
-            |it: &&mut Source| it.range().is_some_and(|range| range != LIBRARY_RANGE && cache.leader(range).is_none());
+            |it: &&mut Source| it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none());
         if members.is_some() && !planted!(library, BatchPastLeaderless) {
             all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
         }
@@ -109,12 +109,13 @@ impl Sources {
         let date_ms = request.date_ms.unwrap_or(library.date_ms).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
         let mut settings = library.settings.clone();
-        let known = Room::of(&settings.state);
-        let room = known.join(&request.room);
-        if room != known {
-            room.apply_to(&mut Arc::make_mut(&mut settings).state);
+        let known = QuotaState::of(&settings.state);
+        let quota_state = known.join(&request.quota_state);
+        if quota_state != known {
+            quota_state.apply_to(&mut Arc::make_mut(&mut settings).state);
         }
-        let basis = Basis { stamp, date_ms, library_version: library.library_version, room, ..Basis::default() };
+        let library_version = library.library_version;
+        let assumptions = Assumptions { stamp, date_ms, library_version, quota_state, ..Assumptions::default() };
         let sources = Sources {
             are_local: all.iter().all(Source::is_local),
             are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
@@ -124,8 +125,8 @@ impl Sources {
             all,
             ranges_ahead: 0,
             settings,
-            basis,
-            has_holds: request.date_ms.is_some(),
+            assumptions,
+            has_locks: request.date_ms.is_some(),
             skipped: cache.down().filter(|_| coordinator.may_skip_ranges()).collect(),
             #[cfg(feature = "planted")]
             planted: library.planted,
@@ -133,18 +134,18 @@ impl Sources {
         Some((sources, library.engine))
     }
 
-    /// Adds what a draft has fetched. Its stamp is above those of the fetched states too.
-    pub(super) fn with_fetched(mut self, request: &DraftRequest, fetches: &Fetches) -> Sources {
+    /// Adds what an evaluation has fetched. Its stamp is above those of the fetched states too.
+    pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> Sources {
         if !self.are_local {
             self.ranges_ahead = fetches.fill(request, &mut self.all);
             let latest = self.all.iter().map(|source| source.state().stamp).max().unwrap_or(0);
-            self.basis.stamp = self.basis.stamp.max(Stamp::next(latest, self.basis.date_ms).as_u64());
+            self.assumptions.stamp = self.assumptions.stamp.max(Stamp::next(latest, self.assumptions.date_ms).as_u64());
         }
         self
     }
 
-    /// The remote ranges of [`DraftRequest::at_least`] that were not asked yet.
-    pub(super) fn unasked(&self, request: &DraftRequest) -> Misses {
+    /// The remote ranges of [`EvaluationRequest::at_least`] that were not asked yet.
+    pub(super) fn unasked(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for source in &self.all {
             if let Some(range) = source.unfetched().filter(|range| request.at_least.contains_key(range)) {
@@ -154,11 +155,11 @@ impl Sources {
         misses
     }
 
-    /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves an evaluation.
-    pub(super) fn named_misses(&self, request: &DraftRequest) -> Misses {
+    /// The keys that the members of a batch name in ranges that were not asked yet. Fetching these first saves a pass.
+    pub(super) fn named_misses(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for command in request.batches().flat_map(Batch::commands) {
-            // Only its evaluation shows what a script needs.
+            // Only a pass shows what a script needs.
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
             for key in command.data_keys() {
@@ -173,8 +174,8 @@ impl Sources {
         misses
     }
 
-    pub(super) fn basis(&self) -> &Basis {
-        &self.basis
+    pub(super) fn assumptions(&self) -> &Assumptions {
+        &self.assumptions
     }
 
     pub(super) fn limits(&self) -> &NodeLimits {
@@ -182,35 +183,35 @@ impl Sources {
     }
 
     /// Evaluates a batch over the data of these sources. If the meter runs out in its last try, the reply is an error.
-    pub(super) fn evaluate<'a>(
+    pub(super) fn run_pass<'a>(
         &'a self,
         batch: &Batch,
         data: &AllData<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<Evaluated, ViewError> {
-        let drafted = match &self.members {
-            Some(members) => self.draft_batch(members, data, cursors, meter),
-            None if asks_for_point(batch) => Ok(point::draft(self, data)),
-            None => self.draft(&batch.items[0], data, cursors, meter, is_last_try),
+    ) -> Result<Pass, ViewError> {
+        let evaluated = match &self.members {
+            Some(members) => self.evaluate_batch(members, data, cursors, meter),
+            None if asks_for_point(batch) => Ok(point::evaluate(self, data)),
+            None => self.evaluate(&batch.items[0], data, cursors, meter, is_last_try),
         };
-        data.judge(drafted, meter.spent())
+        data.judge(evaluated, meter.spent())
     }
 
-    fn draft<'a>(
+    fn evaluate<'a>(
         &'a self,
         first: &Item,
         all_data: &AllData<'a>,
         cursors: &mut Cursors,
         meter: &Meter<'_>,
         is_last_try: &dyn Fn() -> bool,
-    ) -> Result<Drafted, ViewError> {
+    ) -> Result<Evaluated, ViewError> {
         if let Some(refusal) = self.settings.has_no_room(&first.work) {
-            return Ok(Drafted::Refused(refusal));
+            return Ok(Evaluated::Refused(refusal));
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
-        let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.basis.stamp));
+        let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.assumptions.stamp));
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
         let (result, read) = evaluator.optimistic(&first.work, &all, stamp, all_data.memory());
@@ -218,23 +219,23 @@ impl Sources {
             self.within_limits(result, &first.work, is_last_try)?;
         let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
         let (ends, changes_library) = (read.ends(), changes.iter().any(needs_library_version));
-        let basis = Basis {
+        let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms(),
             // No change may appear behind a version that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
-            shows_versions: meter.shown_version() >= self.basis.stamp,
+            shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
             changes_library,
-            ..self.basis.clone()
+            ..self.assumptions.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
         let (feed, flushes_nothing) = (data.followed(), flushes_nothing(&changes, &all)?);
         let messages = messages.into_iter().map(Into::into).collect();
-        let mut draft =
-            Box::new(Draft { done, messages, script_calls, feed, flushes_nothing, ends, ..Draft::default() });
-        if draft.feed.is_some() {
-            return Ok(Drafted::Done(draft));
+        let mut evaluation =
+            Box::new(Evaluation { done, messages, script_calls, feed, flushes_nothing, ends, ..Evaluation::default() });
+        if evaluation.feed.is_some() {
+            return Ok(Evaluated::Done(evaluation));
         }
         let mut reads = read.into_keys();
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
@@ -248,55 +249,58 @@ impl Sources {
             }
         }
         if let Some((home, member)) = guest {
-            let Some(home) = self.place_of(*home) else { return Ok(Drafted::Unavailable) };
-            shares[home].1.guests.extend(guest_of(member, &draft.done));
+            let Some(home) = self.place_of(*home) else { return Ok(Evaluated::Unavailable) };
+            shares[home].1.guests.extend(guest_of(member, &evaluation.done));
         }
         self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
-        draft.staged = basis.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
-        Ok(self.with_parts(draft, shares, &basis, all.is_needed(), all_data))
+        evaluation.staged =
+            assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
+        Ok(self.with_parts(evaluation, shares, &assumptions, all.is_needed(), all_data))
     }
 
     /// Adds a part for each share that is not empty.
     pub(super) fn with_parts<'a>(
         &'a self,
-        mut draft: Box<Draft>,
+        mut evaluation: Box<Evaluation>,
         shares: Vec<(Locks, Part)>,
-        basis: &Basis,
+        assumptions: &Assumptions,
         needs_library: bool,
         data: &AllData<'a>,
-    ) -> Drafted {
+    ) -> Evaluated {
         for (source, (mut locks, part)) in self.all.iter().zip(shares) {
-            if source.range() == Some(LIBRARY_RANGE) {
-                // It is locked as a whole. Mostly the other parts can confirm its version instead.
-                let whole = |is_needed: bool| if is_needed { library_span().into() } else { KeySet::default() };
+            if source.range() == Some(METADATA_RANGE) {
+                // The metadata range is locked as a whole. Mostly the other parts can confirm its version instead.
+                let whole = |is_needed: bool| if is_needed { metadata_span().into() } else { KeySet::default() };
                 let writes = !part.changes.is_empty();
-                locks =
-                    Locks { reads: whole(writes || needs_library || draft.parts.is_empty()), writes: whole(writes) };
-                if basis.changes_library {
+                locks = Locks {
+                    reads: whole(writes || needs_library || evaluation.parts.is_empty()),
+                    writes: whole(writes),
+                };
+                if assumptions.changes_library {
                     locks.writes = KeySet::everything();
                 }
             }
             if locks != Locks::default() || !part.guests.is_empty() {
                 let Some(range) = data.need_state(source) else { continue };
-                if source.find_locked(&locks.reads, &mut draft.locked_keys) {
-                    draft.locked_ranges.push(range);
+                if source.find_locked(&locks.reads, &mut evaluation.locked_keys) {
+                    evaluation.locked_ranges.push(range);
                 }
                 let (since, after) = (source.state().stamp, source.after());
                 if !after.is_empty() {
                     mark!(DraftAfterBatch);
                 }
-                let part = Part { basis: basis.clone(), since, after, locks: (&locks).into(), ..part };
+                let part = Part { assumptions: assumptions.clone(), since, after, locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
-                    return if basis.is_batch {
-                        Drafted::Regroup(Regroup::TooMany)
+                    return if assumptions.is_batch {
+                        Evaluated::Regroup(Regroup::TooMany)
                     } else {
                         refusal(CHANGES_TOO_LARGE)
                     };
                 }
-                draft.parts.insert(range, (locks, part));
+                evaluation.parts.insert(range, (locks, part));
             }
         }
-        Drafted::Done(draft)
+        Evaluated::Done(evaluation)
     }
 
     /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
@@ -383,8 +387,8 @@ pub(super) fn guest_of(Member { request, ticket }: &Member, done: &[Done]) -> Op
 }
 
 /// The result of work that exceeds a limit.
-pub(super) fn refusal(why: &str) -> Drafted {
-    Drafted::Refused(Done::Reply(nothing_done(why)))
+pub(super) fn refusal(why: &str) -> Evaluated {
+    Evaluated::Refused(Done::Reply(nothing_done(why)))
 }
 
 /// Whether changes flush databases, and all of these are empty. Flushes come first among them.
@@ -431,7 +435,7 @@ impl<'a> LibraryUse<'a> {
         LibraryUse { data, needs_library: Cell::new(false) }
     }
 
-    /// Whether the draft needs a part in the library.
+    /// Whether the evaluation needs a part in the metadata range.
     pub(super) fn is_needed(&self) -> bool {
         self.needs_library.get()
     }

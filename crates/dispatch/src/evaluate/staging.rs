@@ -1,4 +1,4 @@
-//! Cuts a large collection or string that a draft creates into portions, which its range logs before the Prepare.
+//! Divides a large collection or string that an evaluation creates into portions, which its range logs before the Prepare.
 
 use dstore_kv::{Change, ViewError};
 use dstore_range::eval::{NewRecords, WorkMemory};
@@ -6,18 +6,18 @@ use dstore_transaction::Locks;
 use dstore_transaction::messages::Part;
 
 use super::sources::{HAVE_ALL_KEYS, Sources};
-use crate::draft::Staged;
+use crate::evaluation::StagedRecords;
 
 impl Sources {
-    /// Cuts new records into portions, and adds their keys and their number to the share of each source.
+    /// Divides new records into portions, and adds their keys and their number to the share of each source.
     pub(super) fn stage(
         &self,
         records: NewRecords,
         memory: Option<&WorkMemory>,
         shares: &mut [(Locks, Part)],
-    ) -> Result<Staged, ViewError> {
+    ) -> Result<StagedRecords, ViewError> {
         let mut owned = vec![NewRecords::default(); shares.len()];
-        // The shares have the heads of these already.
+        // The shares have the heads of the spilled values already.
         for name in records.spilled {
             owned[self.owner(&name).expect(HAVE_ALL_KEYS)].spilled.push(name);
         }
@@ -27,9 +27,9 @@ impl Sources {
             shares[at].0.writes.add(key);
             owned[at].changes.push(change);
         }
-        let mut staged = Staged::default();
-        // A draft without holds only tells which it needs.
-        for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_holds) {
+        let mut staged = StagedRecords::default();
+        // An evaluation without locks only tells which it needs.
+        for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_locks) {
             let portions = records.into_portions(self.limits(), memory)?;
             part.portions += portions.len() as u64;
             if let Some(range) = source.range() {

@@ -8,16 +8,16 @@ use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 
 use super::{Notice, Sender, Target};
 
-/// So many are kept for ranges without a leader, in equal shares. The records of further ones stay until this node restarts.
+/// So many lanes are kept for ranges without a leader, in equal shares. The records of further ones stay until this node restarts.
 const MISSED_MAX: usize = 1 << 20;
 
 /// See the [module](self).
 #[derive(Default)]
 pub(super) struct Closed {
     pub(super) new: Vec<LaneId>,
-    /// Whether one of the new ones was blocked: leaders must learn quickly that it takes no more data.
+    /// Whether a newly closed connection was blocked: leaders must learn quickly that it takes no more data.
     pub(super) is_urgent: bool,
-    /// Those that each range has missed while it had no leader.
+    /// The closed lanes that each range has missed while it had no leader.
     missed: BTreeMap<RangeId, Vec<LaneId>>,
 }
 

@@ -24,7 +24,7 @@ impl Sender {
         self.router.homes.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
-            // It is lost at a leader that pauses or changes.
+            // An Unblock is lost at a leader that pauses or changes.
             send_unblock((self.node, id), sub_batch, &self.router.ranges, &mut self.out);
             let Target::Range(range) = sub_batch.target else {
                 // The coordinator has its own deadlines, and knows which range is silent.

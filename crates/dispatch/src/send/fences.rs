@@ -29,7 +29,7 @@ pub(super) struct LastSender {
 pub(super) struct Fences {
     /// Whether sub-batches need fences in this turn.
     pub(super) are_needed: bool,
-    /// If so, the keyspace events that are on.
+    /// The keyspace events that are on, if fences are needed.
     pub(super) events: Events,
     last_number: u64,
     /// The new fences behind this node's own messages.

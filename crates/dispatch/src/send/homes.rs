@@ -29,16 +29,16 @@ const HOT_WRITERS: u8 = 4;
 pub(super) struct Homes {
     /// The data keys that had one conflict, with the time at which they are forgotten.
     warm: BTreeMap<Box<[u8]>, Time>,
-    /// The same for those that had several.
+    /// The data keys that had several conflicts, with the time at which they are forgotten.
     hot: BTreeMap<Box<[u8]>, Time>,
-    /// The same for the ranges of the requests that had the first.
+    /// The ranges of the requests that had the first conflict on a key, with the time at which they are forgotten.
     ranges: BTreeMap<RangeId, Time>,
     crowded_until: Option<Time>,
-    /// While they are crowded: the hashes of written keys, by their lowest byte, each with the number of requests.
+    /// While ranges are crowded: the hashes of written keys, by their lowest byte, each with the number of requests.
     written: BTreeMap<u8, (u64, u8)>,
     /// The data keys whose blocked clients have their home in another range, with that range and the time at which they are forgotten.
     awaited: BTreeMap<Box<[u8]>, (RangeId, Time)>,
-    /// The same for the keys that this node's own clients wait for at a home.
+    /// The data keys that this node's own clients wait for at a home, with that home and the time at which they are forgotten.
     requested: BTreeMap<Box<[u8]>, (RangeId, Time)>,
 }
 

@@ -59,9 +59,9 @@ const CALL_MAX: Duration = Duration::from_secs(3600);
 pub struct Finished {
     /// The lane of the sub-batch.
     pub lane: SessionLane,
-    /// Its work.
+    /// The sub-batch's work.
     pub batch: Arc<Batch>,
-    /// For the first items of the batch.
+    /// The outcomes of the first items of the batch.
     pub outcomes: Vec<Done>,
     /// It is unknown whether the sub-batch was executed. The connection must close, so that nothing of it is ever retried.
     pub is_uncertain: bool,
@@ -70,13 +70,13 @@ pub struct Finished {
 /// Lanes whose sub-batch has come back without an outcome.
 #[derive(Default)]
 struct Retries {
-    /// No leader accepts it; it is due at `next_at`.
+    /// The lanes whose sub-batch no leader accepts. They are due at `next_at`.
     held: Vec<SessionLane>,
     next_at: Time,
     due: VecDeque<SessionLane>,
-    /// Its outcome can no longer be known, and a retry is not safe.
+    /// The lanes whose outcome can no longer be known, so that a retry is not safe.
     in_doubt: VecDeque<SessionLane>,
-    /// Its range is down.
+    /// The lanes whose range is down.
     hopeless: VecDeque<SessionLane>,
 }
 
@@ -93,13 +93,13 @@ pub struct Sender {
     incarnation: Incarnation,
     /// Number of peer connections established so far. Leaders refuse late copies by it.
     epoch: u64,
-    /// The highest stamp of any range that this node knows; 0 if the key space is not cut.
+    /// The highest stamp of any range that this node knows; 0 if the key space is not split.
     stamp: u64,
     timeout: Duration,
     follower_reads: bool,
     router: Router,
     queues: Queues,
-    /// The sum of their bytes.
+    /// The bytes of all queues.
     waiting_bytes: usize,
     /// The lanes of sub-batches at other nodes, by the token of the call.
     calls: BTreeMap<u64, SessionLane>,
@@ -263,7 +263,7 @@ impl Sender {
                 return self.retries.due.push_back(id);
             }
             RefusalCode::Lost if sub_batch.is_recorded => sub_batch.maybe_executed |= sub_batch.batch.writes(),
-            // Either it ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
+            // Either the sub-batch ran here and the part of the log that could tell is gone, or it ran elsewhere and its reply is lost.
             RefusalCode::Lost | RefusalCode::Forgotten if sub_batch.batch.writes() => {
                 return self.retries.in_doubt.push_back(id);
             }
@@ -307,7 +307,7 @@ impl Sender {
                 self.take_back(now, id, first, executed.refused());
             }
             Ok(Err(error)) => return self.give_up_unreadable(id, &error.to_string()),
-            // Resending it would not help.
+            // Resending the sub-batch would not help.
             Err(status @ Status { code: Code::InvalidRequest | Code::InvalidReply, .. }) => {
                 if status.execution != Execution::NotExecuted {
                     return self.give_up_unreadable(id, &status.message);
@@ -442,7 +442,7 @@ impl Sender {
             let Some(sub_batch) = self.update(id, Queue::clear) else { continue };
             self.leave(id, &sub_batch);
             if sub_batch.batch.waiting_command().is_some() {
-                // Its wait at another node must end before it takes an element.
+                // The session's wait at another node must end before it takes an element.
                 self.closed.is_urgent = true;
                 if self.queues.get_mut(id).is_some_and(|queue| std::mem::take(&mut queue.has_remote_state)) {
                     self.closed.new.push(id.id());

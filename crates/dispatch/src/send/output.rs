@@ -17,7 +17,7 @@ pub enum Notice {
     Leave(Origin),
     /// End a client's wait early.
     Unblock {
-        /// The lane of its blocking command.
+        /// The lane of the client's blocking command.
         lane: LaneId,
         /// Whether the reply is an error.
         with_error: bool,

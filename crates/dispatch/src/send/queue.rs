@@ -25,26 +25,26 @@ pub type Watches = Vec<(u64, Watched)>;
 /// The items of a session that are in flight to one range.
 #[derive(Debug)]
 pub(super) struct SubBatch {
-    /// It stays with this receiver until its outcome is known, even if the range cache changes.
+    /// The sub-batch stays with this receiver until its outcome is known, even if the range cache changes.
     pub(super) target: Target,
     pub(super) way: Way,
     pub(super) batch: Arc<Batch>,
     pub(super) place: Place,
     /// The client gets an error at this time if there is no outcome.
     pub(super) deadline: Time,
-    /// When its leader was last asked about it.
+    /// When the sub-batch's leader was last asked about it.
     pub(super) asked_at: Time,
-    /// Whether a leader that never answered may have executed it.
+    /// Whether a leader that never answered may have executed the sub-batch.
     pub(super) maybe_executed: bool,
-    /// The range and the highest term to which it was sent. An earlier leader would not know that it has run.
+    /// The range and the highest term to which the sub-batch was sent. An earlier leader would not know that it has run.
     pub(super) sent_to: Option<(RangeId, Term)>,
-    /// Whether it writes and was sent to another node, which may have a request record.
+    /// Whether the sub-batch writes and was sent to another node, which may have a request record.
     pub(super) is_recorded: bool,
-    /// Whether it needs the leader because a follower could not answer it.
+    /// Whether the sub-batch needs the leader because a follower could not answer it.
     pub(super) needs_leader: bool,
-    /// CLIENT UNBLOCK has ended its wait; with an error, if true.
+    /// CLIENT UNBLOCK has ended the sub-batch's wait; with an error, if true.
     pub(super) unblocked: Option<bool>,
-    /// The home that the hint with its last refusal has named.
+    /// The home that the hint with the sub-batch's last refusal has named.
     contended: Option<RangeId>,
     bytes: usize,
     /// The client's request, if this sub-batch only looks up stream ids for it: see [`ask_last_ids`].
@@ -52,7 +52,7 @@ pub(super) struct SubBatch {
 }
 
 impl SubBatch {
-    /// Takes in what comes with its refusal.
+    /// Takes in what comes with the sub-batch's refusal.
     pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
@@ -89,7 +89,7 @@ pub(super) struct Queue {
     /// Items that are in no sub-batch yet. A block has the number of the transaction whose watched keys it checks.
     unsent: VecDeque<(Item, Option<u64>)>,
     sub_batch: Option<SubBatch>,
-    /// Bytes of the arguments in both.
+    /// Bytes of the arguments of the unsent items and of the sub-batch.
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
@@ -99,7 +99,7 @@ pub(super) struct Queue {
     pub(super) answered: Time,
     /// The items behind this number keep their order only for each key. None if the session has never asked for that.
     by_key_behind: Option<u64>,
-    /// Whether it has sent KV.ORDER.
+    /// Whether the session has sent KV.ORDER.
     pub(super) has_own_order: bool,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
     pub(super) has_remote_state: bool,
@@ -330,9 +330,9 @@ fn wait_of(work: &Work) -> Option<Duration> {
     command.may_wait().then(|| Wait::of(command.spec, &command.args).map_or(Duration::ZERO, |wait| wait.timeout))
 }
 
-/// Whether it is a single command that does not block, and whose arguments show all its keys.
+/// Whether the work is a single command that does not block, and whose arguments show all its keys.
 fn names_all_keys(work: &Work) -> bool {
-    // Only the replicas of the key's range know the answer to these.
+    // Only the replicas of the key's range know the answer to these commands.
     let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
     matches!(work, Work::One(command) if !command.may_wait() && command.names_all_keys() && !asks_for_uses(command.spec.id))
 }

@@ -51,7 +51,7 @@ impl Router {
         if runs >= JOINING_RUNS_MIN { count } else { 0 }
     }
 
-    /// Whether it is a MULTI that watches a key outside of this range.
+    /// Whether the work is a MULTI that watches a key outside of this range.
     pub(super) fn watches_elsewhere(&self, work: &Work, range: RangeId) -> bool {
         matches!(work, Work::Block { watched, .. } if watched.iter().any(|it| self.ranges.range_at(&key::encode_buf(it.db, &it.key)) != range))
     }
@@ -120,7 +120,7 @@ impl Router {
         owner.filter(|_| are_together && !(self.homes.has_awaited() && self.serves_other_home(work)))
     }
 
-    /// Whether it may write a key that clients of another range's home wait for.
+    /// Whether the work may write a key that clients of another range's home wait for.
     fn serves_other_home(&self, work: &Work) -> bool {
         let mut keys = work.commands().iter().filter(|command| !command.may_wait()).flat_map(Command::data_keys);
         work.writes() && keys.any(|key| self.homes.of_awaited(&key).is_some())

@@ -16,7 +16,7 @@ use crate::ranges::Ranges;
 /// Backups that are open at one node at a time. More would only compete for the disks.
 pub(super) const BACKUPS_MAX: usize = 4;
 /// States of one range that a backup keeps. The validated one is the last, unless a message was repeated.
-const DRAFTS_MAX: usize = 2;
+const EVALUATIONS_MAX: usize = 2;
 /// Time after which a silent node loses its backups.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 
@@ -65,9 +65,9 @@ impl FrozenRanges {
     pub(super) fn keep(&mut self, backup: (NodeId, u64), frozen: impl IntoIterator<Item = FrozenRange>) {
         let Some(backup) = self.backups.get_mut(&backup) else { return };
         for frozen in frozen {
-            let drafts = backup.ranges.entry(frozen.range).or_default();
-            drafts.truncate(DRAFTS_MAX - 1);
-            drafts.insert(0, frozen);
+            let evaluations = backup.ranges.entry(frozen.range).or_default();
+            evaluations.truncate(EVALUATIONS_MAX - 1);
+            evaluations.insert(0, frozen);
         }
     }
 
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_range_is_kept_at_its_last_drafts_while_its_backup_is_renewed() {
+    fn a_range_is_kept_at_its_last_evaluations_while_its_backup_is_renewed() {
         let at = |seconds| Time::default() + Duration::from_secs(seconds);
         let frozen = |index| {
             let applied = Applied { position: Position::new(index, 1), ..Applied::default() };

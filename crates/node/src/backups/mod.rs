@@ -1,6 +1,6 @@
 //! [`Backups`]: hands out frozen data and log entries to clients that take a backup. See `docs/internals/backup.md`.
 //!
-//! A cluster's only range is read from this node. Several ranges are frozen wherever a point was drafted, and this node relays them.
+//! A cluster's only range is read from this node. Several ranges are frozen wherever a point was evaluated, and this node relays them.
 
 mod frozen;
 mod logs;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use dstore_gateway::BackupStep;
 use dstore_raft::Time;
 use dstore_range::{
-    Applied, ISOLATION, LIBRARY_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of, decode_level,
+    Applied, ISOLATION, METADATA_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of, decode_level,
 };
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, RequestId};
@@ -283,7 +283,7 @@ impl Backups {
         }
     }
 
-    /// Freezes this node's replicas at the draft of a point, if this connection has opened a backup.
+    /// Freezes this node's replicas at the evaluation of a point, if this connection has opened a backup.
     pub(crate) fn freeze<E: Engine>(&mut self, connection: u64, ranges: &Ranges<E>) {
         self.keep(
             ranges.me(),
@@ -373,7 +373,7 @@ fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wan
 
 /// The cluster's feature level. Every node has the library, which stores it.
 fn level<E: Engine>(ranges: &Ranges<E>) -> Result<u32, NodeError> {
-    Ok(ranges.engine().get(&local::level_key(LIBRARY_RANGE))?.map_or(0, |stored| decode_level(&stored)))
+    Ok(ranges.engine().get(&local::level_key(METADATA_RANGE))?.map_or(0, |stored| decode_level(&stored)))
 }
 
 fn missing(range: RangeId) -> Reply {

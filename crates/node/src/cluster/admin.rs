@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, library_span};
+use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, metadata_span};
 use dstore_rpc::NodeId;
 use dstore_storage::layout::{key, system};
 use dstore_storage::{LogIndex, RangeId};
@@ -351,7 +351,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
 /// The first key of the range behind the one that ends here. The library follows the keys of clients, and is the last.
 fn key_behind(end: &Bytes) -> Option<Bytes> {
     if *end == key::user_span().end {
-        return Some(library_span().start);
+        return Some(metadata_span().start);
     }
     key::is_users(end).then(|| end.clone())
 }

@@ -32,7 +32,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{Event, LEVEL, LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE, encode_level};
+use dstore_range::{Event, LEVEL, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, encode_level};
 use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
@@ -132,7 +132,7 @@ impl Controller {
         // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
         // range, the library and the system range, the next for the next range, and so on.
         for range in Vec::from_iter(ranges.ids()) {
-            let turn = range.0.saturating_sub(LIBRARY_RANGE.0) as usize;
+            let turn = range.0.saturating_sub(METADATA_RANGE.0) as usize;
             if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me()) {
                 ranges.send(now, range, RangeCommand::StandFirst);
             }

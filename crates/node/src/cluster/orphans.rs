@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dstore_raft::NodeId;
 use dstore_range::SYSTEM_RANGE;
-use dstore_transaction::messages::{Id, Party};
+use dstore_transaction::messages::{Id, Participant};
 use dstore_wire::Now;
 
 use super::{Controller, SILENT_AFTER};
@@ -25,7 +25,7 @@ impl Controller {
     pub(crate) fn is_orphan(
         &mut self,
         id: Id,
-        parties: &[Party],
+        participants: &[Participant],
         ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<bool, NodeError> {
@@ -36,7 +36,7 @@ impl Controller {
         if record.incarnation > id.incarnation.0 || !record.is_removed() {
             return Ok(record.incarnation > id.incarnation.0);
         }
-        let parts = parties.iter().map(|party| party.range).filter(|range| !ranges.is_gone(*range));
+        let parts = participants.iter().map(|participant| participant.range).filter(|range| !ranges.is_gone(*range));
         Ok(self.membership.ranges_to_leave(id.node, parts.chain([SYSTEM_RANGE]), ranges, out)? == 0)
     }
 

@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{ISOLATION, LIBRARY_RANGE, PLACEMENT, RangeCommand, SYSTEM_RANGE, Shape, library_span};
+use dstore_range::{ISOLATION, METADATA_RANGE, PLACEMENT, RangeCommand, SYSTEM_RANGE, Shape, metadata_span};
 use dstore_storage::layout::{key, system, tag};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::messages::{Administered, Descriptor};
@@ -37,7 +37,7 @@ pub const MERGE_DECLINED: &str = "the ranges are not merged: a node is down or l
 
 /// The record that allows sharding in a cluster with these ranges.
 pub(super) fn consent(ranges: impl Iterator<Item = RangeId>) -> WriteOp {
-    let number = ranges.fold(LIBRARY_RANGE, RangeId::max).0;
+    let number = ranges.fold(METADATA_RANGE, RangeId::max).0;
     metadata::put(system::plan_key(), &Plan { number, ..Plan::default() })
 }
 
@@ -219,8 +219,8 @@ fn plan_for(kind: ReshapeKind, cut: &Bytes, descriptors: &Descriptors) -> Option
     let last = descriptors.plan.clone()?;
     let number = last.number + 1;
     let owner = range_around(cut, descriptors)?.range;
-    let (cut, left, right) = if !descriptors.ranges.contains_key(&LIBRARY_RANGE) {
-        (library_span().start, USER_RANGE.0, LIBRARY_RANGE.0)
+    let (cut, left, right) = if !descriptors.ranges.contains_key(&METADATA_RANGE) {
+        (metadata_span().start, USER_RANGE.0, METADATA_RANGE.0)
     } else if kind == ReshapeKind::Split {
         (cut.clone(), owner, number)
     } else {
@@ -280,10 +280,10 @@ fn result_of(plan: &Plan, ranges: &impl Store) -> Option<Vec<WriteOp>> {
     }
     // A report proves that a majority has the child. Before that, no node may drop the parent.
     ranges.reports().get(right)?;
-    let end = if plan.cut[..] == [tag::LIBRARY] { library_span().end } else { before.end.clone() };
+    let end = if plan.cut[..] == [tag::LIBRARY] { metadata_span().end } else { before.end.clone() };
     let child =
         Descriptor { range: right.0, start: plan.cut.clone(), end, has_planned_cut: plan.is_planned, ..left.clone() };
-    if right == LIBRARY_RANGE {
+    if right == METADATA_RANGE {
         // The assignment of the only range has named its voters, not its copies.
         left.assignment = None;
     }

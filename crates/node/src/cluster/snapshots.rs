@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, ProgressState, Time};
-use dstore_range::{LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE};
+use dstore_range::{METADATA_RANGE, RangeCommand, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::snapshot::Export;
 use dstore_wire::Now;
@@ -47,7 +47,7 @@ const SNAPSHOT_INTERVAL_LOW: Duration = Duration::from_secs(10);
 
 /// Whether the snapshots of a range never wait for those of keys. They are small, and a node cannot serve without them.
 pub fn is_urgent_snapshot(range: RangeId) -> bool {
-    range == SYSTEM_RANGE || range == LIBRARY_RANGE
+    range == SYSTEM_RANGE || range == METADATA_RANGE
 }
 
 /// A snapshot that is being sent.
@@ -204,7 +204,7 @@ mod tests {
         let mut queue = SnapshotQueue::default();
         let all: Vec<_> = (1..5).flat_map(|to| [(3, to), (4, to), (5, to)]).collect();
         assert_eq!(begun(&mut queue, NOW, &all), [(3, 1), (4, 1), (3, 2), (4, 2), (3, 3), (4, 3)]);
-        let urgent = [(SYSTEM_RANGE.0, 1), (LIBRARY_RANGE.0, 1)];
+        let urgent = [(SYSTEM_RANGE.0, 1), (METADATA_RANGE.0, 1)];
         assert_eq!(begun(&mut queue, NOW, &urgent), urgent);
         queue.sending.remove(&3);
         assert_eq!(begun(&mut queue, NOW, &[]), [(5, 2)]);

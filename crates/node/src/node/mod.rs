@@ -304,7 +304,7 @@ impl<E: Engine> Node<E> {
                 FromRange::Overdue(overdue) => {
                     let is_orphan = self
                         .cluster
-                        .is_orphan(overdue.id, &overdue.parties, &self.ranges, &mut self.outputs)
+                        .is_orphan(overdue.id, &overdue.participants, &self.ranges, &mut self.outputs)
                         .unwrap_or_else(|error| {
                             self.process.fail(error);
                             false

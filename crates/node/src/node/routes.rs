@@ -4,7 +4,7 @@
 //! of a client is routed by a source itself.
 
 use dstore_dispatch::Route;
-use dstore_range::{ISOLATION, LIBRARY_RANGE, RangeCommand, SYSTEM_RANGE, Shape};
+use dstore_range::{ISOLATION, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, Shape};
 use dstore_rpc::Identity;
 use dstore_storage::{Engine, Position, RangeId};
 use dstore_wire::messages::Descriptor;
@@ -61,7 +61,7 @@ impl<E: Engine> Node<E> {
             (None, Some(span)) => self.gateway.dispatcher.set_state(now.mono, range, span, None),
             (None, None) => self.gateway.dispatcher.forget(now.mono, range),
         }
-        let all = range != LIBRARY_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
+        let all = range != METADATA_RANGE && self.streams.set_source(now.mono, range, remote.map(|_| leader));
         self.drop_caches_if(all);
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{LEVEL, LIBRARY_RANGE, SYSTEM_RANGE, Shape, encode_level};
+use dstore_range::{LEVEL, METADATA_RANGE, SYSTEM_RANGE, Shape, encode_level};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::DATABASES;
@@ -86,14 +86,15 @@ pub(super) fn describe(data: &dyn Reader, ranges: &[NewRange], id_max: u64) -> R
             end: span.end,
             replicas: vec![node],
             generation,
-            assignment: (range != LIBRARY_RANGE).then(|| Assignment { voters: vec![node], ..Assignment::default() }),
-            has_planned_cut: known.map_or(range > LIBRARY_RANGE, |known| known.has_planned_cut),
+            assignment: (range != METADATA_RANGE).then(|| Assignment { voters: vec![node], ..Assignment::default() }),
+            has_planned_cut: known.map_or(range > METADATA_RANGE, |known| known.has_planned_cut),
         };
         ops.push(metadata::put(key, &descriptor));
     }
     let plan: Option<Plan> = metadata::decode(data.get(&system::plan_key())?);
     let numbers = ranges.iter().map(|new| new.shape.generation.max(new.range.0)).chain(plan.map(|plan| plan.number));
-    let ended = numbers.max().map(|number| Plan { number: number.max(id_max).max(LIBRARY_RANGE.0), ..Plan::default() });
+    let ended =
+        numbers.max().map(|number| Plan { number: number.max(id_max).max(METADATA_RANGE.0), ..Plan::default() });
     ops.extend(ended.map(|plan| metadata::put(system::plan_key(), &plan)));
     Ok(ops)
 }

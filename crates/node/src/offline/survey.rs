@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use dstore_raft::{Configuration, NodeId, Restored};
-use dstore_range::{Phase, Shape, departed_at, library_span, position, stored_shape};
+use dstore_range::{Phase, Shape, departed_at, metadata_span, position, stored_shape};
 use dstore_storage::layout::{Stamp, tag};
 use dstore_storage::{Log, LogIndex, Position, RangeId, Reader, Term};
 use dstore_wire::messages::NodeRecord;
@@ -175,7 +175,7 @@ impl Survey {
                 && others.into_iter().all(|range| BOOTSTRAP_RANGES.contains(&range));
         }
         // Only the system range has no span.
-        let is_each_counted = ends.len() + 1 == self.ranges.len() && ends.remove(&library_span().start[..]).is_some();
+        let is_each_counted = ends.len() + 1 == self.ranges.len() && ends.remove(&metadata_span().start[..]).is_some();
         let bounds: Vec<_> = std::iter::successors(Some(&[tag::USER][..]), |end| ends.get(end).copied()).collect();
         is_each_counted && bounds.len() == ends.len() + 1 && bounds.last() == Some(&&[tag::USER + 1][..])
     }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_raft::EntryId;
-use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE, Shape, Tombstone, spans_of};
+use dstore_range::{METADATA_RANGE, SYSTEM_RANGE, Shape, Tombstone, spans_of};
 use dstore_storage::layout::{Stamp, local, tag};
 use dstore_storage::{Log, LogOp, Position, RangeId, Reader, WriteOp};
 
@@ -75,12 +75,12 @@ impl JointRecovery {
                 stamp: Stamp::from_u64(replica.stamp),
             });
         }
-        let first = chosen.iter().find(|it| it.new.range == LIBRARY_RANGE).ok_or(RecoveryError::NoLibrary)?.new.node;
+        let first = chosen.iter().find(|it| it.new.range == METADATA_RANGE).ok_or(RecoveryError::NoLibrary)?.new.node;
         let mut lost = Vec::new();
         for span in gaps(tag::USER..tag::USER + 1, chosen.iter().map(|it| it.new.shape.span.clone())) {
             let generation = id_max.saturating_add(1 + lost.len() as u64);
             let range = if span.start == [tag::USER][..] { USER_RANGE } else { RangeId(generation) };
-            ledger.split(LIBRARY_RANGE, range);
+            ledger.split(METADATA_RANGE, range);
             lost.push(NewRange { range, shape: Shape { span, generation, phase: None }, node: first });
         }
         Ok(JointRecovery { chosen, lost, first, ledger, id_max })
@@ -198,7 +198,7 @@ fn gaps(tags: Range<u8>, spans: impl Iterator<Item = Range<Bytes>>) -> Vec<Range
 
 #[cfg(test)]
 mod tests {
-    use dstore_range::library_span;
+    use dstore_range::metadata_span;
 
     use super::*;
 
@@ -213,7 +213,7 @@ mod tests {
             _ => Bytes::from(vec![tag::USER, 0, letter]),
         };
         let replica = |&(range, &[start, end], generation, term, index): &Row| {
-            let span = if range == LIBRARY_RANGE.0 { library_span() } else { cut(start)..cut(end) };
+            let span = if range == METADATA_RANGE.0 { metadata_span() } else { cut(start)..cut(end) };
             Replica {
                 range,
                 shape: Shape { span, generation, phase: None }.encode(),

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::LIBRARY_RANGE;
+use dstore_range::METADATA_RANGE;
 use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
@@ -46,7 +46,7 @@ impl Ledger {
             ..Account::default()
         };
         for ((id, _), record) in self.records.iter().filter(|((_, of), _)| *of == range) {
-            let part = Part { parties: record.part.parties.clone(), ..Part::default() };
+            let part = Part { participants: record.part.participants.clone(), ..Part::default() };
             account.ids.extend(id);
             account.records.push(Record { part, is_committed: record.is_committed, is_confirmed: false });
         }
@@ -115,7 +115,7 @@ impl Ledger {
 
     /// Whether the new cluster has to finish a transaction: all its parts have a record, and some are only prepared.
     fn will_commit(&self, id: [u64; 3], record: &Record) -> bool {
-        let parts = || record.part.parties.iter().map(|party| self.records.get(&(id, party.range)));
+        let parts = || record.part.participants.iter().map(|participant| self.records.get(&(id, participant.range)));
         parts().all(|part| part.is_some()) && parts().flatten().any(|part| !part.is_committed)
     }
 
@@ -126,7 +126,7 @@ impl Ledger {
         let amounts = open.map(|(&([node, incarnation, number], range), record)| {
             balance_of(
                 Id { node: NodeId(node), incarnation: Incarnation(incarnation), number },
-                &record.part.parties,
+                &record.part.participants,
                 range,
             )
         });
@@ -145,9 +145,9 @@ impl Ledger {
         // A range runs nothing while its version is ahead of the library's. One that was down has taken its version without a transaction.
         let version = self.library_versions.values().copied().max().unwrap_or(0);
         let library_will_change = self.records.iter().any(|((id, range), record)| {
-            *range == LIBRARY_RANGE && !record.is_committed && self.will_commit(*id, record)
+            *range == METADATA_RANGE && !record.is_committed && self.will_commit(*id, record)
         });
-        if self.imbalance() != 0 || (self.library_version(LIBRARY_RANGE) < version && !library_will_change) {
+        if self.imbalance() != 0 || (self.library_version(METADATA_RANGE) < version && !library_will_change) {
             let ranges = self.library_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);
             ops.extend(ranges.map(|range| put(local::library_version_key(*range), version)));
         }

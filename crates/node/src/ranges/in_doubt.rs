@@ -34,7 +34,7 @@ pub(super) fn parts_in_doubt(now: Time, ranges: &Ranges<impl Engine>) -> Inspect
         report.in_doubt.push(PartInDoubt {
             transaction: prepared.id.to_string(),
             range: range.0,
-            ranges: prepared.part.parties.iter().map(|party| party.range.0).collect(),
+            ranges: prepared.part.participants.iter().map(|participant| participant.range.0).collect(),
             age_s: (now.since(prepared.overdue_at).as_millis() as u64 + prepared.part.timeout_ms) / 1000,
             has_more_keys: keys.len() < locked.len() || !reads.spans().is_empty() || !writes.spans().is_empty(),
             keys,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{LIBRARY_RANGE, NodeError, Range, RangeCommand};
+use dstore_range::{METADATA_RANGE, NodeError, Range, RangeCommand};
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Term, WriteOp};
 use dstore_wire::Now;
@@ -36,8 +36,8 @@ pub(super) struct Libraries {
 
 /// Reads the log of the library at a start. A version in it is committed as a transaction, even if its entry is not.
 pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
-    let (applied, mut logged) = (metadata::applied(ranges.engine(), LIBRARY_RANGE)?.position.index, 0);
-    metadata::visit_logged(&*ranges.resources().log, LIBRARY_RANGE, applied, |_, entry| {
+    let (applied, mut logged) = (metadata::applied(ranges.engine(), METADATA_RANGE)?.position.index, 0);
+    metadata::visit_logged(&*ranges.resources().log, METADATA_RANGE, applied, |_, entry| {
         for op in entry.ops {
             if let WriteOp::Put { key, value } = op
                 && local::is_library_version(&key)
@@ -51,12 +51,12 @@ pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
 }
 
 fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
-    ranges.status(LIBRARY_RANGE).map_or(0, |replica| replica.library_version)
+    ranges.status(METADATA_RANGE).map_or(0, |replica| replica.library_version)
 }
 
 /// What this node tells.
 pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryReport> {
-    let at = ranges.get(LIBRARY_RANGE)?.applied().position;
+    let at = ranges.get(METADATA_RANGE)?.applied().position;
     // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
     let of_peers = heard(now, ranges).map(|(_, report)| report.version);
     let latest_version = ranges
@@ -73,11 +73,11 @@ pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut R
     let latest = heard(now.mono, ranges).map(|(_, report)| report.latest_version).max();
     ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
     let entry = EntryId::new(Term(report.term), LogIndex(report.index));
-    let leaderless = ranges.get(LIBRARY_RANGE).filter(|it| it.leader().is_none() && it.has_data());
+    let leaderless = ranges.get(METADATA_RANGE).filter(|it| it.leader().is_none() && it.has_data());
     if let Some(library) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
         // The entry is applied elsewhere. So it is committed, and so are the earlier entries of its term.
         let committed = EntryId::new(entry.term, entry.index.min(library.last.index));
-        ranges.send(now, LIBRARY_RANGE, RangeCommand::LearnCommit(committed));
+        ranges.send(now, METADATA_RANGE, RangeCommand::LearnCommit(committed));
     }
 }
 
@@ -85,11 +85,11 @@ pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut R
 fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryReport)> {
     let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
     let recent = ranges.libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
-    recent.filter(|(node, _)| ranges.has_member(LIBRARY_RANGE, **node)).map(|(node, (_, report))| (*node, *report))
+    recent.filter(|(node, _)| ranges.has_member(METADATA_RANGE, **node)).map(|(node, (_, report))| (*node, *report))
 }
 
 fn member_count(ranges: &Ranges<impl Engine>) -> usize {
-    ranges.status(LIBRARY_RANGE).map_or(0, |library| library.members.members().len())
+    ranges.status(METADATA_RANGE).map_or(0, |library| library.members.members().len())
 }
 
 /// Whether this node hears more than half of the nodes.

@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
 use dstore_range::{
-    LIBRARY_RANGE, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, Tombstone, departed_at,
+    METADATA_RANGE, NodeError, Output, Phase, Range, RangeCommand, SYSTEM_RANGE, Shape, Tombstone, departed_at,
     retirement, stored_shape,
 };
 use dstore_storage::layout::local;
@@ -332,7 +332,7 @@ impl<E: Engine> Ranges<E> {
             return Ok(false);
         }
         mark!(ChildCreated);
-        self.lifecycle.splits += u64::from(child != LIBRARY_RANGE);
+        self.lifecycle.splits += u64::from(child != METADATA_RANGE);
         tracing::info!("range {parent}: split; range {child} has its upper keys");
         self.get_mut(parent);
         // An empty replica has nothing that a gateway waits for.

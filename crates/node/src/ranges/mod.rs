@@ -23,7 +23,7 @@ use dstore_cache::{Cached, WriteBack};
 use dstore_kv::PerDatabase;
 use dstore_raft::{NodeId, Time};
 use dstore_range::{
-    Backlog, LIBRARY_RANGE, LeaseReader, Leases, NodeError, NodePool, Output, Range, RangeCommand, RangeParts,
+    Backlog, LeaseReader, Leases, METADATA_RANGE, NodeError, NodePool, Output, Range, RangeCommand, RangeParts,
     SYSTEM_RANGE, Uncommitted,
 };
 use dstore_rpc::Identity;
@@ -362,7 +362,7 @@ impl<E: Engine> Ranges<E> {
         if output.is_none() {
             self.summary.update(id, resident);
             if let Some(&size) =
-                resident.range.stored_size().filter(|size| **size != resident.size || id == LIBRARY_RANGE)
+                resident.range.stored_size().filter(|size| **size != resident.size || id == METADATA_RANGE)
             {
                 let before = std::mem::replace(&mut resident.size, size);
                 self.update_size(|total| total.replace(&before, &size));

@@ -78,7 +78,7 @@ pub(super) fn report_of<E: Engine>(
         keys,
         reads,
         writes,
-        cut: replica.cut(now),
+        cut: replica.split_key(now),
         database_bytes,
         scores,
         expiring_keys,

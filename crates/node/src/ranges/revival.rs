@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, EntryKind, NodeId};
 use dstore_range::{
-    Applied, Entry, LIBRARY_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, spans_of,
+    Applied, Entry, METADATA_RANGE, NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape, departed_at, spans_of,
 };
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, local, system};
@@ -114,7 +114,7 @@ impl<E: Engine> Ranges<E> {
         let (mut payloads, mut ops) = (Vec::new(), Vec::new());
         let report = self.report(replica)?;
         let stamp = Stamp::next(report.stamp, 0);
-        if id == LIBRARY_RANGE || (id == metadata::USER_RANGE && report.of.shape.is_none()) {
+        if id == METADATA_RANGE || (id == metadata::USER_RANGE && report.of.shape.is_none()) {
             ops.push(self.skip_user_changes(replica)?);
         }
         let shape = order.shape.as_deref().and_then(Shape::decode);
@@ -176,7 +176,7 @@ impl<E: Engine> Ranges<E> {
         // Its only voter is no node. So after a crash it waits for the next recovery, and does not lead in an old term.
         let empty = NewRange { range: id, shape, node: u64::MAX };
         let stamp = self.iter().map(|replica| replica.applied().stamp).fold(Stamp::from_ms(now.wall_ms()), Stamp::max);
-        ops.extend(empty.begin(stamp, self.library_version_of(LIBRARY_RANGE)?));
+        ops.extend(empty.begin(stamp, self.library_version_of(METADATA_RANGE)?));
         match self.engine().write(&ops) {
             Err(EngineError::Busy(_)) => return Ok(()),
             written => written?,
@@ -203,11 +203,15 @@ impl<E: Engine> Ranges<E> {
 
     /// Raises the library to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
     pub(super) fn raise_library_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
-        let Some(leader) = self.get(LIBRARY_RANGE).filter(|it| it.serving().is_some()) else { return Ok(()) };
-        let key = local::library_version_key(LIBRARY_RANGE);
+        let Some(leader) = self.get(METADATA_RANGE).filter(|it| it.serving().is_some()) else { return Ok(()) };
+        let key = local::library_version_key(METADATA_RANGE);
         let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
-        if logged < version && !leader.prepared().any(|prepared| prepared.part.basis.changes_library) {
-            self.send(now, LIBRARY_RANGE, RangeCommand::Put(WriteOp::Put { key, value: local::encode_count(version) }));
+        if logged < version && !leader.prepared().any(|prepared| prepared.part.assumptions.changes_library) {
+            self.send(
+                now,
+                METADATA_RANGE,
+                RangeCommand::Put(WriteOp::Put { key, value: local::encode_count(version) }),
+            );
         }
         Ok(())
     }

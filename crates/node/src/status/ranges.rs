@@ -1,6 +1,6 @@
 //! What operators see of a range besides consensus: its keys and its state.
 
-use dstore_range::{LIBRARY_RANGE, Phase, Range, SYSTEM_RANGE, Shape};
+use dstore_range::{METADATA_RANGE, Phase, Range, SYSTEM_RANGE, Shape};
 use dstore_storage::Engine;
 use dstore_wire::DATABASES;
 use dstore_wire::overview::Share;
@@ -53,7 +53,7 @@ impl RangeState {
 /// The keys of clients that a replica owns, if any.
 pub(super) fn share<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -> Result<Option<Share>, NodeError> {
     let (start, end) = match replica.span() {
-        _ if [SYSTEM_RANGE, LIBRARY_RANGE].contains(&replica.id()) => return Ok(None),
+        _ if [SYSTEM_RANGE, METADATA_RANGE].contains(&replica.id()) => return Ok(None),
         Some(span) => (cut(&span.start), cut(&span.end)),
         None if ranges.is_everywhere(replica.id()) => (None, None),
         None => return Ok(None),

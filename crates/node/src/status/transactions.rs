@@ -30,7 +30,7 @@ pub(super) fn status(node: &NodeView<'_, impl Engine>, dispatcher: &Dispatcher) 
     node.ranges.key_space().has_split().then(|| TransactionStatus {
         counts: dispatcher.counts(),
         open: open.len() as u64,
-        waiting: open.iter().filter(|open| open.awaits_hold).count() as u64,
+        waiting: open.iter().filter(|open| open.awaits_lock).count() as u64,
         prepared: node.ranges.iter().flat_map(dstore_range::Range::prepared).count() as u64,
     })
 }
@@ -66,7 +66,7 @@ pub(super) fn lines(
     }
     for (at, (range, PreparedPart { id, part, overdue_at })) in (0..LISTED_MAX).zip(in_doubt) {
         let age_ms = now.since(overdue_at).as_millis() + u128::from(part.timeout_ms);
-        let ranges: Vec<_> = part.parties.iter().map(|party| party.range.to_string()).collect();
+        let ranges: Vec<_> = part.participants.iter().map(|participant| participant.range.to_string()).collect();
         lines.push(format!("in_doubt{at}:id={id},age_ms={age_ms},range={range},ranges={}", ranges.join("+")));
     }
     lines

@@ -353,7 +353,7 @@ fn keys_that_only_a_transaction_has_written_are_not_in_use() {
     let leader = client.cluster.leader(USER_RANGE).unwrap();
     client.go_to(leader % 3 + 1);
     for number in 0..100 {
-        // A part reaches its leader some time after the draft.
+        // A part reaches its leader some time after the evaluation.
         client.cluster.delay(client.node, leader);
         let line = format!("MSET {} {:.<400} {} {:.<400}", name("cache", number), "", name("session", number), "");
         client.cluster.send(client.node, client.session, &line);

@@ -1,7 +1,7 @@
 //! Ranges that have lost their majority for good are recovered while the nodes run. See [`six_nodes`] for where the ranges are.
 
 use dstore_node::{
-    Administer, Administered, HandOver, LIBRARY_RANGE, NodeNames, RAFT_METHOD, Recover, ReshapeKind, SYSTEM_RANGE,
+    Administer, Administered, HandOver, METADATA_RANGE, NodeNames, RAFT_METHOD, Recover, ReshapeKind, SYSTEM_RANGE,
     USER_RANGE,
 };
 use dstore_storage::RangeId;
@@ -149,7 +149,7 @@ fn the_system_range_and_the_library_continue_even_from_a_learner() {
         let mut cluster = six_nodes();
         assert_eq!(ask(&mut cluster, 1, "ACL SETUSER ann on >secret +@all ~*"), "+OK");
         lose(&mut cluster, lost);
-        assert_eq!([SYSTEM_RANGE, LIBRARY_RANGE].map(|range| cluster.leader(range)), [None; 2]);
+        assert_eq!([SYSTEM_RANGE, METADATA_RANGE].map(|range| cluster.leader(range)), [None; 2]);
         recover(&mut cluster, lost, give_up);
         assert_whole(&mut cluster, 6);
         assert_eq!([ask(&mut cluster, 4, "AUTH ann secret"), ask(&mut cluster, 4, "GET z")], ["+OK", "$1 1"]);
@@ -162,7 +162,7 @@ fn ranges_serve_although_the_library_has_lost_a_change_that_they_know_of() {
         let mut cluster = six_nodes();
         cluster.withholds =
             |from, to, method, body| from.max(to) > 2 && method == RAFT_METHOD && body.starts_with(&[8, 2]);
-        cluster.until("a lost node leads", |cluster| cluster.leader(LIBRARY_RANGE).is_some_and(|leader| leader <= 2));
+        cluster.until("a lost node leads", |cluster| cluster.leader(METADATA_RANGE).is_some_and(|leader| leader <= 2));
         let client = cluster.connect(1);
         cluster.send(1, client, change);
         cluster.pass(100);

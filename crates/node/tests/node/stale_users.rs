@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dstore_node::{Attempt, ClientAddress, LIBRARY_RANGE, LogIn, SessionId, USER_RANGE};
+use dstore_node::{Attempt, ClientAddress, LogIn, METADATA_RANGE, SessionId, USER_RANGE};
 use dstore_storage::{Direction, Engine, MemoryEngine, RangeId, Reader, WriteOp};
 
 use crate::driver::cluster::Cluster;
@@ -202,10 +202,10 @@ fn other_ranges_confirm_the_users_while_the_library_has_no_quorum() {
     change(&mut cluster, chief, &["ACL SETUSER ann resetpass >new"]);
     cluster.withholds = |_, _, method, body| {
         let range = || <dstore_wire::RaftBody as prost::Message>::decode(body).unwrap().range;
-        method == dstore_wire::messages::RAFT.number && RangeId(range()) == LIBRARY_RANGE
+        method == dstore_wire::messages::RAFT.number && RangeId(range()) == METADATA_RANGE
     };
     cluster.pass(300);
-    assert_eq!(cluster.leader(LIBRARY_RANGE), None);
+    assert_eq!(cluster.leader(METADATA_RANGE), None);
     for node in 1..=3 {
         assert_eq!(visit(&mut cluster, node, &["AUTH ann new", "SET a 1"]), ["+OK"; 2], "at node {node}");
     }

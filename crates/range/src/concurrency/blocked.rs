@@ -40,10 +40,10 @@ pub(crate) type Place = (Time, Token);
 /// The batches that wait with [`Reason::Key`], by key and by deadline. See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
-    clients: BTreeMap<Token, Client>,
+    clients: BTreeMap<Token, BlockedClient>,
     /// Waiting clients by data key.
     keys: BTreeMap<Bytes, BTreeSet<Place>>,
-    /// Of the clients that have one.
+    /// The deadlines of the clients that have one.
     deadlines: BTreeSet<(Time, Place)>,
     /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
     claimers: BTreeSet<(Duration, Token)>,
@@ -60,12 +60,12 @@ pub(crate) struct BlockedClients {
     guests: usize,
     /// Number of clients of consumer groups.
     of_groups: usize,
-    /// For the next client. The others wait as well, so that their order stays.
+    /// The reads from disk for the next client. The other clients wait as well, so that their order stays.
     prefetches: Prefetches,
 }
 
 #[derive(Debug)]
-struct Client {
+struct BlockedClient {
     arrived: Time,
     deadline: Time,
     keys: Vec<Bytes>,
@@ -73,11 +73,11 @@ struct Client {
     claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
-    /// What it found at its last evaluation, and the number of changes until then.
+    /// What the client found at its last evaluation, and the number of changes until then.
     found: Option<(u64, Found)>,
-    /// If it waits at a coordinator instead of here: its wait, and the kind of key that it needs.
+    /// If the client waits at a coordinator instead of here: its wait, and the kind of key that it needs.
     remote: Option<(Subject, Awaited)>,
-    /// The range whose guest it is there.
+    /// The range whose guest the client is at its coordinator.
     home: Option<RangeId>,
 }
 
@@ -85,7 +85,7 @@ struct Client {
 pub(crate) struct RemoteWait {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) kind: Awaited,
-    /// The range whose guest it is.
+    /// The range whose guest the client is.
     pub(crate) home: Option<RangeId>,
     /// See [`claim_interval`].
     pub(crate) claim_interval: Option<Duration>,
@@ -104,7 +104,8 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn note(&mut self, change: &Change) {
         match change {
-            // As below. A batch that has pushed and popped an element ends so, and readers would have to wait for its Finish.
+            // A deleted key matters only to clients of consumer groups. A batch that has pushed and popped an element ends so, and readers would have
+            // to wait for its Finish.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal(key),
             Change::Emptied { db } => {
@@ -149,7 +150,7 @@ impl BlockedClients {
         self.claimers.insert((interval, token));
     }
 
-    /// Marks the keys of such clients as ready, if it is time. Not while others are ready: the last in a long line would starve.
+    /// Marks the keys of the clients of XREADGROUP CLAIM as ready, if it is time. Not while others are ready: the last in a long line would starve.
     pub(crate) fn signal_claimers(&mut self, now: Time) {
         if self.next_claim().is_none_or(|next| now < next) {
             return;
@@ -187,12 +188,12 @@ impl BlockedClients {
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
         let (deadline, is_of_group) = (arrived + wait.timeout, is_of_group(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
-        // It replaces an earlier copy.
+        // The batch replaces an earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
         self.insert(
             token,
-            Client {
+            BlockedClient {
                 arrived,
                 deadline,
                 keys,
@@ -206,7 +207,7 @@ impl BlockedClients {
         );
         self.set_claim_interval(now, token, interval);
         if has_waited {
-            // It may have stopped at a key of the wrong type.
+            // The command may have stopped at a key of the wrong type.
             self.clients[&token].keys.clone().iter().for_each(|key| self.signal(key));
         }
         None
@@ -219,11 +220,11 @@ impl BlockedClients {
         let (deadline, is_of_group, nothing) = (Time::FAR_FUTURE, kind == Awaited::AnyChange, Reply::Null);
         self.insert(
             token,
-            Client { arrived, deadline, keys, is_of_group, nothing, found, remote, home, claim_interval: None },
+            BlockedClient { arrived, deadline, keys, is_of_group, nothing, found, remote, home, claim_interval: None },
         );
     }
 
-    /// The wait of such a client, the kind of key that it needs, and its keys.
+    /// The wait of a client at a coordinator, the kind of key that it needs, and its keys.
     pub(crate) fn remote(&self, token: Token) -> Option<(Subject, Awaited, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
@@ -256,7 +257,7 @@ impl BlockedClients {
         self.remove(token);
     }
 
-    fn insert(&mut self, token: Token, client: Client) {
+    fn insert(&mut self, token: Token, client: BlockedClient) {
         for key in &client.keys {
             self.keys.entry(key.clone()).or_default().insert((client.arrived, token));
         }
@@ -274,7 +275,7 @@ impl BlockedClients {
         Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
     }
 
-    fn remove(&mut self, token: Token) -> Option<Client> {
+    fn remove(&mut self, token: Token) -> Option<BlockedClient> {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
         self.guests -= usize::from(client.home.is_some());
@@ -347,9 +348,9 @@ impl BlockedClients {
 
 /// What became of a blocked client whose key was written.
 pub(crate) enum Served {
-    /// It no longer waits.
+    /// The client no longer waits.
     Done,
-    /// It keeps waiting.
+    /// The client keeps waiting.
     Found(Found),
     /// Try again when locks are released.
     Locked,

@@ -8,13 +8,13 @@ use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::Id;
 use dstore_transaction::{KeySet, name_of};
 
-/// Memory for the changes: some thousand keys. A draft that is older runs again, under holds.
+/// Memory for the changes: some thousand keys. An evaluation that is older runs again, under unreplicated locks.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The latest changes of a range, in log order.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// It has all changes behind this stamp.
+    /// The history has all changes behind this stamp.
     begins: Stamp,
     changes: VecDeque<Changed>,
     bytes: usize,
@@ -140,7 +140,7 @@ impl History {
         Some(keys)
     }
 
-    /// The latest first.
+    /// The changes behind `since`, the latest first.
     fn behind(&self, since: Stamp, is_known: impl Fn(&Id) -> bool) -> impl Iterator<Item = &Changed> {
         let later = self.changes.iter().rev().take_while(move |changed| changed.stamp > since);
         later.filter(move |changed| !changed.batch.as_deref().is_some_and(&is_known))

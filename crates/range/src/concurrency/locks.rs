@@ -8,7 +8,7 @@ use dstore_transaction::{LockBag, Locks};
 
 use crate::job::Token;
 
-/// The optimistic work that has a hold, or waits for one.
+/// The optimistic work that has an unreplicated lock, or waits for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holder {
     /// A long write of this leader, by the token of its batch.
@@ -23,15 +23,15 @@ impl From<Id> for Holder {
     }
 }
 
-/// Who has locks.
+/// The owner of some locks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LockOwner {
-    /// A hold.
-    Hold(Holder),
+    /// An unreplicated lock.
+    Unreplicated(Holder),
     /// A prepared transaction. Only these locks are in the log too.
     Prepared(Id),
-    /// A woken client whose transaction may need several attempts. Plain commands and blocked clients wait for it. Holds do not, so it
-    /// can wait for holds in any range without a deadlock.
+    /// A woken client whose transaction may need several attempts. Plain commands and blocked clients wait for it. Unreplicated locks do not, so it can
+    /// wait for locks in any range without a deadlock.
     Turn(Holder),
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum LockOwner {
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     owners: BTreeMap<LockOwner, Locks>,
-    /// Those of all owners but turns.
+    /// The locks of all owners but turns.
     all: LockBag,
     turns: LockBag,
     /// The prepared parts whose outcome is overdue, in order.
@@ -50,7 +50,7 @@ pub(super) struct LockTable {
 impl LockTable {
     /// Whether a long write has locks.
     pub(super) fn has_long_write(&self) -> bool {
-        matches!(self.owners.keys().next(), Some(LockOwner::Hold(Holder::LongWrite(_))))
+        matches!(self.owners.keys().next(), Some(LockOwner::Unreplicated(Holder::LongWrite(_))))
     }
 
     /// An owner's locks.
@@ -119,12 +119,12 @@ impl LockTable {
         self.in_doubt = in_doubt;
     }
 
-    /// One of them that these locks would wait for.
+    /// A part in doubt that these locks would wait for.
     pub(super) fn in_doubt_before(&self, locks: &Locks) -> Option<Id> {
         self.in_doubt.iter().copied().find(|id| self.is_in_the_way(LockOwner::Prepared(*id), locks))
     }
 
-    /// Whether one key of these locks is the reason.
+    /// Whether one key of these locks conflicts with a granted lock.
     pub(super) fn conflicts_on(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.all.forbids(data_key, locks) || self.turns.forbids(data_key, locks)
     }
@@ -152,7 +152,7 @@ impl LockTable {
         self.has_released
     }
 
-    /// The same, for the caller that does so.
+    /// Whether locks were released since the last call. The caller then tries the waiting work again.
     pub(super) fn take_released(&mut self) -> bool {
         std::mem::take(&mut self.has_released)
     }
@@ -174,7 +174,7 @@ mod tests {
     #[test]
     fn each_owner_keeps_others_from_its_keys_until_it_releases_them() {
         let mut locks = LockTable::default();
-        let owner = |number| LockOwner::Hold(Holder::LongWrite(Token(number)));
+        let owner = |number| LockOwner::Unreplicated(Holder::LongWrite(Token(number)));
         for db in [1, 2] {
             let mut keys = KeySet::default();
             keys.add_op(&WriteOp::Delete { key: key::encode(db, b"k") });

@@ -1,20 +1,20 @@
 //! [`ConcurrencyManager`]: decides which work may use a key of the range, and in which order. See `docs/internals/concurrency.md`.
 //!
-//! It owns the lock table, the queue of holds, the history of changes, and the blocked clients. It logs nothing and reads no data.
+//! It owns the lock table, the queue of unreplicated locks, the history of changes, and the blocked clients. It logs nothing and reads no data.
 //!
 //! Invariants:
 //!
 //! 1. Only the owner of a lock changes the locked key. Commands, sweeps and eviction ask before they write.
 //! 2. Every logged change of a key passes [`ConcurrencyManager::note_effects`]. So validation misses none.
-//! 3. Holds are granted in the order of arrival. A holder gives up its hold in this range before it waits for another one here.
+//! 3. Unreplicated locks are granted in the order of arrival. A holder gives up its lock in this range before it waits for another one here.
 //! 4. All of this ends with the term. The next leader rebuilds only the locks of prepared parts.
 
 mod blocked;
 mod history;
-mod holds;
 mod locks;
 #[cfg(test)]
 mod tests;
+mod unreplicated;
 
 use std::ops::Range;
 use std::time::Duration;
@@ -30,16 +30,16 @@ use dstore_transaction::{KeySet, Locks};
 use self::blocked::Place;
 pub(crate) use self::blocked::{BlockedClients, RemoteWait, Served};
 pub(crate) use self::history::{ChangedKeys, History};
-use self::holds::{HoldState, Holds};
 use self::locks::LockTable;
 pub(crate) use self::locks::{Holder, LockOwner};
+use self::unreplicated::{LockState, UnreplicatedLocks};
 use crate::job::Token;
 use crate::pool::absent_keys::AbsentKeys;
 
 /// See the [module](self).
 pub(crate) struct ConcurrencyManager {
     locks: LockTable,
-    holds: Holds,
+    unreplicated: UnreplicatedLocks,
     history: History,
     /// The history of absent keys, for WATCH. A key that is present has its own version.
     absent: AbsentKeys,
@@ -50,39 +50,39 @@ pub(crate) struct ConcurrencyManager {
 pub(crate) struct Validation {
     /// No key that the work has read has changed since.
     pub(crate) is_unchanged: bool,
-    /// The work still had its hold, so it goes before the work in the queue.
-    pub(crate) was_held: bool,
+    /// The work still had its unreplicated lock, so it goes before the work in the queue.
+    pub(crate) was_locked: bool,
 }
 
 /// An owner of locks that will not release them soon.
 #[derive(Clone, Copy)]
-pub(crate) enum Obstacle {
+pub(crate) enum Blocker {
     /// A prepared transaction whose outcome is overdue.
     InDoubt(Id),
     /// A long write or a long transaction.
     LongWork(LockOwner),
 }
 
-/// How far a hold is.
-pub(crate) enum HoldStatus {
-    /// The hold has ended, or was never asked for.
+/// The status of an unreplicated lock.
+pub(crate) enum LockStatus {
+    /// The unreplicated lock has ended, or was never asked for.
     Ended,
-    /// The hold waits for locks or for data.
-    Waiting(Option<Obstacle>),
-    /// The held keys have not changed behind this stamp.
+    /// The unreplicated lock waits for its keys or for data.
+    Waiting(Option<Blocker>),
+    /// The locked keys have not changed behind this stamp.
     Granted(Stamp),
 }
 
 /// Plain commands, which take no locks; and the changes of all work.
 impl ConcurrencyManager {
     pub(crate) fn new(history: History, absent: AbsentKeys) -> ConcurrencyManager {
-        let (locks, holds, blocked) = Default::default();
-        ConcurrencyManager { locks, holds, history, absent, blocked }
+        let (locks, unreplicated, blocked) = Default::default();
+        ConcurrencyManager { locks, unreplicated, history, absent, blocked }
     }
 
     /// The range pauses for a split or a merge: nothing waits here any more.
     pub(crate) fn drop_waiters(&mut self) {
-        self.holds = Holds::default();
+        self.unreplicated = UnreplicatedLocks::default();
         self.blocked = BlockedClients::default();
         self.history.unpin();
     }
@@ -108,7 +108,7 @@ impl ConcurrencyManager {
         self.locks.has_released()
     }
 
-    /// Whether locks were released since the last call. The caller resumes the waiting commands, then blocked clients, then holds.
+    /// Whether locks were released since the last call. The caller resumes the waiting commands, then blocked clients, then unreplicated locks.
     #[inline]
     pub(crate) fn take_released(&mut self) -> bool {
         let has_released = self.locks.take_released();
@@ -171,30 +171,30 @@ impl ConcurrencyManager {
 
 /// The validation of optimistic work.
 impl ConcurrencyManager {
-    /// Ends a hold, and checks the keys that its work has read in the state `since`. The work has also seen the batches `after`.
+    /// Ends an unreplicated lock, and checks the keys that its work has read in the state `since`. The work has also seen the batches `after`.
     pub(crate) fn validate(&mut self, holder: Holder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
-        let was_held = matches!(self.holds.get(holder), Some(HoldState::Granted(_)));
-        let is_unchanged = self.held_since(holder, since).is_some_and(|held| held.reads.covers(reads))
+        let was_locked = matches!(self.unreplicated.get(holder), Some(LockState::Granted(_)));
+        let is_unchanged = self.locked_since(holder, since).is_some_and(|held| held.reads.covers(reads))
             || self.history.is_unchanged(reads, since, after);
-        self.end_hold(holder);
-        Validation { is_unchanged, was_held }
+        self.unlock(holder);
+        Validation { is_unchanged, was_locked }
     }
 
-    /// The locks of a hold, if their keys have not changed behind `since`.
-    pub(crate) fn held_since(&self, holder: Holder, since: Stamp) -> Option<&Locks> {
-        let HoldState::Granted(changed_at) = self.holds.get(holder)? else { return None };
-        self.locks.of(LockOwner::Hold(holder)).filter(|_| *changed_at <= since)
+    /// The keys of an unreplicated lock, if they have not changed behind `since`.
+    pub(crate) fn locked_since(&self, holder: Holder, since: Stamp) -> Option<&Locks> {
+        let LockState::Granted(changed_at) = self.unreplicated.get(holder)? else { return None };
+        self.locks.of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
     }
 
     /// Whether validated work may take these locks, or commit, without a wait.
-    pub(crate) fn may_lock(&self, locks: &Locks, was_held: bool) -> bool {
-        (was_held || !(self.holds.are_awaited(locks) || self.locks.takes_turn(locks)))
+    pub(crate) fn may_lock(&self, locks: &Locks, was_locked: bool) -> bool {
+        (was_locked || !(self.unreplicated.are_awaited(locks) || self.locks.takes_turn(locks)))
             && !self.locks.conflicts_with(locks)
     }
 
     /// Whether this key of some locks is one that others have or wait for.
     pub(crate) fn is_contended(&self, data_key: &[u8], locks: &Locks) -> bool {
-        self.locks.conflicts_on(data_key, locks) || self.holds.await_key(data_key, locks)
+        self.locks.conflicts_on(data_key, locks) || self.unreplicated.await_key(data_key, locks)
     }
 
     /// The keys that have changed behind `since`, other than by the batches `after`. None if that is too long ago.
@@ -216,23 +216,23 @@ impl ConcurrencyManager {
     }
 }
 
-/// Holds, and their queue.
+/// Unreplicated locks, and their queue.
 impl ConcurrencyManager {
-    /// Whether a transaction can ask for a hold, a wait or a turn under this id.
+    /// Whether a transaction can ask for an unreplicated lock, a wait or a turn under this id.
     pub(crate) fn accepts(&self, id: Id) -> bool {
-        self.holds.accepts(id)
+        self.unreplicated.accepts(id)
     }
 
     /// The reason why these locks would not be granted soon.
-    pub(crate) fn obstacle(&self, locks: &Locks) -> Option<Obstacle> {
+    pub(crate) fn blocker(&self, locks: &Locks) -> Option<Blocker> {
         if !self.locks.conflicts_with(locks) {
             return None;
         }
-        let long_work = || self.holds.long_owner(locks, &self.locks).map(Obstacle::LongWork);
-        self.locks.in_doubt_before(locks).map(Obstacle::InDoubt).or_else(long_work)
+        let long_work = || self.unreplicated.long_owner(locks, &self.locks).map(Blocker::LongWork);
+        self.locks.in_doubt_before(locks).map(Blocker::InDoubt).or_else(long_work)
     }
 
-    /// Asks for the hold of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
+    /// Asks for the unreplicated lock of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
     pub(crate) fn request(
         &mut self,
         now: Time,
@@ -241,31 +241,32 @@ impl ConcurrencyManager {
         is_for_batch: bool,
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
-        self.holds.begin(now, subject, is_for_batch);
+        self.unreplicated.begin(now, subject, is_for_batch);
         // The plain writes that have waited for the last batch go before the next one. They would starve otherwise.
         let yields = is_for_batch && self.locks.has_released() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
 
-    /// Asks for the hold of a long write, which is granted now or when its turn comes.
+    /// Asks for the unreplicated lock of a long write, which is granted now or when its turn comes.
     pub(crate) fn request_for_long_write(&mut self, token: Token, locks: Locks) {
-        self.end_hold(Holder::LongWrite(token));
+        self.unlock(Holder::LongWrite(token));
         if let Some(locks) = self.enqueue_unless_free(Holder::LongWrite(token), locks, false) {
             self.grant_to_long_write(token, locks);
         }
     }
 
     fn enqueue_unless_free(&mut self, holder: Holder, locks: Locks, yields: bool) -> Option<Locks> {
-        if yields || self.locks.conflicts_with(&locks) || self.holds.are_awaited(&locks) {
-            self.holds.set(holder, HoldState::Queued(locks));
+        if yields || self.locks.conflicts_with(&locks) || self.unreplicated.are_awaited(&locks) {
+            self.unreplicated.set(holder, LockState::Queued(locks));
             return None;
         }
         Some(locks)
     }
 
-    /// Asks for a hold that never waits. Returns the locks that the caller must grant; and the keys that others have, unless all are free.
+    /// Asks for an unreplicated lock that never waits. Returns the locks that the caller must grant; and the keys that others have, unless all are
+    /// free.
     pub(crate) fn reserve(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
-        self.holds.begin(now, subject, true);
+        self.unreplicated.begin(now, subject, true);
         if self.may_lock(&wanted, false) {
             return (wanted, None);
         }
@@ -283,58 +284,58 @@ impl ConcurrencyManager {
         (free, Some(taken))
     }
 
-    /// Gives a transaction its locks. Returns the stamp that its next draft must have applied: `fixed`, or that of the keys' last change.
+    /// Gives a transaction its locks. Returns the stamp that its next evaluation must have applied: `fixed`, or that of the keys' last change.
     pub(crate) fn grant(&mut self, id: Id, locks: Locks, applied: Stamp, fixed: Option<Stamp>) -> Stamp {
         let changed_at = fixed.unwrap_or_else(|| self.history.changed_at(&locks.reads, applied, |_| false));
         // The coordinator's node knows the outcomes of its own batches.
-        let needs = match fixed.is_none() && changed_at > applied && self.holds.is_for_batch(id) {
+        let needs = match fixed.is_none() && changed_at > applied && self.unreplicated.is_for_batch(id) {
             true => self.history.changed_at(&locks.reads, applied, |batch| batch.node == id.node),
             false => changed_at,
         };
-        self.locks.lock(LockOwner::Hold(id.into()), locks);
-        self.holds.set(id.into(), HoldState::Granted(changed_at));
-        self.holds.set_needs(id, needs);
+        self.locks.lock(LockOwner::Unreplicated(id.into()), locks);
+        self.unreplicated.set(id.into(), LockState::Granted(changed_at));
+        self.unreplicated.set_needs(id, needs);
         needs
     }
 
     /// Gives a long write locks that are free. It needs no stamp, because each attempt first waits for all that is logged.
     pub(crate) fn grant_to_long_write(&mut self, token: Token, locks: Locks) {
-        self.locks.lock(LockOwner::Hold(Holder::LongWrite(token)), locks);
-        self.holds.set(Holder::LongWrite(token), HoldState::Granted(Stamp::ZERO));
+        self.locks.lock(LockOwner::Unreplicated(Holder::LongWrite(token)), locks);
+        self.unreplicated.set(Holder::LongWrite(token), LockState::Granted(Stamp::ZERO));
     }
 
-    /// Takes the holds out of the queue whose turn it is. Returns those of transactions, which the caller must grant.
+    /// Takes the unreplicated locks whose turn it is out of the queue. Returns those of transactions, which the caller must grant.
     pub(crate) fn dequeue(&mut self) -> Vec<(Subject, Locks)> {
         let mut ready = Vec::new();
-        for (holder, locks) in self.holds.dequeue(&self.locks) {
+        for (holder, locks) in self.unreplicated.dequeue(&self.locks) {
             match holder {
                 Holder::LongWrite(token) => self.grant_to_long_write(token, locks),
-                Holder::Transaction(id) => ready.push((self.holds.subject(id), locks)),
+                Holder::Transaction(id) => ready.push((self.unreplicated.subject(id), locks)),
             }
         }
         ready
     }
 
-    pub(crate) fn status(&self, holder: Holder) -> HoldStatus {
-        match self.holds.get(holder) {
-            None => HoldStatus::Ended,
-            Some(HoldState::Granted(changed_at)) => HoldStatus::Granted(*changed_at),
-            Some(HoldState::Queued(locks)) => HoldStatus::Waiting(self.obstacle(locks)),
-            Some(HoldState::New | HoldState::Blocked(_) | HoldState::Turn) => HoldStatus::Waiting(None),
+    pub(crate) fn status(&self, holder: Holder) -> LockStatus {
+        match self.unreplicated.get(holder) {
+            None => LockStatus::Ended,
+            Some(LockState::Granted(changed_at)) => LockStatus::Granted(*changed_at),
+            Some(LockState::Queued(locks)) => LockStatus::Waiting(self.blocker(locks)),
+            Some(LockState::New | LockState::Blocked(_) | LockState::Turn) => LockStatus::Waiting(None),
         }
     }
 
-    /// Keeps the hold of a transaction alive. If it waits for long work, others may pass it from now on.
-    pub(crate) fn renew(&mut self, now: Time, id: Id) -> HoldStatus {
-        self.holds.renew(now, id);
-        self.holds.maybe_park(id, &mut self.locks);
+    /// Keeps the unreplicated lock of a transaction alive. If it waits for long work, others may pass it from now on.
+    pub(crate) fn renew(&mut self, now: Time, id: Id) -> LockStatus {
+        self.unreplicated.renew(now, id);
+        self.unreplicated.maybe_park(id, &mut self.locks);
         self.status(id.into())
     }
 
-    /// Ends a hold, a wait or a turn, if there is one. For a long write it also ends the pin of the history.
-    pub(crate) fn end_hold(&mut self, holder: impl Into<Holder>) {
+    /// Ends an unreplicated lock, a wait or a turn, if there is one. For a long write it also ends the pin of the history.
+    pub(crate) fn unlock(&mut self, holder: impl Into<Holder>) {
         let holder = holder.into();
-        if let Some(HoldState::Blocked(token)) = self.holds.end(holder, &mut self.locks) {
+        if let Some(LockState::Blocked(token)) = self.unreplicated.end(holder, &mut self.locks) {
             self.blocked.remove_remote(token);
         }
         if let Holder::LongWrite(_) = holder {
@@ -342,35 +343,35 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Ends the holds that were not renewed within `timeout`, and takes in which prepared parts are in doubt, in order.
+    /// Ends the unreplicated locks that were not renewed within `timeout`, and takes in which prepared parts are in doubt, in order.
     pub(crate) fn handle_timeout(&mut self, now: Time, timeout: Duration, in_doubt: Vec<Id>) {
-        for id in self.holds.expired(now, timeout) {
-            self.end_hold(id);
+        for id in self.unreplicated.expired(now, timeout) {
+            self.unlock(id);
         }
         self.locks.set_in_doubt(in_doubt);
     }
 
-    /// The number of portions that were staged under a hold; 0 once it has ended.
+    /// The number of portions that were staged under an unreplicated lock; 0 once it has ended.
     pub(crate) fn portions(&self, id: Id) -> u64 {
-        self.holds.portions(id)
+        self.unreplicated.portions(id)
     }
 
-    /// Counts one more portion, and renews the hold.
+    /// Counts one more portion, and renews the unreplicated lock.
     pub(crate) fn count_portion(&mut self, now: Time, id: Id) {
-        self.holds.count_portion(now, id);
+        self.unreplicated.count_portion(now, id);
     }
 
     /// Whether a holder may wait for an entry behind this stamp.
     pub(crate) fn awaits_entry_behind(&self, stamp: Stamp) -> bool {
-        self.holds.need_more_than(stamp)
+        self.unreplicated.need_more_than(stamp)
     }
 
-    pub(crate) fn is_held_by_long_write(&self) -> bool {
+    pub(crate) fn is_locked_by_long_write(&self) -> bool {
         self.locks.has_long_write()
     }
 
-    pub(crate) fn is_held_by_long_transaction(&self) -> bool {
-        self.holds.has_lasting()
+    pub(crate) fn is_locked_by_long_transaction(&self) -> bool {
+        self.unreplicated.has_lasting()
     }
 }
 
@@ -381,22 +382,23 @@ impl ConcurrencyManager {
         &self.blocked
     }
 
-    /// For the clients whose batches wait at this leader. Those at coordinators have holds, so only the methods below add and remove them.
+    /// The blocked clients, to change those whose batches wait at this leader. Clients at coordinators have unreplicated locks, so only the methods
+    /// below add and remove them.
     #[inline]
     pub(crate) fn blocked_mut(&mut self) -> &mut BlockedClients {
         &mut self.blocked
     }
 
-    /// Gives a client that waits at a coordinator its place. That is renewed and ended like a hold.
+    /// Gives a client that waits at a coordinator its place. That is renewed and ended like an unreplicated lock.
     pub(crate) fn block_remote(&mut self, now: Time, place @ (_, token): Place, subject: Subject, wait: RemoteWait) {
         let claim_interval = wait.claim_interval;
         self.blocked.block_remote(place, subject, wait);
         self.blocked.set_claim_interval(now, token, claim_interval);
-        self.holds.begin(now, subject, false);
-        self.holds.set(subject.id.into(), HoldState::Blocked(token));
+        self.unreplicated.begin(now, subject, false);
+        self.unreplicated.set(subject.id.into(), LockState::Blocked(token));
     }
 
-    /// Ends the wait of such a client if these locks are free. The caller must then grant them.
+    /// Ends the wait of a client at a coordinator if these locks are free. The caller must then grant them.
     pub(crate) fn try_wake_remote(&mut self, token: Token, locks: &Locks) -> bool {
         let are_free = !self.locks.conflicts_with(locks) && !self.locks.takes_turn(locks);
         if are_free {
@@ -407,10 +409,10 @@ impl ConcurrencyManager {
 
     /// Keeps a woken client's turn at some keys: see [`LockOwner::Turn`].
     pub(crate) fn keep_turn(&mut self, now: Time, subject: Subject, keys: KeySet) {
-        if self.holds.accepts(subject.id) {
+        if self.unreplicated.accepts(subject.id) {
             self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));
-            self.holds.begin(now, subject, false);
-            self.holds.set(subject.id.into(), HoldState::Turn);
+            self.unreplicated.begin(now, subject, false);
+            self.unreplicated.set(subject.id.into(), LockState::Turn);
         }
     }
 

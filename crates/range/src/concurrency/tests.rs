@@ -1,4 +1,4 @@
-//! The history and the holds, compared with plain models on seeded input.
+//! The history and the unreplicated locks, compared with plain models on seeded input.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -15,8 +15,8 @@ use dstore_transaction::messages::{Id, Subject};
 use dstore_transaction::{KeySet, Locks};
 
 use super::history::History;
-use super::holds::{HoldState, Holds};
 use super::locks::{Holder, LockOwner, LockTable};
+use super::unreplicated::{LockState, UnreplicatedLocks};
 
 /// The names in each database, ascending. Some are prefixes of others.
 const NAMES: [&[u8]; 8] = [b"", b"\0", b"a", b"a\0", b"a\0\xff", b"ab", b"b", b"\xff"];
@@ -33,12 +33,12 @@ fn member(number: u64) -> Bytes {
     [&head(number)[..], b"member"].concat().into()
 }
 
-/// A span between two cuts.
+/// A span between two split keys.
 fn any_span(random: &mut Random, keys_max: u64) -> (Range<Bytes>, Model) {
-    let cut = |number: u64| Bytes::from(key::encode_prefix((number / 8) as u8, NAMES[number as usize % 8]));
+    let split_key = |number: u64| Bytes::from(key::encode_prefix((number / 8) as u8, NAMES[number as usize % 8]));
     let start = random.below(KEYS);
     let end = KEYS.min(start + 1 + random.below(keys_max));
-    (cut(start)..cut(end), (start..end).collect())
+    (split_key(start)..split_key(end), (start..end).collect())
 }
 
 fn any_op(random: &mut Random) -> (WriteOp, Model) {
@@ -87,7 +87,7 @@ fn a_history_is_exact_for_recent_stamps_and_never_misses_a_change() {
     assert!(!history.is_unchanged(&KeySet::default(), Stamp::from_u64(100), &[]), "its memory is bounded");
 }
 
-struct PlainHold {
+struct PlainLock {
     id: Id,
     reads: Model,
     writes: Model,
@@ -95,16 +95,17 @@ struct PlainHold {
     renewed_ms: u64,
 }
 
-impl PlainHold {
-    fn conflicts_with(&self, other: &PlainHold) -> bool {
+impl PlainLock {
+    fn conflicts_with(&self, other: &PlainLock) -> bool {
         !self.writes.is_disjoint(&(&other.reads | &other.writes)) || !self.reads.is_disjoint(&other.writes)
     }
 }
 
 #[test]
-fn a_hold_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
-    let (random, mut holds, mut table) = (&mut Random(seed()), Holds::default(), LockTable::default());
-    let mut model = Vec::<PlainHold>::new();
+fn a_lock_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
+    let (random, mut unreplicated, mut table) =
+        (&mut Random(seed()), UnreplicatedLocks::default(), LockTable::default());
+    let mut model = Vec::<PlainLock>::new();
     for ms in 0..10_000 {
         let (now, at) = (Time::from_millis(ms), random.below(16) as usize);
         if at >= model.len() {
@@ -113,30 +114,33 @@ fn a_hold_is_granted_exactly_when_no_earlier_one_conflicts_with_it() {
                 Id { node: NodeId(random.below(3)), incarnation: Incarnation(1), number: ms },
                 Locks { reads, writes },
             );
-            let new = PlainHold { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
-            assert_eq!(holds.are_awaited(&locks), model.iter().any(|old| !old.is_granted && old.conflicts_with(&new)));
-            holds.begin(now, Subject { id, ..Subject::default() }, false);
-            holds.set(id.into(), HoldState::Queued(locks));
+            let new = PlainLock { id, reads: read, writes: written, is_granted: false, renewed_ms: ms };
+            assert_eq!(
+                unreplicated.are_awaited(&locks),
+                model.iter().any(|old| !old.is_granted && old.conflicts_with(&new))
+            );
+            unreplicated.begin(now, Subject { id, ..Subject::default() }, false);
+            unreplicated.set(id.into(), LockState::Queued(locks));
             model.push(new);
         } else if random.one_in(3) {
-            holds.renew(now, model[at].id);
+            unreplicated.renew(now, model[at].id);
             model[at].renewed_ms = ms;
         } else {
-            assert!(holds.end(model.remove(at).id.into(), &mut table).is_some());
+            assert!(unreplicated.end(model.remove(at).id.into(), &mut table).is_some());
         }
         let is_woken = table.take_released();
-        for (holder, locks) in holds.dequeue(&table) {
+        for (holder, locks) in unreplicated.dequeue(&table) {
             let Holder::Transaction(id) = holder else { panic!("{holder:?}") };
             assert!(is_woken || id.number == ms, "a leader looks at the queue only after a release");
             assert!(!table.conflicts_with(&locks));
-            table.lock(LockOwner::Hold(holder), locks);
-            holds.set(holder, HoldState::Granted(Stamp::ZERO));
-            model.iter_mut().find(|hold| hold.id == id).unwrap().is_granted = true;
+            table.lock(LockOwner::Unreplicated(holder), locks);
+            unreplicated.set(holder, LockState::Granted(Stamp::ZERO));
+            model.iter_mut().find(|lock| lock.id == id).unwrap().is_granted = true;
         }
-        let expired = holds.expired(now, Duration::from_millis(20));
-        for (at, hold) in model.iter().enumerate() {
-            assert_eq!(hold.is_granted, !model[..at].iter().any(|earlier| earlier.conflicts_with(hold)), "at {ms} ms");
-            assert_eq!(expired.contains(&hold.id), ms - hold.renewed_ms > 20);
+        let expired = unreplicated.expired(now, Duration::from_millis(20));
+        for (at, lock) in model.iter().enumerate() {
+            assert_eq!(lock.is_granted, !model[..at].iter().any(|earlier| earlier.conflicts_with(lock)), "at {ms} ms");
+            assert_eq!(expired.contains(&lock.id), ms - lock.renewed_ms > 20);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! [`LongWork`]: the limits, the memory and the cancellation of an evaluation that is too long for the loop.
 //!
-//! Long reads, long writes and long drafts all run under it, over [frozen](freeze_for) data. Their owners decide only when they start.
+//! Long reads, long writes and long evaluations all run under it, over [frozen](freeze_for) data. Their owners decide only when they start.
 
 use std::sync::{Arc, Weak};
 

@@ -1,8 +1,8 @@
-//! [`Ownership`]: which data a range may read by itself, when the key space is cut. The node's engine also has that of other ranges.
+//! [`Ownership`]: which data a range may read by itself, when the key space is split. The node's engine also has that of other ranges.
 //!
-//! Every range reads scripts, functions and users from the node's replica of the *library*. That is safe because a change of the library is a
-//! transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions skip a range that is
-//! down. So a missing script or function proves nothing.
+//! Every range reads scripts, functions and users from the node's replica of the metadata range, which stores this *library*. That is safe because a
+//! change of the library is a transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions skip a
+//! range that is down. So a missing script or function proves nothing.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -19,7 +19,7 @@ use prost::Message as _;
 
 use crate::error::NodeError;
 use crate::format::shape::Shape;
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::format::transaction_record;
 
 /// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
@@ -84,7 +84,7 @@ impl<B: Barrier> View for Guarded<'_, B> {
     }
 }
 
-/// The shape of a range; none if the key space is not cut.
+/// The shape of a range; none if the key space is not split.
 ///
 /// # Errors
 ///
@@ -94,7 +94,7 @@ pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, 
     data.get(&local::span_key(range))?.map(decode).transpose()
 }
 
-/// The data keys that a range owns; none if the key space is not cut.
+/// The data keys that a range owns; none if the key space is not split.
 ///
 /// # Errors
 ///
@@ -134,7 +134,7 @@ pub fn is_of_code(key: &[u8]) -> bool {
 }
 
 impl Ownership {
-    /// That of the applied state; none if the key space is not cut.
+    /// That of the applied state; none if the key space is not split.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
         let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
         let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
@@ -213,7 +213,7 @@ impl Ownership {
             let (keys, changes) = ((&record.part.locks.writes).into(), record.part.changes);
             self.locked.add(&keys);
             self.prepared
-                .insert(id, Arc::new(Prepared { keys, changes: record.part.basis.is_batch.then_some(changes) }));
+                .insert(id, Arc::new(Prepared { keys, changes: record.part.assumptions.is_batch.then_some(changes) }));
         }
     }
 
@@ -248,7 +248,7 @@ impl Ownership {
             [tag::USER, ..] if self.has(data_key) => all.get(data_key),
             [tag::LIBRARY, ..] => {
                 let found = all.get(data_key)?;
-                let version = library_version(all.get(&local::library_version_key(LIBRARY_RANGE))?.as_deref());
+                let version = library_version(all.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
                 let is_certain = version == self.library_version && (found.is_some() || !is_of_code(data_key));
                 is_certain.then_some(found).ok_or(ViewError::NotHere)
             }

@@ -73,7 +73,7 @@ impl NewRecords {
         self.spilled.is_empty() && self.changes.is_empty()
     }
 
-    /// Cuts them into portions, which must be logged in this order.
+    /// Divides them into portions, which must be logged in this order.
     pub fn into_portions(
         self,
         limits: &NodeLimits,
@@ -139,7 +139,7 @@ pub(crate) struct Staged {
 }
 
 impl Staged {
-    /// Cuts new records into portions, and loads the first. `rest` are the other changes of the work. May block on the disk.
+    /// Divides new records into portions, and loads the first. `rest` are the other changes of the work. May block on the disk.
     pub(crate) fn new(
         range: RangeId,
         new: NewRecords,

@@ -52,7 +52,7 @@ impl LoadMeter {
         }
     }
 
-    /// Notes the keys of a pipeline. One that a cut parts becomes a transaction.
+    /// Notes the keys of a pipeline. One that a split parts becomes a transaction.
     pub(super) fn note_pipeline(&mut self, now: Time, batch: &Batch) {
         self.pipelines = self.pipelines.wrapping_add(1);
         if self.pipelines.is_multiple_of(ONE_OF) {
@@ -69,7 +69,7 @@ impl LoadMeter {
         self.count(now, period, writes, keys.len());
         self.requests.offer(now, || {
             // They are sorted, so the first would not be typical.
-            let any = (part.basis.date_ms as usize).checked_rem(keys.len())?;
+            let any = (part.assumptions.date_ms as usize).checked_rem(keys.len())?;
             key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key))).map(|head| (head.clone(), head))
         });
     }

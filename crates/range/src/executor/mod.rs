@@ -38,7 +38,7 @@ use crate::eval::view::{IoMode, OverlayView};
 use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter, unmetered};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::pool::NodePool;
 use crate::pool::absent_keys::AbsentKeys;
 use crate::pool::data_size::DataSize;
@@ -52,7 +52,7 @@ const REPLIES_BYTES_MAX: usize = 1 << 20;
 pub(crate) struct Executor {
     /// Jobs on other threads keep the settings that they began with.
     settings: Arc<Settings>,
-    /// The version of the library that they were read from, if the key space is cut.
+    /// The version of the library that they were read from, if the key space is split.
     library_version: u64,
     /// Whether every node that may lead the range knows homes.
     has_homes: bool,
@@ -124,7 +124,7 @@ impl Executor {
         &self.load
     }
 
-    /// Takes samples of the pipelines that arrive, for the choice of a cut. A lane has none: its order is only by key.
+    /// Takes samples of the pipelines that arrive, for the choice of a split key. A lane has none: its order is only by key.
     #[inline]
     pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
@@ -177,8 +177,8 @@ impl Executor {
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
         state.shared.tuning.apply(&mut limits.commands);
-        // Drafts run with the library's settings. They may run often, and the leaders record the keys of their parts.
-        let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != LIBRARY_RANGE);
+        // Evaluations run with the metadata range's settings. They may run often, and the leaders record the keys of their parts.
+        let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
     }
@@ -188,11 +188,11 @@ impl Executor {
         self.library_version >= version
     }
 
-    /// Reads users and settings from the node's replica of the library, if those in use are older than `version`. False if that is too.
-    /// Also takes in the size of the cluster.
+    /// Reads users and settings from the node's replica of the metadata range, if those in use are older than `version`. False if that is too. Also
+    /// takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
-            let stored = replica.state().engine().get(&local::library_version_key(LIBRARY_RANGE))?;
+            let stored = replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?;
             self.library_version = library_version(stored.as_deref());
             self.read_shared(replica)?;
         }

@@ -37,8 +37,8 @@ impl Executor {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
             Action::Validate(part) => (part, replica.date_ms(now)),
-            // A write has the date of its draft. With a later use, the key would seem to have been read since.
-            Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.basis.stamp).ms())),
+            // A write has the date of its evaluation. With a later use, the key would seem to have been read since.
+            Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms())),
             _ => return,
         };
         part.locks.reads.keys.iter().for_each(|data_key| uses.note(date_ms, data_key));

@@ -1,4 +1,4 @@
-//! The records of KV.WATCH when the key space is cut. Each range stores the feeds of its own keys, as range-local records.
+//! The records of KV.WATCH when the key space is split. Each range stores the feeds of its own keys, as range-local records.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};

@@ -1,4 +1,4 @@
-//! [`Record`]: the last results of a gateway's connection, kept so that a retried command runs only once.
+//! [`RequestRecord`]: the last results of a gateway's connection, kept so that a retried command runs only once.
 //!
 //! A batch from another node leaves a record in the same entry as its effects. A gateway sends a connection's next
 //! batch only after the previous one is answered. So one record per connection is enough, and each replaces the one
@@ -37,7 +37,7 @@ pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
 
 /// The last executed work of a connection.
 #[derive(Debug)]
-pub(crate) struct Record {
+pub(crate) struct RequestRecord {
     first: u64,
     /// Encoded results; `None` if too large.
     done: Vec<Option<Bytes>>,
@@ -72,9 +72,9 @@ pub fn encode(batch: &Batch, done: &[Done]) -> Bytes {
     out.freeze()
 }
 
-impl Record {
+impl RequestRecord {
     /// Decodes a record. `None` if it is damaged or has an unknown version.
-    pub(crate) fn decode(mut stored: Bytes) -> Option<Record> {
+    pub(crate) fn decode(mut stored: Bytes) -> Option<RequestRecord> {
         if stored.len() < HEADER_BYTES || stored.get_u8() != VERSION {
             return None;
         }
@@ -88,7 +88,7 @@ impl Record {
                 _ => return None,
             });
         }
-        stored.is_empty().then_some(Record { first, done })
+        stored.is_empty().then_some(RequestRecord { first, done })
     }
 
     /// The number of the first piece of work in a stored record.
@@ -146,7 +146,7 @@ mod tests {
     #[test]
     fn a_record_recalls_its_pieces_in_whatever_batch_they_come() {
         let done = [Done::Reply(Reply::Integer(7)), Done::Versions(vec![3])];
-        let record = Record::decode(encode(&batch(10, 3), &done)).unwrap();
+        let record = RequestRecord::decode(encode(&batch(10, 3), &done)).unwrap();
         let seven = Done::Reply(Reply::Encoded(Bytes::from_static(b":7\r\n")));
         assert_eq!(record.recall(10), Remembered::Done(seven));
         assert_eq!(record.recall(11), Remembered::Done(Done::Versions(vec![3])));
@@ -160,7 +160,7 @@ mod tests {
         let long = Reply::Bulk(Bytes::from(vec![b'x'; RECORD_BYTES_MAX]));
         let stored = encode(&batch(1, 2), &[Done::Reply(long), Done::Reply(Reply::OK)]);
         assert!(stored.len() < RECORD_BYTES_MAX);
-        let record = Record::decode(stored).unwrap();
+        let record = RequestRecord::decode(stored).unwrap();
         assert_eq!(record.recall(1), Remembered::Forgotten);
         assert!(matches!(record.recall(2), Remembered::Done(_)));
     }
@@ -169,7 +169,7 @@ mod tests {
     fn damage_is_not_read() {
         let whole = encode(&batch(1, 1), &[Done::Reply(Reply::OK)]);
         for length in 0..whole.len() {
-            assert!(Record::decode(whole.slice(..length)).is_none(), "{length}");
+            assert!(RequestRecord::decode(whole.slice(..length)).is_none(), "{length}");
         }
     }
 }

@@ -10,9 +10,9 @@ use dstore_storage::layout::{local, tag};
 use dstore_storage::{LogIndex, RangeId, Term, WriteOp};
 use prost::Message as _;
 
-use super::spans::{LIBRARY_RANGE, UNSHARDED, library_span};
+use super::spans::{METADATA_RANGE, UNSHARDED, metadata_span};
 
-/// What a range stores about its keys, if the key space is cut.
+/// What a range stores about its keys, if the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
     /// The data keys that it owns. The start never changes.
@@ -32,7 +32,7 @@ pub enum Phase {
     /// It has given keys to a child, and deletes their records in its expiry index.
     #[prost(message, tag = "9")]
     Divided(Divided),
-    /// It was the only range, has given the library to a range of its own, and moves its feeds.
+    /// The range was the only one, has split off the metadata range, and moves its feeds.
     #[prost(message, tag = "10")]
     Sharded(()),
     /// It serves nothing, so that its left neighbour can absorb it.
@@ -135,9 +135,9 @@ impl Shape {
         let shape = Shape { span: start..end, generation, phase };
         let is_of_users =
             |span: &Range<Bytes>| span.start >= [tag::USER][..] && !span.is_empty() && span.end <= [tag::USER + 1][..];
-        let is_made_by_plan = |range: u64| (LIBRARY_RANGE.0 + 1..u64::MAX).contains(&range);
+        let is_made_by_plan = |range: u64| (METADATA_RANGE.0 + 1..u64::MAX).contains(&range);
         let is_sound = match &shape.phase {
-            None if shape.span == library_span() => return Some(shape),
+            None if shape.span == metadata_span() => return Some(shape),
             None | Some(Phase::Sharded(()) | Phase::Sealed(_)) => true,
             Some(Phase::Dividing(range) | Phase::Absorbed(Absorbed { range, .. })) => is_made_by_plan(*range),
             Some(Phase::Divided(Divided { child, end, .. })) => {
@@ -179,7 +179,7 @@ impl Shape {
     pub fn child(&self) -> Option<(RangeId, Shape)> {
         let (child, span) = match &self.phase {
             Some(Phase::Divided(Divided { child, end, .. })) => (RangeId(*child), self.span.end.clone()..end.clone()),
-            Some(Phase::Sharded(())) => (LIBRARY_RANGE, library_span()),
+            Some(Phase::Sharded(())) => (METADATA_RANGE, metadata_span()),
             Some(Phase::Dividing(_) | Phase::Sealed(_) | Phase::Absorbed(_)) | None => return None,
         };
         Some((child, Shape { span, generation: self.generation, phase: None }))

@@ -12,14 +12,14 @@ use super::shape::Shape;
 /// The range with the cluster's own records: its nodes and the descriptors of its ranges.
 pub const SYSTEM_RANGE: RangeId = RangeId(0);
 
-/// The range with scripts, functions, users and settings, if the key space is cut. Otherwise the only user range has them.
-pub const LIBRARY_RANGE: RangeId = RangeId(2);
+/// The range with scripts, functions, users and settings, if the key space is split. Otherwise the only user range has them.
+pub const METADATA_RANGE: RangeId = RangeId(2);
 
-/// As an annex, or as the range of feeds: the place where a cluster without cuts has its feeds.
+/// As an annex, or as the range of feeds: the place where a cluster that was never split has its feeds.
 pub const UNSHARDED: RangeId = SYSTEM_RANGE;
 
-/// The span of the library.
-pub fn library_span() -> Range<Bytes> {
+/// The span of the metadata range.
+pub fn metadata_span() -> Range<Bytes> {
     Bytes::from_static(&[tag::LIBRARY])..Bytes::from_static(&[tag::LIBRARY + 1])
 }
 

@@ -6,7 +6,7 @@ use dstore_raft::NodeId;
 use dstore_rpc::Incarnation;
 use dstore_storage::layout::local;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transaction::messages::{Id, Party, Record};
+use dstore_transaction::messages::{Id, Participant, Record};
 use prost::Message as _;
 
 pub(crate) fn key(range: RangeId, id: Id) -> Bytes {
@@ -34,9 +34,14 @@ pub fn is_prepared(stored: &[u8]) -> bool {
 }
 
 /// The operation that adds a committed part to the [balance](dstore_transaction::balance_of) of its range.
-pub(crate) fn add_to_balance(range: RangeId, id: Id, parties: &[Party], view: &dyn View) -> Result<WriteOp, ViewError> {
+pub(crate) fn add_to_balance(
+    range: RangeId,
+    id: Id,
+    participants: &[Participant],
+    view: &dyn View,
+) -> Result<WriteOp, ViewError> {
     let key = local::balance_key(range);
     let before = view.get(&key)?.and_then(|stored| local::decode_count(&stored)).unwrap_or(0);
-    let after = before.wrapping_add(dstore_transaction::balance_of(id, parties, range));
+    let after = before.wrapping_add(dstore_transaction::balance_of(id, participants, range));
     Ok(WriteOp::Put { key, value: local::encode_count(after) })
 }

@@ -12,7 +12,7 @@ use dstore_storage::{Caching, Engine};
 use crate::context::Context;
 use crate::eval::view::OverlayView;
 use crate::executor::uses::{TOLD_KEYS_MAX, send_uses};
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::job::{Read, Token};
 
 /// See the [module](self).
@@ -35,7 +35,7 @@ impl Briefing {
 
     /// Reads the next portion of keys, if a member needs it. Call it at each sweep, which paces it.
     pub(super) fn step(&mut self, context: &mut Context<'_, impl Engine>) {
-        let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != LIBRARY_RANGE);
+        let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != METADATA_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
         if self.listeners.is_empty() {
             let is_heard = |peer: &PeerStatus| {

@@ -24,7 +24,7 @@ use crate::eval::view::IoMode;
 use crate::eval::{Tried, done_of};
 use crate::executor::{Executor, prefetch};
 use crate::format::request_record;
-use crate::format::request_record::{Record, Remembered};
+use crate::format::request_record::{Remembered, RequestRecord};
 use crate::format::shape::Shape;
 use crate::replica::Replica;
 use crate::replica::tracking::Author;
@@ -124,7 +124,12 @@ impl Leader {
     }
 
     /// Decides whether a batch that has not run yet is better off at a home.
-    fn send_home(&self, task: &Task, record: Option<&Record>, context: &mut Context<'_, impl Engine>) -> Option<Ran> {
+    fn send_home(
+        &self,
+        task: &Task,
+        record: Option<&RequestRecord>,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Option<Ran> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
         } else if self.guests.is_invited(&task.request, context.executor.has_homes(), &self.concurrency) {
@@ -140,7 +145,7 @@ impl Leader {
     fn run_batch(
         &mut self,
         task: &Task,
-        record: Option<&Record>,
+        record: Option<&RequestRecord>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Ran, ViewError> {
         let Batch { first, items } = task.batch();
@@ -363,12 +368,16 @@ fn has_flushed(work: &Work, done: &Done) -> bool {
 }
 
 /// The request record of the batch's connection.
-fn recall(task: &Task, proposals: &Proposals, replica: &Replica<impl Engine>) -> Result<Option<Record>, NodeError> {
+fn recall(
+    task: &Task,
+    proposals: &Proposals,
+    replica: &Replica<impl Engine>,
+) -> Result<Option<RequestRecord>, NodeError> {
     let Some(origin) = task.remembered().filter(|_| !planted!(replica, ForgetRequests)) else { return Ok(None) };
     let read = |range| {
         let stored = proposals.view(task.io(), replica).get(&request_record::key(range, origin))?;
-        stored.map(|stored| Record::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
+        stored.map(|stored| RequestRecord::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
     };
     let Some(annex) = replica.state().shape().and_then(Shape::inherited) else { return read(replica.id()) };
-    Ok([read(replica.id())?, read(annex)?].into_iter().flatten().max_by_key(Record::progress))
+    Ok([read(replica.id())?, read(annex)?].into_iter().flatten().max_by_key(RequestRecord::progress))
 }

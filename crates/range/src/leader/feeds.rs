@@ -1,4 +1,4 @@
-//! A leader's share of KV.WATCH when the key space is cut: it begins feeds, tells how far they go, and wakes their readers.
+//! A leader's share of KV.WATCH when the key space is split: it begins feeds, tells how far they go, and wakes their readers.
 
 use std::ops::ControlFlow;
 
@@ -32,18 +32,18 @@ pub(super) fn keep_feeds(
     if part.feeds.is_empty() {
         return Ok(());
     }
-    proposals.pass(now, Stamp::from_u64(part.basis.end()), replica);
+    proposals.pass(now, Stamp::from_u64(part.assumptions.end()), replica);
     for prefix in part.feeds.iter().filter(|prefix| key::is_users(prefix) && prefix.len() >= 2) {
         // A prepared part has reserved room for the feeds that it has found. No correct coordinator adds one.
         if proposals.shard().locked().meets(&KeySet::from(span_of(prefix))) {
             continue;
         }
-        let (known, from) = (feed(prefix, proposals, replica)?, part.basis.stamp);
+        let (known, from) = (feed(prefix, proposals, replica)?, part.assumptions.stamp);
         let id = proposals.reserve(now, 1, replica);
         let feed = known.map_or(Feed { id, from, asked_ms: 0 }, |known| Feed { from: from.min(known.from), ..known });
         put_feed(now, prefix, feed, proposals, replica);
         if known.is_none_or(|known| from < known.from) {
-            // A draft over an earlier state may have answered GONE.
+            // An evaluation over an earlier state may have answered GONE.
             concurrency.outdate(proposals.stamp(now, replica), span_of(prefix));
         }
     }

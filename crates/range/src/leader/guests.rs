@@ -26,7 +26,7 @@ use super::steps::{Response, refusal};
 use crate::blocking::destination;
 use crate::concurrency::{ConcurrencyManager, LockOwner};
 use crate::eval::view::IoMode;
-use crate::format::request_record::{self, Record};
+use crate::format::request_record::{self, RequestRecord};
 use crate::job::Token;
 use crate::output::Output;
 use crate::replica::Replica;
@@ -41,7 +41,7 @@ pub(crate) struct Guests {
     term: Term,
     /// The valid ticket of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
-    /// The hold or the prepared part of this node's latest batch, if writes of its keys should join the next one.
+    /// The unreplicated lock or the prepared part of this node's latest batch, if writes of its keys should join the next one.
     inviting: Option<LockOwner>,
     expires_at: Time,
 }
@@ -51,8 +51,8 @@ impl Guests {
         Guests { term, ..Guests::default() }
     }
 
-    pub(super) fn invite(&mut self, hold: Id) {
-        self.inviting = Some(LockOwner::Hold(hold.into()));
+    pub(super) fn invite(&mut self, lock_id: Id) {
+        self.inviting = Some(LockOwner::Unreplicated(lock_id.into()));
     }
 
     #[inline]
@@ -60,9 +60,9 @@ impl Guests {
         self.inviting.is_some()
     }
 
-    /// A Prepare has taken the place of a hold.
-    pub(super) fn note_prepared(&mut self, hold: Id, id: Id) {
-        if self.inviting == Some(LockOwner::Hold(hold.into())) {
+    /// A Prepare has taken the place of an unreplicated lock.
+    pub(super) fn note_prepared(&mut self, lock_id: Id, id: Id) {
+        if self.inviting == Some(LockOwner::Unreplicated(lock_id.into())) {
             self.inviting = Some(LockOwner::Prepared(id));
         }
     }
@@ -191,7 +191,7 @@ impl Leader {
         !self.concurrency.blocked().is_empty()
     }
 
-    /// Makes guests of the blocked clients that a draft has served. Does nothing and returns false unless all of them still wait.
+    /// Makes guests of the blocked clients that an evaluation has served. Does nothing and returns false unless all of them still wait.
     pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
@@ -263,7 +263,7 @@ pub(super) fn remember_guests(
         let key = request_record::key(replica.id(), *origin);
         // Its client had its reply before this Finish, and may have gone on.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
-        if stored.is_none_or(|stored| Record::first_of(&stored) < Some(*end)) {
+        if stored.is_none_or(|stored| RequestRecord::first_of(&stored) < Some(*end)) {
             proposals.make_room_for_cleanup(replica);
             proposals.put(now, WriteOp::Put { key, value }, replica);
         }

@@ -3,18 +3,18 @@
 //! ```text
 //!  the log is applied ──> evaluated over frozen data, on another thread ──> validated ──> portions ──> one entry
 //!          ^                                                                    │ conflict
-//!          └───────────────── granted <── a hold waits in the queue <───────────┘
+//!          └───────────────── granted <── a lock waits in the queue <───────────┘
 //! ```
 //!
-//! It is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no record: it commits in
-//! one phase. A large new value is [staged](crate::eval::staged) first, under a hold. A range runs one long write at a time.
+//! It is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no record: it commits in one
+//! phase. A large new value is [staged](crate::eval::staged) first, under an unreplicated lock. A range runs one long write at a time.
 //!
 //! Invariants:
 //!
 //! 1. The result is as if the work had run at the moment its changes are logged. So nothing that it read may have
 //!    changed or expired between the frozen state and that moment.
-//! 2. No starvation. The second attempt holds the keys of the first, and the [third](LOCKS_ALL_FROM) holds all keys.
-//! 3. Only the first write has a hold, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
+//! 2. No starvation. The second attempt locks the keys of the first, and the [third](LOCKS_ALL_FROM) locks all keys.
+//! 3. Only the first write has an unreplicated lock, and it never waits for long: the others wait behind it. It goes to a coordinator instead.
 //! 4. All of this is only in the leader's memory. When leadership is lost, gateways send their batches to the next leader.
 //! 5. The work ends when its client no longer waits for it (`Range::leave`: CLIENT KILL, or a closed connection).
 
@@ -32,7 +32,7 @@ use dstore_wire::{Batch, Claim, Done, Refused, Work, planted};
 use super::proposals::Proposals;
 use super::{waking, watch};
 use crate::blocking::{Found, timeout_reply};
-use crate::concurrency::{ConcurrencyManager, HoldStatus, Holder, Validation};
+use crate::concurrency::{ConcurrencyManager, Holder, LockStatus, Validation};
 use crate::context::Context;
 use crate::eval::refusals::{EXPIRES_TOO_FAST, nothing_done};
 use crate::eval::staged::Staged;
@@ -130,7 +130,7 @@ impl LongWrites {
         self.queue.iter().any(|write| write.claim.waits())
     }
 
-    /// Ends a write and its hold. Its thread stops.
+    /// Ends a write and its unreplicated lock. Its thread stops.
     pub(super) fn take(
         &mut self,
         token: Token,
@@ -139,13 +139,13 @@ impl LongWrites {
     ) -> Task {
         if self.first() == Some(token) {
             self.phase = Phase::Idle;
-            concurrency.end_hold(Holder::LongWrite(token));
+            concurrency.unlock(Holder::LongWrite(token));
         }
         self.queue.retain(|write| write.token != token);
         scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
     }
 
-    /// Goes on with the first write, as far as its hold, its memory and the applied entries allow.
+    /// Goes on with the first write, as far as its unreplicated lock, its memory and the applied entries allow.
     pub(super) fn poll(
         &mut self,
         proposals: &mut Proposals,
@@ -154,11 +154,11 @@ impl LongWrites {
     ) -> Result<Step, ViewError> {
         if matches!(self.phase, Phase::Idle) {
             let next = match concurrency.status(Holder::LongWrite(self.queue[0].token)) {
-                HoldStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
-                HoldStatus::Waiting(None) => None,
-                HoldStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
+                LockStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
+                LockStatus::Waiting(None) => None,
+                LockStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
                 // A write passes those that wait for memory.
-                HoldStatus::Ended => self.queue.iter().position(|write| write.claim.try_grant()),
+                LockStatus::Ended => self.queue.iter().position(|write| write.claim.try_grant()),
             };
             let Some(next) = next else { return Ok(Step::Wait) };
             self.queue.make_contiguous()[..=next].rotate_right(1);
@@ -223,7 +223,7 @@ impl LongWrites {
         let (holder, write) = (Holder::LongWrite(self.queue[0].token), &mut self.queue[0]);
         if write.claim.waits() {
             mark!(ReplyWaitsForMemory);
-            concurrency.end_hold(holder);
+            concurrency.unlock(holder);
             return Ok(Step::Wait);
         }
         #[cfg(feature = "planted")]
@@ -354,24 +354,24 @@ impl LongWrite {
         concurrency: &mut ConcurrencyManager,
         context: &Context<'_, impl Engine>,
     ) -> bool {
-        // From its first portion on, the write holds all its keys.
+        // From its first portion on, the write locks all its keys.
         if staged.portions.has_begun() && !staged.portions.is_empty() {
             return true;
         }
-        let Validation { is_unchanged, was_held } =
+        let Validation { is_unchanged, was_locked } =
             concurrency.validate(Holder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
             // The commit takes no locks, so it obeys those of others as a plain command does.
             !outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes))
                 && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
         } else {
-            concurrency.may_lock(locks, was_held)
+            concurrency.may_lock(locks, was_locked)
         };
         self.has_met_lock |= !is_free;
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
     }
 
-    /// The hold for work on these keys. Transactions may go on reading them, until one has made an attempt fail.
+    /// The unreplicated lock for work on these keys. Transactions may go on reading them, until one has made an attempt fail.
     fn wanted(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));
@@ -379,7 +379,7 @@ impl LongWrite {
         locks
     }
 
-    /// The attempt that needed these locks has met a conflict. The next one runs under a hold.
+    /// The attempt that needed these locks has met a conflict. The next one runs under an unreplicated lock.
     fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
@@ -390,7 +390,7 @@ impl LongWrite {
             _ => locks.reads,
         };
         concurrency.request_for_long_write(self.token, self.wanted(Locks { reads, writes: locks.writes }));
-        if let HoldStatus::Waiting(_) = concurrency.status(Holder::LongWrite(self.token)) {
+        if let LockStatus::Waiting(_) = concurrency.status(Holder::LongWrite(self.token)) {
             // The work ahead of it may need the memory that it was granted.
             self.claim = executor.pool().replies.claim();
         }

@@ -13,8 +13,8 @@ mod execute;
 mod feeds;
 pub(crate) mod gateways;
 mod guests;
-mod holding;
 mod library;
+mod locking;
 mod long_writes;
 mod participant;
 #[cfg(feature = "planted")]
@@ -49,7 +49,7 @@ use self::eviction::Eviction;
 use self::gateways::Gateways;
 use self::guests::Guests;
 use self::long_writes::{LongWrites, Step};
-use self::participant::Participant;
+use self::participant::ParticipantState;
 use self::proposals::Proposals;
 use self::reshape::Reshaper;
 use self::results::Unresolved;
@@ -62,13 +62,13 @@ use crate::executor::Executor;
 use crate::job::{Read, Token};
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
-use crate::scheduler::{Life, Reason, Scheduler, Waiter};
+use crate::scheduler::{Life, ParkedTask, Reason, Scheduler};
 
 /// See the [module](self).
 pub(crate) struct Leader {
     proposals: Proposals,
     concurrency: ConcurrencyManager,
-    participant: Participant,
+    participant: ParticipantState,
     long_writes: LongWrites,
     gateways: Gateways,
     guests: Guests,
@@ -100,7 +100,8 @@ impl Leader {
         *proposals.sizes_mut() = Sizes::read(replica)?;
         let history = unsplit::follow_ownership(&mut proposals, replica);
         let absent = AbsentKeys::new(pool.key_turnover.clone(), term).with(replica.state().creations().cloned());
-        let (mut concurrency, mut participant) = (ConcurrencyManager::new(history, absent), Participant::default());
+        let (mut concurrency, mut participant) =
+            (ConcurrencyManager::new(history, absent), ParticipantState::default());
         participant.inherit(now, &mut concurrency, replica)?;
         Ok(Leader {
             proposals,
@@ -211,7 +212,7 @@ impl Leader {
     }
 
     /// Checks that a batch which has waited may still run: the leader serves, and the gateway is in the same life.
-    pub(crate) fn readmit(&self, waiter: &Waiter, replica: &Replica<impl Engine>) -> Result<(), Refused> {
+    pub(crate) fn readmit(&self, waiter: &ParkedTask, replica: &Replica<impl Engine>) -> Result<(), Refused> {
         if !self.serves(replica) {
             return Err(Refused::NotLeader);
         }
@@ -311,8 +312,8 @@ impl Leader {
         {
             self.proposals.make_room_for_cleanup(context.replica);
             let has_more = self.sweeper.sweep_feeds(&mut self.proposals, context)?;
-            // Under the hold of a long write, the sweep may have skipped records that eviction counts as freed.
-            if !self.concurrency.is_held_by_long_write() {
+            // Under the unreplicated lock of a long write, the sweep may have skipped records that eviction counts as freed.
+            if !self.concurrency.is_locked_by_long_write() {
                 self.eviction.swept(context.now.mono, is_sweeping);
             }
             self.briefing.step(context);

@@ -1,4 +1,4 @@
-//! [`Participant`]: the parts of transactions that a leader has logged, those that it will never log, and the answers that wait for a commit.
+//! [`ParticipantState`]: the parts of transactions that a leader has logged, those that it will never log, and the answers that wait for a commit.
 //!
 //! It answers the steps that follow a Prepare: Probe, Revoke, Confirm, Finish and Forget.
 
@@ -31,11 +31,11 @@ use crate::replica::commits::Uncommitted;
 use crate::scheduler::{Scheduler, Task};
 
 /// More coordinators than a term sees: a peer that names more is faulty.
-const FENCES_MAX: usize = 100_000;
+const VOTE_FLOORS_MAX: usize = 100_000;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Participant {
+pub(super) struct ParticipantState {
     /// The range's records in log order, each with the time at which it is overdue.
     records: BTreeMap<Id, (Record, Time)>,
     /// The prepared ones that have guests.
@@ -46,14 +46,14 @@ pub(super) struct Participant {
     woke_at: Stamp,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
     /// only, so a No is final without being logged.
-    fences: BTreeMap<NodeId, Id>,
+    vote_floors: BTreeMap<NodeId, Id>,
     /// Each is sent when the entry with its stamp is applied.
     answers: VecDeque<(Stamp, NodeId, Box<Answer>)>,
     /// The same for the answers to Finish and Forget, if no client waits for them.
     receipts: VecDeque<(Stamp, NodeId, Box<Answer>)>,
 }
 
-impl Participant {
+impl ParticipantState {
     /// Takes over the records of earlier terms, and rebuilds their locks.
     pub(super) fn inherit(
         &mut self,
@@ -72,8 +72,8 @@ impl Participant {
     }
 
     /// Takes over the votes of this term, when the leader starts anew within it.
-    pub(super) fn keep_fences(&mut self, before: Participant) {
-        self.fences = before.fences;
+    pub(super) fn keep_vote_floors(&mut self, before: ParticipantState) {
+        self.vote_floors = before.vote_floors;
     }
 
     /// Whether the range has no record of any transaction.
@@ -151,15 +151,15 @@ impl Participant {
         prepared.map(|(id, (record, overdue_at))| PreparedPart { id: *id, part: &record.part, overdue_at: *overdue_at })
     }
 
-    fn is_ahead_of_fence(&self, id: Id) -> bool {
-        self.fences.get(&id.node).map_or(self.fences.len() < FENCES_MAX, |fence| *fence < id)
+    fn is_above_vote_floor(&self, id: Id) -> bool {
+        self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < VOTE_FLOORS_MAX, |floor| *floor < id)
     }
 
     /// Records a vote. True if it is the first on this id or a later one.
-    pub(super) fn raise_fence(&mut self, id: Id) -> bool {
-        let is_first = self.is_ahead_of_fence(id);
+    pub(super) fn raise_vote_floor(&mut self, id: Id) -> bool {
+        let is_first = self.is_above_vote_floor(id);
         if is_first {
-            self.fences.insert(id.node, id);
+            self.vote_floors.insert(id.node, id);
         }
         is_first
     }
@@ -169,15 +169,15 @@ impl Participant {
         let mut in_doubt = Vec::new();
         for (&id, (Record { part, is_committed, .. }, _)) in self.records.iter().filter(|(_, (_, at))| *at <= now) {
             in_doubt.extend((!is_committed).then_some(id));
-            let (parties, is_revocable) = (part.parties.clone(), part.is_revocable);
-            scheduler.push(Output::Overdue(Overdue { id, parties, is_committed: *is_committed, is_revocable }));
+            let (participants, is_revocable) = (part.participants.clone(), part.is_revocable);
+            scheduler.push(Output::Overdue(Overdue { id, participants, is_committed: *is_committed, is_revocable }));
         }
         in_doubt
     }
 
     /// The refusal for work that meets the locks of this overdue transaction.
     pub(super) fn in_doubt(&self, id: Id) -> Option<Why> {
-        Some(Why::InDoubt(InDoubt { id, parties: self.get(id)?.part.parties.clone() }))
+        Some(Why::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
     /// Holds an answer back until the entry with this stamp is applied.
@@ -218,7 +218,7 @@ impl Participant {
         proposals: &Proposals,
         replica: &Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
-        let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_ahead_of_fence(id);
+        let is_first_vote = matches!(action, Action::Prepare(_)) && self.is_above_vote_floor(id);
         if from != id.node || is_first_vote || self.has(id) {
             return Ok(false);
         }
@@ -261,7 +261,7 @@ impl Participant {
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn probe(&mut self, id: Id, replica: &Replica<impl Engine>) -> Response {
         if !planted!(replica, PrepareBehindFence) {
-            self.raise_fence(id);
+            self.raise_vote_floor(id);
         }
         Response::AfterCommit(if self.has(id) { Verdict::YES } else { Verdict::CONFLICT })
     }
@@ -330,14 +330,15 @@ impl Participant {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Response, ViewError> {
-        self.raise_fence(id);
+        self.raise_vote_floor(id);
         let Some(record) = self.take(id, false) else {
             return Ok(Response::Receipt(Verdict::Finished(())));
         };
         proposals.make_room_for_cleanup(context.replica);
-        concurrency.set_finishing(record.part.basis.is_batch.then_some(id));
+        concurrency.set_finishing(record.part.assumptions.is_batch.then_some(id));
         let bytes_max = context.executor.settings().limits.entry_bytes_max;
-        let drops_changes = !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.basis.is_batch);
+        let drops_changes =
+            !commits || (planted!(context.replica, FinishOnlyBatches) && !record.part.assumptions.is_batch);
         let is_written = drops_changes
             || portions::write_changes(context.now, &record.part, bytes_max, proposals, concurrency, context.replica)?;
         concurrency.set_finishing(None);
@@ -356,10 +357,10 @@ impl Participant {
             proposals.name_writers(&part.writers, context.replica);
             guests::remember_guests(context.now, &part.guests, proposals, context.replica)?;
             let view = proposals.view(IoMode::Blocking, context.replica);
-            let op = transaction_record::add_to_balance(context.replica.id(), id, &part.parties, &view)?;
+            let op = transaction_record::add_to_balance(context.replica.id(), id, &part.participants, &view)?;
             proposals.put(context.now, op, context.replica);
         }
-        let left = Part { parties: part.parties, timeout_ms: part.timeout_ms, ..Part::default() };
+        let left = Part { participants: part.participants, timeout_ms: part.timeout_ms, ..Part::default() };
         let keeps_record = commits && !planted!(context.replica, ForgetAtFinish);
         self.store(
             context.now,

@@ -2,8 +2,8 @@
 //!
 //! **Stage** logs records of new generations before the Prepare, and files these as orphans that are due at once. Invariants:
 //!
-//! 1. The sweep passes them by, because their key is locked without a gap: by one hold from the first portion on, then by the prepared
-//!    part. A hold counts its portions, so Prepare fails if it has ended in between.
+//! 1. The sweep passes them by, because their key is locked without a gap: by one unreplicated lock from the first portion on, then by the prepared
+//!    part. A lock counts its portions, so Prepare fails if it has ended in between.
 //! 2. Finish removes them from the expiry index before the lock ends.
 //! 3. A generation is staged once. Its number is above the last change of its key, and a portion is such a change with a later stamp.
 //!
@@ -16,7 +16,7 @@ use dstore_resp::Reply;
 use dstore_storage::layout::{Head, Stamp, key, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::KeySet;
-use dstore_transaction::messages::{Basis, Id, Part, Party, Portion, Room, Verdict, Why, WireChange};
+use dstore_transaction::messages::{Assumptions, Id, Part, Participant, Portion, QuotaState, Verdict, Why, WireChange};
 use dstore_wire::Now;
 
 use super::proposals::Proposals;
@@ -30,29 +30,34 @@ use crate::eval::staged::{Orphans, new_generations};
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::entry;
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::format::stored_size::SIZES_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::STAMP_MAX;
 
 /// How a transaction files its staged generations: they are due at once.
-fn orphans(range: RangeId, basis: &Basis) -> Orphans {
-    Orphans { range, due_ms: Stamp::from_u64(basis.stamp).ms() }
+fn orphans(range: RangeId, assumptions: &Assumptions) -> Orphans {
+    Orphans { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
 /// What must be logged with these changes of a part, so that the staged generations which they name are no longer orphans.
 pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
-    let names =
-        changes.iter().filter_map(|wire| adopted_generation(&wire.to_change()?, Stamp::from_u64(part.basis.stamp)));
-    names.map(|name| orphans(range, &part.basis).withdraw(&name)).collect()
+    let names = changes
+        .iter()
+        .filter_map(|wire| adopted_generation(&wire.to_change()?, Stamp::from_u64(part.assumptions.stamp)));
+    names.map(|name| orphans(range, &part.assumptions).withdraw(&name)).collect()
 }
 
-/// What the range refuses for lack of space, if that is more than a draft has assumed. `has_staged`: its own records may have filled it.
-pub(super) fn lacks_room(basis: &Basis, has_staged: bool, executor: &Executor) -> Option<Room> {
-    let own = Room::of(&executor.settings().state);
-    let room = basis.room.join(&if has_staged { own.with_full(DatabaseSet::NONE) } else { own });
-    (room != basis.room).then_some(room)
+/// What the range refuses for lack of space, if that is more than an evaluation has assumed. `has_staged`: its own records may have filled it.
+pub(super) fn stricter_quota_state(
+    assumptions: &Assumptions,
+    has_staged: bool,
+    executor: &Executor,
+) -> Option<QuotaState> {
+    let own = QuotaState::of(&executor.settings().state);
+    let quota_state = assumptions.quota_state.join(&if has_staged { own.with_full(DatabaseSet::NONE) } else { own });
+    (quota_state != assumptions.quota_state).then_some(quota_state)
 }
 
 /// The bytes of a change in an entry, without what is derived from it.
@@ -83,7 +88,7 @@ pub(super) fn effect_bytes(
         Change::Key { key, .. } | Change::Sub { key, .. } => {
             ownership.has(key) && (locked.has(key) || !key::is_users(key))
         }
-        Change::Emptied { .. } => replica.id() != LIBRARY_RANGE && locked.is_changed_by(change),
+        Change::Emptied { .. } => replica.id() != METADATA_RANGE && locked.is_changed_by(change),
     };
     let Some(changes) = part.changes.iter().map(|wire| wire.to_change().filter(is_own)).collect::<Option<Vec<_>>>()
     else {
@@ -101,62 +106,63 @@ pub(super) fn effect_bytes(
     }
 }
 
-/// Logs the next portion under a hold.
+/// Logs the next portion under an unreplicated lock.
 pub(super) fn stage(
-    hold: Id,
+    lock_id: Id,
     portion: &Portion,
     sweeper: &mut Sweeper,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<Response, ViewError> {
-    let (basis, logged) = (&portion.basis, concurrency.portions(hold));
+    let (assumptions, logged) = (&portion.assumptions, concurrency.portions(lock_id));
     if portion.number < logged {
         return Ok(Response::AfterCommit(Verdict::Staged(logged)));
     }
     let Some((changes, names)) =
-        check_portion(hold, portion, proposals, concurrency).filter(|_| portion.number == logged)
+        check_portion(lock_id, portion, proposals, concurrency).filter(|_| portion.number == logged)
     else {
         return Ok(CONFLICT);
     };
-    if let Some(room) = lacks_room(basis, portion.has_begun, context.executor) {
-        return Ok(Response::Now(Why::NoRoom(room).into()));
+    if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
+        return Ok(Response::Now(Why::OverQuota(quota_state).into()));
     }
-    let filed: Vec<_> = names.iter().map(|name| orphans(context.replica.id(), basis).file(name)).collect();
+    let filed: Vec<_> = names.iter().map(|name| orphans(context.replica.id(), assumptions).file(name)).collect();
     let bytes = changes.iter().map(bytes_of).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
     if bytes > context.executor.settings().limits.entry_bytes_max {
         return Ok(Response::Now(Why::TooLarge(()).into()));
     }
     proposals.seal(context.replica);
-    proposals.pass(context.now, Stamp::from_u64(basis.end()), context.replica);
+    proposals.pass(context.now, Stamp::from_u64(assumptions.end()), context.replica);
     let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
     if proposals.append_unseen(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
         return Ok(Response::Now(Why::TooLarge(()).into()));
     }
     mark!(PortionStaged);
     filed.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
-    sweeper.rewind(Stamp::from_u64(basis.stamp).ms());
-    concurrency.count_portion(context.now.mono, hold);
+    sweeper.rewind(Stamp::from_u64(assumptions.stamp).ms());
+    concurrency.count_portion(context.now.mono, lock_id);
     Ok(Response::AfterCommit(Verdict::Staged(logged + 1)))
 }
 
-/// The records of a portion and the names of their generations. None unless the hold has their keys, unchanged since the draft.
+/// The records of a portion and the names of their generations. None unless the unreplicated lock has their keys, unchanged since the evaluation.
 fn check_portion(
-    hold: Id,
+    lock_id: Id,
     portion: &Portion,
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Option<(Changes, Vec<Bytes>)> {
-    let (held, basis) = (concurrency.held_since(hold.into(), Stamp::from_u64(portion.since))?, &portion.basis);
-    if portion.since >= basis.stamp || basis.end() >= STAMP_MAX {
+    let (locked, assumptions) =
+        (concurrency.locked_since(lock_id.into(), Stamp::from_u64(portion.since))?, &portion.assumptions);
+    if portion.since >= assumptions.stamp || assumptions.end() >= STAMP_MAX {
         return None;
     }
     let changes: Changes = portion.changes.iter().map(WireChange::to_change).collect::<Option<_>>()?;
     let ownership = proposals.shard();
-    let names = new_generations(&changes, Stamp::from_u64(basis.stamp))?;
+    let names = new_generations(&changes, Stamp::from_u64(assumptions.stamp))?;
     names
         .iter()
-        .all(|name| ownership.has(name) && held.reads.has(name) && held.writes.has(name))
+        .all(|name| ownership.has(name) && locked.reads.has(name) && locked.writes.has(name))
         .then_some((changes, names))
 }
 
@@ -169,7 +175,7 @@ pub(super) fn write_changes(
     concurrency: &mut ConcurrencyManager,
     replica: &mut Replica<impl Engine>,
 ) -> Result<bool, ViewError> {
-    let is_inherited = !part.parties.contains(&Party { range: replica.id(), term: proposals.term() });
+    let is_inherited = !part.participants.contains(&Participant { range: replica.id(), term: proposals.term() });
     if is_inherited && part.changes.iter().filter_map(WireChange::to_change).any(|change| bytes_of(&change) > bytes_max)
     {
         return Ok(false);
@@ -209,8 +215,8 @@ pub(super) fn write_changes(
             }
         }
     }
-    if part.basis.changes_library {
-        let (key, value) = (local::library_version_key(replica.id()), local::encode_count(part.basis.stamp));
+    if part.assumptions.changes_library {
+        let (key, value) = (local::library_version_key(replica.id()), local::encode_count(part.assumptions.stamp));
         proposals.put(now, WriteOp::Put { key, value }, replica);
     }
     Ok(true)

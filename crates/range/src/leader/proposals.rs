@@ -61,7 +61,7 @@ pub(crate) struct Proposals {
     feeds: Feeds,
     /// What the range owns in log order. None in an unsplit range.
     shard: Option<Box<Ownership>>,
-    /// If it is cut: no key, change in a feed or prepared part has a higher version.
+    /// If the key space is split: no key, change in a feed or prepared part has a higher version.
     last_version: u64,
     /// Set while the changes of a prepared part are appended.
     prepared_versions: Option<FeedVersions>,

@@ -24,7 +24,7 @@ use crate::eval::Tried;
 use crate::eval::ownership::{Barrier, Guarded};
 use crate::eval::view::IoMode;
 
-/// The replies of one step take about so much. Further commands are sent again, and larger ones need a draft, which can wait for memory.
+/// The replies of one step take about so much. Further commands are sent again, and larger ones need an evaluation, which can wait for memory.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The keys that a command must not read.

@@ -24,11 +24,11 @@ pub(super) struct PendingResults {
     results: VecDeque<Pending>,
     /// How many of them belong to the open entry.
     open: usize,
-    sealed: VecDeque<Sealed>,
+    sealed: VecDeque<SealedEntry>,
 }
 
 #[derive(Debug)]
-struct Sealed {
+struct SealedEntry {
     position: Position,
     /// How many results wait for it.
     results: usize,
@@ -46,7 +46,7 @@ impl PendingResults {
 
     /// The open entry got its position.
     pub(super) fn seal(&mut self, position: Position, messages: Vec<Outgoing>) {
-        self.sealed.push_back(Sealed { position, results: std::mem::take(&mut self.open), messages });
+        self.sealed.push_back(SealedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
 
     /// How many results wait for the open entry, and how many for sealed ones.
@@ -69,7 +69,7 @@ impl PendingResults {
 
     /// Leadership is lost. Remote gateways ask the next leader; for local clients the log will tell the result.
     pub(super) fn abandon(mut self, unresolved: &mut Unresolved, scheduler: &mut Scheduler) {
-        for Sealed { position, results, .. } in self.sealed {
+        for SealedEntry { position, results, .. } in self.sealed {
             for result in self.results.drain(..results) {
                 if result.task.is_local() {
                     unresolved.0.push((position, result));

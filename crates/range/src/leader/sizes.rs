@@ -20,7 +20,7 @@ use crate::tally::{Delta, Tally};
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
-    /// None if the key space is not cut.
+    /// None if the key space is not split.
     stored: Option<Box<StoredSize>>,
     census: Option<Box<Census>>,
     /// Whether the range has its record of the keys with an expiry.

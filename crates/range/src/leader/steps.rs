@@ -12,16 +12,16 @@ use dstore_raft::NodeId;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{
-    Action, Answer, Followers, Id, Part, Party, Record, Refusal, Step, Subject, Verdict, Versions, Why, WireKeys,
+    Action, Answer, Followers, Id, Part, Participant, Record, Refusal, Step, Subject, Verdict, Versions, Why, WireKeys,
 };
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::planted;
 use prost::Message as _;
 
 use super::execute::SHARED_BYTES_MAX;
-use super::portions::lacks_room;
+use super::portions::stricter_quota_state;
 
-use super::{Leader, chains, feeds, holding, portions, reads, validation, versions};
+use super::{Leader, chains, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::output::Output;
 use crate::replica::Replica;
@@ -105,9 +105,9 @@ impl Leader {
                 Response::Nothing
             }
             Action::Followers(()) => Response::Now(Verdict::Followers(followers(context.replica))),
-            Action::Hold(hold) if concurrency.accepts(id) => self.hold(subject, &hold, context),
+            Action::Lock(request) if concurrency.accepts(id) => self.lock(subject, &request, context),
             Action::Wait(wait) if concurrency.accepts(id) => {
-                holding::wait(subject, *wait, proposals, concurrency, context)
+                locking::wait(subject, *wait, proposals, concurrency, context)
             }
             Action::FeedWait(wait) if concurrency.accepts(id) => {
                 feeds::wait_for_feed(subject, &wait, proposals, concurrency, context)?
@@ -117,11 +117,11 @@ impl Leader {
                 proposals.catch_up(now, stamp, context.replica);
                 Response::Nothing
             }
-            Action::Hold(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
-                Response::Now(holding::renew(now, id, participant, concurrency, context.replica))
+            Action::Lock(_) | Action::Wait(_) | Action::FeedWait(_) | Action::Renew(()) => {
+                Response::Now(locking::renew(now, id, participant, concurrency, context.replica))
             }
             Action::Release(()) => {
-                concurrency.end_hold(id);
+                concurrency.unlock(id);
                 Response::Nothing
             }
         };
@@ -143,8 +143,8 @@ impl Leader {
         let mut chained = Vec::new();
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
             chained = chains::chained_keys(part, &self.concurrency);
-            // The deadlines that the part sets may have passed since its draft.
-            self.sweeper.rewind(Stamp::from_u64(part.basis.stamp).ms());
+            // The deadlines that the part sets may have passed since its evaluation.
+            self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
         }
         self.proposals.set_writer(Some(author_of(subject)));
         let response =
@@ -165,12 +165,14 @@ impl Leader {
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
             Action::Probe(()) if is_stalled => return Some(answer(from, subject, Verdict::Waiting(()))),
             Action::Prepare(part) if is_stalled && part.portions == 0 => {
-                self.concurrency.end_hold(Id { number: part.hold, ..id });
-                self.participant.raise_fence(id)
+                self.concurrency.unlock(Id { number: part.lock_number, ..id });
+                self.participant.raise_vote_floor(id)
             }
-            // It was admitted with its hold, if it has one. The fence makes the No final.
-            Action::Prepare(part) => part.hold == 0 && !part.changes.is_empty() && self.participant.raise_fence(id),
-            Action::Hold(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.accepts(id),
+            // The part was admitted with its unreplicated lock, if it has one. The vote floor makes the No final.
+            Action::Prepare(part) => {
+                part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
+            }
+            Action::Lock(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.accepts(id),
             action => matches!(action, Action::Stage(_)),
         };
         is_refused.then(|| answer(from, subject, Why::Busy(range.0).into()))
@@ -194,33 +196,33 @@ impl Leader {
 
     fn prepare(&mut self, id: Id, part: Part, context: &mut Context<'_, impl Engine>) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, guests, reshaper, .. }) = (context.now, self);
-        if participant.has(id) || !participant.raise_fence(id) {
+        if participant.has(id) || !participant.raise_vote_floor(id) {
             // Its part may be revoked in an entry that is not committed yet.
-            concurrency.end_hold(Id { number: part.hold, ..id });
+            concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.probe(id, context.replica));
         }
         let mut locks = Locks::of(&part);
-        let has_its_portions = part.portions == concurrency.portions(Id { number: part.hold, ..id });
+        let has_its_portions = part.portions == concurrency.portions(Id { number: part.lock_number, ..id });
         let checked = validation::check_reads(now, id, &part, &locks.reads, proposals, concurrency, context.replica)
             .filter(|_| has_its_portions);
         if let Err(refusal) = validation::check_watched(now, &part, proposals, concurrency, context.replica)? {
             return Ok(refusal);
         }
-        let own = Party { range: context.replica.id(), term: proposals.term() };
-        if !part.parties.contains(&own)
-            || !checked.is_some_and(|was_held| concurrency.may_lock(&locks, was_held))
+        let own = Participant { range: context.replica.id(), term: proposals.term() };
+        if !part.participants.contains(&own)
+            || !checked.is_some_and(|was_locked| concurrency.may_lock(&locks, was_locked))
             || reshaper.refuses(&locks)
-            || validation::has_expired(now, &part.basis, proposals, context.replica)
+            || validation::has_expired(now, &part.assumptions, proposals, context.replica)
         {
             return Ok(validation::conflict(&part, &locks, proposals, concurrency));
         }
         if let Some(refusal) = guests.check_members(id, &part, concurrency, context.replica) {
             return Ok(refusal);
         }
-        if let Some(room) =
-            lacks_room(&part.basis, part.basis.is_staged, context.executor).filter(|_| !part.changes.is_empty())
+        if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, context.executor)
+            .filter(|_| !part.changes.is_empty())
         {
-            return Ok(Response::Now(Why::NoRoom(room).into()));
+            return Ok(Response::Now(Why::OverQuota(quota_state).into()));
         }
         if versions::is_overtaken(&part, proposals) {
             return Ok(Response::Now(Why::Overtaken(()).into()));
@@ -231,8 +233,8 @@ impl Leader {
         else {
             return Ok(CONFLICT);
         };
-        // A feed has each command of a pipeline, in order; a draft has only the last change of each key.
-        if part.basis.is_pipeline && feed_records > 0 {
+        // A feed has each command of a pipeline, in order; an evaluation has only the last change of each key.
+        if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(Why::Observed(()).into()));
         }
         let continues_chain = !chains::chained_keys(&part, concurrency).is_empty();
@@ -248,7 +250,7 @@ impl Leader {
             locks.reads = KeySet::default();
         }
         concurrency.lock_prepared(id, locks);
-        guests.note_prepared(Id { number: record.part.hold, ..id }, id);
+        guests.note_prepared(Id { number: record.part.lock_number, ..id }, id);
         versions::assign(now, &mut record.part, feed_records, proposals, context.replica);
         participant.store(now, id, Some(record), proposals, context.replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });

@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
 use crate::format::shape::Shape;
-use crate::format::spans::{LIBRARY_RANGE, UNSHARDED};
+use crate::format::spans::{METADATA_RANGE, UNSHARDED};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
@@ -27,7 +27,7 @@ pub(super) fn follow_ownership(proposals: &mut Proposals, replica: &Replica<impl
     let Some(ownership) = replica.state().ownership() else { return History::on_demand() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_stamp());
     if planted!(replica, ServeOldSpan)
-        && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != LIBRARY_RANGE)
+        && let Some((_, child)) = ownership.shape().child().filter(|(id, _)| *id != METADATA_RANGE)
     {
         let span = ownership.span().start.clone()..child.span.end;
         ownership.set_shape(Shape { span, ..ownership.shape().clone() });

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use dstore_kv::ViewError;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_transaction::messages::{Basis, Id, Part, Verdict, Versions, WatchedKey, Why};
+use dstore_transaction::messages::{Assumptions, Id, Part, Verdict, Versions, WatchedKey, Why};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Now, planted};
 
@@ -18,11 +18,11 @@ use crate::eval::view::IoMode;
 use crate::replica::Replica;
 use crate::replica::validator::STAMP_MAX;
 
-/// How far the date of a draft may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one
-/// makes all keys of the range expire early.
+/// How far the date of an evaluation may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one makes
+/// all keys of the range expire early.
 const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 
-/// Ends the hold of a part. None unless its draft would read the same now; else whether it had the hold.
+/// Ends the unreplicated lock of a part. None unless its evaluation would read the same now; else whether it had the lock.
 pub(super) fn check_reads(
     now: Now,
     id: Id,
@@ -32,30 +32,33 @@ pub(super) fn check_reads(
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Option<bool> {
-    let (hold, since, basis) = (Id { number: part.hold, ..id }, Stamp::from_u64(part.since), &part.basis);
-    let Validation { is_unchanged, was_held } = concurrency.validate(hold.into(), reads, since, &part.after);
+    let (lock_id, since, assumptions) =
+        (Id { number: part.lock_number, ..id }, Stamp::from_u64(part.since), &part.assumptions);
+    let Validation { is_unchanged, was_locked } = concurrency.validate(lock_id.into(), reads, since, &part.after);
     let ownership = proposals.shard();
     let is_unchanged = is_unchanged
         || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
-        || (planted!(replica, TrustEndedHold) && part.hold != 0);
-    // A draft under holds has its date from the leaders.
-    let is_timeless =
-        part.changes.is_empty() && part.parties.is_empty() && basis.expires_at_ms.is_none() && !basis.needs_time;
+        || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
+    // An evaluation under unreplicated locks has its date from the leaders.
+    let is_timeless = part.changes.is_empty()
+        && part.participants.is_empty()
+        && assumptions.expires_at_ms.is_none()
+        && !assumptions.needs_time;
     let is_on_time = is_timeless
-        || part.hold != 0
-        || DATE_ERROR_MS.contains(&basis.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
+        || part.lock_number != 0
+        || DATE_ERROR_MS.contains(&assumptions.date_ms.wrapping_sub(replica.date_ms(now)).cast_signed());
     let is_current = is_unchanged
         && is_on_time
-        && basis.end() < STAMP_MAX
-        && u32::try_from(basis.versions).is_ok()
-        && basis.library_version == ownership.library_version()
+        && assumptions.end() < STAMP_MAX
+        && u32::try_from(assumptions.versions).is_ok()
+        && assumptions.library_version == ownership.library_version()
         && KeySet::from(ownership.span().clone()).covers(reads)
         && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
-    if is_current && basis.needs_time && !part.watched.is_empty() {
-        // A watched key that has expired for the draft must count as changed, though this clock is behind.
-        proposals.pass(now, Stamp::from_u64(basis.stamp), replica);
+    if is_current && assumptions.needs_time && !part.watched.is_empty() {
+        // A watched key that has expired for the evaluation must count as changed, though this clock is behind.
+        proposals.pass(now, Stamp::from_u64(assumptions.stamp), replica);
     }
-    is_current.then_some(was_held)
+    is_current.then_some(was_locked)
 }
 
 /// The No after a conflict. For a batch it names the keys that are locked or have changed.
@@ -65,21 +68,26 @@ pub(super) fn conflict(
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Response {
-    if !part.basis.is_batch && !part.basis.is_pipeline {
+    if !part.assumptions.is_batch && !part.assumptions.is_pipeline {
         return CONFLICT;
     }
     let ownership = proposals.shard();
     let changed = concurrency.changed_keys(Stamp::from_u64(part.since), &part.after).unwrap_or_default();
-    let is_locked = |key: &[u8]| match part.parties.is_empty() {
+    let is_locked = |key: &[u8]| match part.participants.is_empty() {
         true => ownership.locked().has(key),
         false => concurrency.is_contended(key, locks),
     };
     refusal(None, locks.reads.keys().filter(|key| changed.has(key) || is_locked(key)).cloned())
 }
 
-/// Whether this range may have shown a key as expired that a draft has read as present.
-pub(super) fn has_expired(now: Now, basis: &Basis, proposals: &mut Proposals, replica: &Replica<impl Engine>) -> bool {
-    basis.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.stamp(now, replica).ms())
+/// Whether this range may have shown a key as expired that an evaluation has read as present.
+pub(super) fn has_expired(
+    now: Now,
+    assumptions: &Assumptions,
+    proposals: &mut Proposals,
+    replica: &Replica<impl Engine>,
+) -> bool {
+    assumptions.expires_at_ms.is_some_and(|at_ms| at_ms <= proposals.stamp(now, replica).ms())
 }
 
 /// Looks up the watched keys of a part. Returns the versions that it asks for, or the refusal.
@@ -96,7 +104,7 @@ pub(super) fn check_watched(
             match watch::with_versions(now, (IoMode::Blocking, &unmetered()), proposals, concurrency, replica, |all| {
                 match version {
                     Some(version) => all.since(*db as u8, name, *version),
-                    // The answer does not wait for the open entry. The key is unchanged since the draft.
+                    // The answer does not wait for the open entry. The key is unchanged since the evaluation.
                     None => crate::eval::Versions { seen: Stamp::from_u64(part.since), ..all }.of(*db as u8, name),
                 }
             }) {
@@ -126,13 +134,13 @@ pub(super) fn validate(
         Ok(versions) => versions,
         Err(refusal) => return Ok(refusal),
     };
-    // Under a hold, the read takes effect at the time of its draft.
-    if checked.is_none_or(|was_held| !was_held && has_expired(now, &part.basis, proposals, replica)) {
+    // Under an unreplicated lock, the read takes effect at the time of its evaluation.
+    if checked.is_none_or(|was_locked| !was_locked && has_expired(now, &part.assumptions, proposals, replica)) {
         return Ok(conflict(part, &locks, proposals, concurrency));
     }
     feeds::keep_feeds(now, part, proposals, concurrency, replica)?;
-    if part.basis.needs_time {
-        proposals.pass(now, Stamp::from_u64(part.basis.stamp), replica);
+    if part.assumptions.needs_time {
+        proposals.pass(now, Stamp::from_u64(part.assumptions.stamp), replica);
     } else if replica.is_latest(now, proposals.term()) {
         return Ok(Response::Now(Verdict::Yes(versions)));
     }

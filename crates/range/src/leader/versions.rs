@@ -34,7 +34,7 @@ impl FeedVersions {
         FeedVersions {
             first: part.feed_version,
             flushed: flushed(part).cloned().collect(),
-            flushed_at: part.basis.end(),
+            flushed_at: part.assumptions.end(),
         }
     }
 
@@ -72,11 +72,11 @@ fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
     part.changes.iter().filter(empties).map(|wire| &wire.key)
 }
 
-/// Whether a part must keep the versions of its draft, although the range has given out later ones.
+/// Whether a part must keep the versions of its evaluation, although the range has given out later ones.
 pub(super) fn is_overtaken(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
-    let is_late = !part.changes.is_empty() && part.basis.stamp <= proposals.last_version();
-    is_late && (part.basis.shows_versions || flushed(part).any(is_watched))
+    let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
+    is_late && (part.assumptions.shows_versions || flushed(part).any(is_watched))
 }
 
 /// Gives a part versions above all that the range has given out; also for so many records in feeds. Generations stay.
@@ -87,9 +87,9 @@ pub(super) fn assign(
     proposals: &mut Proposals,
     replica: &Replica<impl Engine>,
 ) {
-    let (drafted, count) = (part.basis.stamp..part.basis.end(), part.basis.versions);
-    let keeps_versions = part.basis.shows_versions || proposals.last_version() < drafted.start;
-    proposals.pass(now, Stamp::from_u64(drafted.end), replica);
+    let (evaluated, count) = (part.assumptions.stamp..part.assumptions.end(), part.assumptions.versions);
+    let keeps_versions = part.assumptions.shows_versions || proposals.last_version() < evaluated.start;
+    proposals.pass(now, Stamp::from_u64(evaluated.end), replica);
     if part.changes.is_empty() {
         return;
     }
@@ -98,9 +98,9 @@ pub(super) fn assign(
     for wire in part.changes.iter_mut().filter(|_| !keeps_versions) {
         if let Some(Change::Key { record: Some(record), .. }) = wire.to_change()
             && let Ok(head) = Head::decode(&record)
-            && drafted.contains(&head.version)
+            && evaluated.contains(&head.version)
         {
-            let renumbered = Head { version: first + (head.version - drafted.start), ..head }.encode(b"");
+            let renumbered = Head { version: first + (head.version - evaluated.start), ..head }.encode(b"");
             wire.record = Some([renumbered, head.into_value(record)].concat().into());
         }
     }

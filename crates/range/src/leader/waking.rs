@@ -7,7 +7,7 @@ use dstore_storage::Engine;
 use dstore_wire::{Command, Done, Refused, Work, planted};
 
 use super::proposals::Proposals;
-use super::{Leader, holding};
+use super::{Leader, locking};
 use crate::blocking::{Found, is_move};
 use crate::concurrency::{ConcurrencyManager, Served};
 use crate::context::Context;
@@ -45,7 +45,7 @@ impl Leader {
                     Some(found) => Served::Found(found),
                     None if context.executor.pool().turn.is_spent_on_waking() => Served::NotYet,
                     None if self.concurrency.blocked().remote(token).is_some() => {
-                        holding::offer(token, &mut self.proposals, &mut self.concurrency, context)?
+                        locking::offer(token, &mut self.proposals, &mut self.concurrency, context)?
                     }
                     None => self.wake(token, context)?,
                 };

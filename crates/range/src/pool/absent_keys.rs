@@ -10,7 +10,7 @@
 //! Changes are counted when they are logged, but WATCH may see the applied state, which is older. If a key was created or deleted in between,
 //! its version there is the count before that, which no later state has.
 //!
-//! If the key space is cut, keys change their leader too often for that. Then [`Creations`] takes the place of the count.
+//! If the key space is split, keys change their leader too often for that. Then [`Creations`] takes the place of the count.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! [`Creations`]: when keys were last created, so that WATCH of an absent key outlives changes of leader, splits and merges.
 //!
-//! If the key space is cut, the version of an absent key is the stamp at which it was seen. It is unchanged if it is absent still, and was not
-//! created since. A leader notes the keys that it creates. Other replicas cannot tell these from other writes, and note all. A false
-//! alarm only makes a transaction fail.
+//! If the key space is split, the version of an absent key is the stamp at which it was seen. It is unchanged if it is absent still, and was not
+//! created since. A leader notes the keys that it creates. Other replicas cannot tell these from other writes, and note all. A false alarm only makes a
+//! transaction fail.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;

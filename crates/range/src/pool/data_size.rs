@@ -48,11 +48,11 @@ impl DataSize {
     }
 }
 
-/// The size of all ranges of a cluster with cuts.
+/// The size of all ranges of a cluster that is split.
 #[derive(Debug, Default)]
 pub struct ClusterSize(Mutex<Judged>);
 
-/// A size, and what it forbids under the library's settings.
+/// A size, and what it forbids under the metadata range's settings.
 #[derive(Clone, Copy, Debug, Default)]
 struct Judged {
     size: DataSize,

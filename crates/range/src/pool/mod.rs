@@ -31,7 +31,7 @@ const SLOTS: usize = 1 << 16;
 pub struct NodePool {
     /// The memory for replies. While it is used up, the loop builds only small ones.
     pub replies: ReplyBudget,
-    /// The size of all ranges, if the key space is cut. The node keeps it current.
+    /// The size of all ranges, if the key space is split. The node keeps it current.
     pub size: Arc<ClusterSize>,
     /// When and how often keys were used. The node lets it grow.
     pub uses: Arc<UseTable>,

@@ -138,7 +138,7 @@ impl<E: Engine> Range<E> {
             }
             C::BeginCheck => _ = self.begin_check(now),
             C::NoteSum(node, sum) => self.note_sum(node, &sum),
-            C::FindCut { by_load, policy } => self.find_cut(now, by_load, *policy),
+            C::FindCut { by_load, policy } => self.find_split_key(now, by_load, *policy),
             C::FollowPlan { plan, left } => needs_turn = self.follow_plan(now, &plan, left.as_ref())?,
             C::AllowEviction(quota, allowance) => {
                 needs_turn = allowance.bytes > 0;

@@ -35,7 +35,7 @@ impl<E: Engine> Range<E> {
         self.replica.id()
     }
 
-    /// The data keys that it owns; none if the key space is not cut.
+    /// The data keys that the range owns; none if the key space is not split.
     pub fn span(&self) -> Option<&std::ops::Range<Bytes>> {
         self.replica.state().span()
     }

@@ -26,8 +26,8 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether a replica of the library has every change of users that this range has taken part in. Such a change is a
-    /// transaction over all ranges, so each of them knows the latest one, unless it is sealed, has one in doubt, or was down.
+    /// Whether a replica of the metadata range has every change of users that this range has taken part in. Such a change is a transaction over all
+    /// ranges, so each of them knows the latest one, unless it is sealed, has one in doubt, or was down.
     pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
         let both = self.replica.state().ownership().zip(library.replica.state().ownership());
         both.is_some_and(|(own, library)| {

@@ -12,13 +12,13 @@ use crate::leader::eviction::WAIT_MAX;
 use crate::scheduler::Reason;
 
 impl<E: Engine> Range<E> {
-    /// The applied sizes that the range stores; none if the key space is not cut.
+    /// The applied sizes that the range stores; none if the key space is not split.
     #[inline]
     pub fn stored_size(&self) -> Option<&PerDatabase> {
         self.span().map(|_| &self.replica.state().stored_size().0)
     }
 
-    /// The size of each database as `maxmemory` counts it. If the key space is not cut, only a leader with a limit knows it.
+    /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a limit knows it.
     pub(super) fn database_bytes(&self) -> Option<PerDatabase> {
         self.stored_size().copied().or_else(|| self.leader.as_ref()?.proposals().sizes().bytes())
     }

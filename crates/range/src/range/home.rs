@@ -73,7 +73,7 @@ impl<E: Engine> Range<E> {
         self.leader.as_mut().is_some_and(|leader| leader.guests_mut().renew_ticket(now.mono, guest))
     }
 
-    /// Hands the blocked clients that a draft has served to the coordinator. Does nothing and returns false unless all of them still wait.
+    /// Hands the blocked clients that an evaluation has served to the coordinator. Does nothing and returns false unless all of them still wait.
     pub fn hand_over_woken(&mut self, now: Now, woken: &[Waiter]) -> bool {
         serving(&mut self.leader, &self.replica).is_some_and(|it| it.hand_over_woken(now, woken, &mut self.scheduler))
     }

@@ -1,4 +1,4 @@
-//! What the planner asks of a range: its load, and where to cut it.
+//! What the planner asks of a range: its load, and where to split it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -12,17 +12,17 @@ use dstore_wire::Now;
 use dstore_wire::placement::Policy;
 
 use super::Range;
-use super::cut::{self, Choice};
+use super::split_key::{self, Choice};
 use crate::eval::view::OverlayView;
 use crate::executor::period_of;
 use crate::format::feeds::{LocalFeeds, span_of};
 use crate::job::{Read, Token};
 
-/// A cut is outdated after this time.
-const CUT_AGE_MAX: Duration = Duration::from_secs(30);
+/// A split key is outdated after this time.
+const SPLIT_KEY_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The last search for a cut.
-pub(super) struct CutSearch {
+/// The last search for a split key.
+pub(super) struct SplitKeySearch {
     token: Token,
     generation: u64,
     /// The job ends when this is dropped.
@@ -37,8 +37,8 @@ impl<E: Engine> Range<E> {
         self.executor.load().rates(now.mono, period_of(&self.replica))
     }
 
-    /// On the leader: begins to search a cut that halves the bytes or the requests, unless a search runs or has a fresh result.
-    pub(super) fn find_cut(&mut self, now: Now, by_load: bool, policy: Policy) {
+    /// On the leader: begins to search a split key that halves the bytes or the requests, unless a search runs or has a fresh result.
+    pub(super) fn find_split_key(&mut self, now: Now, by_load: bool, policy: Policy) {
         if self.serving().is_none() || self.current_search(now).is_some() {
             return;
         }
@@ -47,41 +47,42 @@ impl<E: Engine> Range<E> {
         let (state, load, is_wanted) = (self.replica.state(), self.executor.load(), Arc::downgrade(&wanted));
         let (data, bytes) = (state.engine().freeze(Caching::Pass), state.stored_size().bytes());
         let requests = Vec::from_iter(load.requests(now.mono).filter(|(first, _)| span.contains(first)).cloned());
-        let mut groups: Vec<_> = load.groups(now.mono).map(cut::group_of).collect();
+        let mut groups: Vec<_> = load.groups(now.mono).map(split_key::group_of).collect();
         let learned = Vec::from_iter(policy.learned_spans(now.wall_ms()));
         groups.extend(learned.iter().cloned());
         self.scheduler.spawn(range, token, move || {
             groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
-            // Every cut parts such a group, and it would hide the smaller ones.
+            // Every split key parts such a group, and it would hide the smaller ones.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
-                // Room may force a cut that was costly before. Load does not.
-                let found = Some(cut::by_requests(&requests, groups, policy));
-                let is_new = |cut: &Bytes| !learned.iter().any(|span| span.start < *cut && *cut < span.end);
-                return Ok(Read::Cut(found.filter(is_new).unwrap_or_default()));
+                // Lack of space may force a split key that was costly before. Load does not.
+                let found = Some(split_key::by_requests(&requests, groups, policy));
+                let is_new =
+                    |split_key: &Bytes| !learned.iter().any(|span| span.start < *split_key && *split_key < span.end);
+                return Ok(Read::SplitKey(found.filter(is_new).unwrap_or_default()));
             }
             let mut cursor = data.scan(&span.start..&span.end, Direction::Forward)?;
-            Ok(Read::Cut(by_bytes(&mut *cursor, Choice::new(bytes, groups).under(policy), &is_wanted)?))
+            Ok(Read::SplitKey(by_bytes(&mut *cursor, Choice::new(bytes, groups).under(policy), &is_wanted)?))
         });
-        self.cut_search = Some(CutSearch { token, generation: self.generation(), _wanted: wanted, found: None });
+        self.split_key_search =
+            Some(SplitKeySearch { token, generation: self.generation(), _wanted: wanted, found: None });
     }
 
-    /// The result of that search, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is
-    /// no good cut.
-    pub fn cut(&self, now: Now) -> Option<Bytes> {
-        self.current_search(now)?.found.as_ref().map(|(_, cut)| cut.clone())
+    /// The result of that search, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is no good split key.
+    pub fn split_key(&self, now: Now) -> Option<Bytes> {
+        self.current_search(now)?.found.as_ref().map(|(_, split_key)| split_key.clone())
     }
 
     /// Takes the result of a search, unless it is that of an earlier one.
-    pub(super) fn found_cut(&mut self, now: Now, token: Token, cut: Bytes) {
-        if let Some(search) = self.cut_search.as_mut().filter(|search| search.token == token) {
-            search.found = Some((now.mono, cut));
+    pub(super) fn found_split_key(&mut self, now: Now, token: Token, split_key: Bytes) {
+        if let Some(search) = self.split_key_search.as_mut().filter(|search| search.token == token) {
+            search.found = Some((now.mono, split_key));
         }
     }
 
-    fn current_search(&self, now: Now) -> Option<&CutSearch> {
-        let search = self.cut_search.as_ref().filter(|search| search.generation == self.generation())?;
-        search.found.as_ref().is_none_or(|(at, _)| now.mono.since(*at) < CUT_AGE_MAX).then_some(search)
+    fn current_search(&self, now: Now) -> Option<&SplitKeySearch> {
+        let search = self.split_key_search.as_ref().filter(|search| search.generation == self.generation())?;
+        search.found.as_ref().is_none_or(|(at, _)| now.mono.since(*at) < SPLIT_KEY_AGE_MAX).then_some(search)
     }
 }
 

@@ -7,13 +7,13 @@
 pub(crate) mod command;
 mod control;
 mod currency;
-pub(crate) mod cut;
 mod eviction;
 pub(crate) mod home;
 mod lease;
 mod load;
 mod requests;
 mod reshape;
+pub(crate) mod split_key;
 pub(crate) mod status;
 
 use dstore_raft::{Leadership, Ready, Role, Time};
@@ -45,7 +45,7 @@ pub struct Range<E> {
     scheduler: Scheduler,
     long_reads: LongReads,
     unresolved: Unresolved,
-    cut_search: Option<load::CutSearch>,
+    split_key_search: Option<load::SplitKeySearch>,
     /// When long work that waits for memory is tried again.
     claims_at: Option<Time>,
     /// The first comparison of replicas is due an interval after this date.
@@ -72,7 +72,7 @@ impl<E: Engine> Range<E> {
             scheduler: Scheduler::default(),
             long_reads: LongReads::default(),
             unresolved: Unresolved::default(),
-            cut_search: None,
+            split_key_search: None,
             claims_at: None,
             opened_ms: now.wall_ms(),
             #[cfg(feature = "planted")]

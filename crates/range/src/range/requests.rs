@@ -28,10 +28,10 @@ use crate::leader::Leader;
 use crate::leader::gateways::forget_connections;
 use crate::leader::steps::not_leader;
 use crate::replica::Replica;
-use crate::scheduler::{Life, Reason, Resume, Task, Waiter};
+use crate::scheduler::{Life, ParkedTask, Reason, Resume, Task};
 
-/// If the key space is cut, a batch waits so long for locks. Then it runs as a transaction, whose holds are granted in order.
-/// It cannot queue here by itself: its evaluation has stopped at the first lock, so its keys are unknown, and a follower has no queue.
+/// If the key space is split, a batch waits so long for locks. Then it runs as a transaction, whose unreplicated locks are granted in order. It cannot
+/// queue here by itself: its evaluation has stopped at the first lock, so its keys are unknown, and a follower has no queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
@@ -241,7 +241,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Goes on with a batch whose wait is over.
-    pub(super) fn resume(&mut self, now: Now, waiter: Waiter, waited: Reason) -> Result<(), NodeError> {
+    pub(super) fn resume(&mut self, now: Now, waiter: ParkedTask, waited: Reason) -> Result<(), NodeError> {
         match waiter.resume {
             Resume::Read => self.read(now, waiter.task, Some(waited))?,
             Resume::LongRead => self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler),
@@ -272,7 +272,7 @@ impl<E: Engine> Range<E> {
         if has_released && let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {
             let context = &mut Context { now, replica, executor, scheduler };
             leader.wake_blocked(context)?;
-            leader.grant_holds(context);
+            leader.grant_locks(context);
         }
         while self.lock_deadline().is_some_and(|at| at <= now.mono)
             && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
@@ -324,7 +324,7 @@ impl<E: Engine> Range<E> {
             Read::Refused(why) if scheduler.waiting(Reason::LongRead).contains_key(&token) => {
                 long_reads.cancel(token, why, scheduler)
             }
-            Read::Cut(cut) => self.found_cut(now, token, cut),
+            Read::SplitKey(split_key) => self.found_split_key(now, token, split_key),
             Read::Refused(_)
             | Read::Nothing
             | Read::Prefetched(_)
@@ -344,7 +344,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
-    fn resume_prefetched(&mut self, now: Now, waiter: Waiter, read: Read) -> Result<(), NodeError> {
+    fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: Read) -> Result<(), NodeError> {
         let Read::Prefetched(prefetched) = read else { return self.resume(now, waiter, Reason::Disk) };
         let Prefetched { done, events, read, frozen_at } = *prefetched;
         if !read.is_current(self.replica.state().engine(), frozen_at) {

@@ -12,7 +12,7 @@ use crate::format::shape::Shape;
 use crate::output::Output;
 
 impl<E: Engine> Range<E> {
-    /// The applied shape; none if the key space is not cut.
+    /// The applied shape; none if the key space is not split.
     pub fn shape(&self) -> Option<&Shape> {
         self.replica.state().shape()
     }

@@ -423,17 +423,17 @@ impl<E: Engine> Replica<E> {
     pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
         self.retention.set_archived(is_archived);
         self.retention.note_flushed(persisted);
-        self.cut(now);
+        self.trim_log(now);
     }
 
     /// The leader reports that no member needs the log up to `index`. True if the log is cut.
     pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
         self.retention.note_unneeded(index);
-        self.cut(now)
+        self.trim_log(now)
     }
 
     /// Cuts the part of the log that is no longer needed. False if there is none.
-    fn cut(&mut self, now: Time) -> bool {
+    fn trim_log(&mut self, now: Time) -> bool {
         let durable = self.raft.durable_index();
         let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted() };
         let index = persisted.min(durable).min(self.retention.released());

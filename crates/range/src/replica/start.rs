@@ -24,7 +24,7 @@ pub struct RangeParts<'a, E> {
     pub me: NodeId,
     /// The first members; empty if the range gets its state from its leader.
     pub founders: &'a [NodeId],
-    /// The data keys that it begins with, if it has founders and the key space is cut.
+    /// The data keys that the range begins with, if it has founders and the key space is split.
     pub span: Option<Range<Bytes>>,
     /// The storage engine.
     pub engine: Cached<E>,

@@ -40,13 +40,13 @@ pub(crate) type Frozen = (u64, Position, Checksum);
 /// See the [module](self).
 pub(crate) struct StateMachine<E> {
     owner: Owner,
-    /// None if the key space is not cut. Jobs share it with the data that they have frozen.
+    /// None if the key space is not split. Jobs share it with the data that they have frozen.
     ownership: Option<Arc<Ownership>>,
     /// Whether it has changed since the reads that wait for locks were last tried.
     has_new_ownership: bool,
-    /// Zero if the key space is not cut.
+    /// Zero if the key space is not split.
     stored_size: StoredSize,
-    /// None if the key space is not cut.
+    /// None if the key space is not split.
     creations: Option<Arc<Creations>>,
     /// Set while this node's leader prepares a split.
     division: Option<Box<Division>>,
@@ -158,7 +158,7 @@ impl<E: Engine> StateMachine<E> {
         self.ownership.as_ref()
     }
 
-    /// The data keys that the range owns; none if the key space is not cut.
+    /// The data keys that the range owns; none if the key space is not split.
     pub(crate) fn span(&self) -> Option<&Range<Bytes>> {
         self.ownership.as_deref().map(Ownership::span)
     }

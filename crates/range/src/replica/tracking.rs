@@ -14,7 +14,7 @@ use dstore_wire::{AppliedChanges, AppliedEntry, Origin, Touched};
 use prost::Message as _;
 
 use crate::eval::ownership::Ownership;
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::format::transaction_record;
 
 /// Who has changed a key.
@@ -185,7 +185,8 @@ fn take_part(
 ) -> Option<(FinishedPart, Touched)> {
     let id = transaction_record::id_of(key).filter(|_| key::is_users(&ownership.span().start))?;
     let record = transaction_record::decode(record.clone()).filter(|record| record.is_committed)?;
-    let parts = record.part.parties.iter().filter(|party| party.range != LIBRARY_RANGE).count() as u32;
+    let parts =
+        record.part.participants.iter().filter(|participant| participant.range != METADATA_RANGE).count() as u32;
     // A replica that applies Prepare and Finish at once does not know the keys. They are reported without waiting for other ranges.
     let unknown = KeySet::default();
     let writes = ownership.writes_of(id).unwrap_or(&unknown);

@@ -11,7 +11,7 @@ use super::applied::Applied;
 use super::log::position;
 use crate::format::entry::{EntryError, Look};
 use crate::format::shape::Shape;
-use crate::format::spans::{LIBRARY_RANGE, SYSTEM_RANGE, spans_of};
+use crate::format::spans::{METADATA_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
 /// No clock shows the year 2248. A later stamp would leave no room for further stamps.
@@ -33,7 +33,7 @@ pub(crate) struct Validator {
 
 /// Why an entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum Rejection {
     /// Its payload cannot be decoded, or has a later version.
     #[error(transparent)]
     Entry(#[from] EntryError),
@@ -87,14 +87,14 @@ impl Validator {
     }
 
     /// Validates an entry whose predecessor has the last stamp `before`. Returns its own last stamp.
-    fn look(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Refusal> {
+    fn look(&self, before: Option<Stamp>, payload: &Bytes) -> Result<Stamp, Rejection> {
         let (mut wrong, mut has_shape) = (None, false);
         let (stamp, last) = entry::walk(payload, |number, look| {
             let judged = match look {
-                _ if has_shape => Err(Refusal::Key as fn(u32) -> Refusal),
+                _ if has_shape => Err(Rejection::Key as fn(u32) -> Rejection),
                 Look::Put { key, value } if self.reserved[2] == key && self.range != SYSTEM_RANGE => {
                     has_shape = true;
-                    Shape::decode(value).map(drop).ok_or(Refusal::Record as _)
+                    Shape::decode(value).map(drop).ok_or(Rejection::Record as _)
                 }
                 look => self.judge(look),
             };
@@ -102,16 +102,16 @@ impl Validator {
         })?;
         match wrong {
             Some(refusal) => Err(refusal),
-            None if before.is_some_and(|before| stamp <= before) => Err(Refusal::StampOrder),
-            None if last.as_u64() > STAMP_MAX => Err(Refusal::StampFar),
+            None if before.is_some_and(|before| stamp <= before) => Err(Rejection::StampOrder),
+            None if last.as_u64() > STAMP_MAX => Err(Rejection::StampFar),
             None => Ok(last),
         }
     }
 
-    fn judge(&self, look: Look<'_>) -> Result<(), fn(u32) -> Refusal> {
+    fn judge(&self, look: Look<'_>) -> Result<(), fn(u32) -> Rejection> {
         let changed = match look {
             Look::Put { key, .. } | Look::Delete { key } => {
-                let is_of_annex = || self.range != SYSTEM_RANGE && local::annex_of(key) > Some(LIBRARY_RANGE);
+                let is_of_annex = || self.range != SYSTEM_RANGE && local::annex_of(key) > Some(METADATA_RANGE);
                 (self.spans.contain(key) || is_of_annex()) && !self.reserved.iter().any(|reserved| reserved == key)
             }
             Look::DeleteRange { start, end } => {
@@ -121,7 +121,7 @@ impl Validator {
             }
         };
         if !changed {
-            return Err(Refusal::Key);
+            return Err(Rejection::Key);
         }
         let readable = match look {
             Look::Put { key, value } if key::is_users(key) => {
@@ -132,7 +132,7 @@ impl Validator {
             }
             _ => true,
         };
-        if readable { Ok(()) } else { Err(Refusal::Record) }
+        if readable { Ok(()) } else { Err(Rejection::Record) }
     }
 }
 

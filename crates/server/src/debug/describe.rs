@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use dstore_node::offline::{Content, NodeInfo};
-use dstore_node::{Applied, LIBRARY_RANGE, Phase, SYSTEM_RANGE, Shape};
+use dstore_node::{Applied, METADATA_RANGE, Phase, SYSTEM_RANGE, Shape};
 use dstore_raft::Configuration;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Generation, Head, Stamp, chunk, collection, key, local, system};
@@ -19,7 +19,7 @@ const OPS_SHORT: usize = 3;
 pub fn range(range: RangeId) -> String {
     match range {
         SYSTEM_RANGE => format!("range {range} (system)"),
-        LIBRARY_RANGE => format!("range {range} (library)"),
+        METADATA_RANGE => format!("range {range} (library)"),
         _ => format!("range {range} (user)"),
     }
 }

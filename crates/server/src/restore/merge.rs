@@ -185,7 +185,7 @@ impl<'a> Merged<'a> {
     }
 
     /// Writes a change of a prepared part, as the range's leader would at Finish. The log may have written it already.
-    /// `staged_at` is the stamp of the part's draft, if it has staged records.
+    /// `staged_at` is the stamp of the part's evaluation, if it has staged records.
     pub(super) fn write_change(
         &mut self,
         range: RangeId,
@@ -343,7 +343,7 @@ mod tests {
         let engine = RocksEngine::open(&scratch.path().join("data"), &RocksOptions::default()).unwrap();
         let [start, cut, end] = [vec![tag::USER], key::encode_prefix(0, b"h"), vec![tag::USER + 1]].map(Bytes::from);
         let mut merged = Merged::new(&engine);
-        for (range, span) in [(USER_RANGE, start.clone()..end.clone()), (RangeId(2), dstore_node::library_span())] {
+        for (range, span) in [(USER_RANGE, start.clone()..end.clone()), (RangeId(2), dstore_node::metadata_span())] {
             merged.ranges.insert(range, Owner { span, keys: BTreeMap::new() });
         }
         let shape = |end: &Bytes, phase| WriteOp::Put {

@@ -10,7 +10,7 @@ use std::str::FromStr;
 use anyhow::ensure;
 use dstore_backup::{Manifest, Point};
 use dstore_node::offline::NewRange;
-use dstore_node::{LIBRARY_RANGE, Shape};
+use dstore_node::{METADATA_RANGE, Shape};
 use dstore_rpc::{ClusterId, NodeId};
 use dstore_storage::RangeId;
 
@@ -70,11 +70,11 @@ impl Part {
     pub(super) fn ranges(&self, manifest: &Manifest) -> anyhow::Result<Vec<NewRange>> {
         check_ranges(self.count, manifest)?;
         let (mut stored, mut ranges) = (Vec::from_iter(&manifest.ranges), Vec::new());
-        stored.sort_by_key(|range| (range.range > LIBRARY_RANGE.0, Reverse(range.bytes)));
+        stored.sort_by_key(|range| (range.range > METADATA_RANGE.0, Reverse(range.bytes)));
         let generation = stored.iter().map(|range| range.range).max().unwrap_or(0);
         let mut loads = Vec::from_iter((1..=self.count).map(|number| (0_u64, number)));
         for range in stored {
-            let allowed = if range.range > LIBRARY_RANGE.0 { &mut loads[..] } else { &mut loads[..1] };
+            let allowed = if range.range > METADATA_RANGE.0 { &mut loads[..] } else { &mut loads[..1] };
             let (bytes, number) = allowed.iter_mut().min().expect("there is a part");
             *bytes = bytes.saturating_add(range.bytes);
             let shape = Shape { span: range.data_span().map_err(anyhow::Error::msg)?, generation, phase: None };

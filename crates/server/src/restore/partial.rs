@@ -5,7 +5,7 @@ use std::ops::Range;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_backup::{OpenTransaction, Settlement};
-use dstore_node::LIBRARY_RANGE;
+use dstore_node::METADATA_RANGE;
 use dstore_storage::RangeId;
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, tag};
@@ -17,7 +17,7 @@ use crate::debug::describe;
 /// Writes the prepared parts of committed transactions.
 pub(super) fn finish(settlement: &Settlement, merged: &mut Merged<'_>) -> Result<(), Failure> {
     for (range, part) in &settlement.unfinished {
-        let staged_at = (part.portions > 0).then(|| Stamp::from_u64(part.basis.stamp));
+        let staged_at = (part.portions > 0).then(|| Stamp::from_u64(part.assumptions.stamp));
         for change in &part.changes {
             let change = change.to_change().ok_or_else(|| Failure::Damaged("a transaction is malformed".to_owned()))?;
             merged.write_change(*range, change, staged_at)?;
@@ -42,7 +42,7 @@ pub(super) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Optio
     let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
     for (&range, &end_ms) in &settlement.behind {
         let keys = match span_of(RangeId(range)) {
-            _ if range == LIBRARY_RANGE.0 => " (users, scripts and settings)".to_owned(),
+            _ if range == METADATA_RANGE.0 => " (users, scripts and settings)".to_owned(),
             Some(span) => format!(" (from {} to {})", bound(&span.start), bound(&span.end)),
             None => String::new(),
         };

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_node::{Administer, HandOver, LIBRARY_RANGE, Remove, SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{Administer, HandOver, METADATA_RANGE, Remove, SYSTEM_RANGE, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
@@ -356,8 +356,8 @@ impl World {
         let members = self.members();
         let mut voters = Vec::new();
         let mut ranges = self.ranges();
-        if ranges.contains(&LIBRARY_RANGE) && Catalog::read(&self.machines[members[0]]).allows_sharding() {
-            ranges = vec![SYSTEM_RANGE, LIBRARY_RANGE];
+        if ranges.contains(&METADATA_RANGE) && Catalog::read(&self.machines[members[0]]).allows_sharding() {
+            ranges = vec![SYSTEM_RANGE, METADATA_RANGE];
         }
         for range in ranges {
             let views = members.iter().map(|member| self.machines[*member].members_of(range));

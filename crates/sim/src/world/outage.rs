@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use dstore_node::{LIBRARY_RANGE, SYSTEM_RANGE};
+use dstore_node::{METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::local;
 use dstore_transaction::Locks;
@@ -58,7 +58,7 @@ impl World {
     fn begin_outage(&mut self, outage: &Outage) -> Damage {
         let (key, until) = (self.nemesis.pick(&Vec::from_iter(Probe::keys())).1.clone(), self.temper.faults_until);
         let range = self.settings.ranges.iter().find(|(_, span)| span.as_ref().is_some_and(|it| it.contains(&key)));
-        let range = range.filter(|_| !outage.hits_library).map_or(LIBRARY_RANGE, |(range, _)| *range);
+        let range = range.filter(|_| !outage.hits_library).map_or(METADATA_RANGE, |(range, _)| *range);
         let members = self.machines.iter().find(|it| it.leads(range)).and_then(|leader| leader.members_of(range));
         let mut lost = members.map_or(self.members(), |it| it.voters().iter().map(|node| machine_of(node.0)).collect());
         while lost.len() > 2 {
@@ -98,7 +98,7 @@ impl World {
         damage
     }
 
-    /// Sends the other clients away from the slow node, and runs until a job drafts its transaction again. Only that draft has holds.
+    /// Sends the other clients away from the slow node, and runs until a job evaluates its transaction again. Only that evaluation has locks.
     fn await_long_work(&mut self) {
         let others = Vec::from_iter(self.members().into_iter().filter(|machine| *machine != SLOW_MACHINE));
         for connected in &mut self.clients {
@@ -162,7 +162,7 @@ impl World {
         }
         for (range, leader) in &leaders {
             let doubts = self.locks_in_doubt(*range, &leaders, &spared);
-            if *range == LIBRARY_RANGE {
+            if *range == METADATA_RANGE {
                 survey.down.remove(&Need::Library);
                 survey.healthy.extend(doubts.is_empty().then_some(Need::Library));
             }
@@ -190,7 +190,7 @@ impl World {
             let coordinator = &self.machines[machine_of(u64::from_be_bytes(*node))];
             let lives = spared.contains(&coordinator.id) && coordinator.incarnation == u64::from_be_bytes(*incarnation);
             let Record { part, is_committed, .. } = Record::decode(value).expect("it is a transaction record");
-            if !lives && !is_committed && part.parties.iter().any(|it| !leaders.contains_key(&it.range)) {
+            if !lives && !is_committed && part.participants.iter().any(|it| !leaders.contains_key(&it.range)) {
                 locks.push(Locks::of(&part));
             }
         }

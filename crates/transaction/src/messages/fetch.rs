@@ -1,4 +1,4 @@
-//! The messages with which a draft reads a range that its node lacks. Each may be lost or repeated.
+//! The messages with which an evaluation reads a range that its node lacks. Each may be lost or repeated.
 //!
 //! A [`Page`] shows the applied state of a leader. Like a local replica it may be stale, so it needs no lease.
 
@@ -10,13 +10,13 @@ use super::{Id, Subject};
 /// Asks the leader of a range for records. Answer: a [`Page`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Fetch {
-    /// Its id names the draft.
+    /// The fetch's id names the evaluation.
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
     /// Counts the fetches of this subject.
     #[prost(uint64, tag = "2")]
     pub number: u64,
-    /// The start of the range's span, as the draft assumes it. A range with another span refuses.
+    /// The start of the range's span, as the evaluation assumes it. A range with another span refuses.
     #[prost(bytes = "bytes", tag = "3")]
     pub start: Bytes,
     /// Its end.
@@ -34,7 +34,7 @@ pub struct Fetch {
     /// The spans.
     #[prost(message, repeated, tag = "8")]
     pub scans: Vec<Scan>,
-    /// The same in all fetches of a draft.
+    /// The purpose, which is the same in all fetches of an evaluation.
     #[prost(oneof = "Purpose", tags = "9, 10, 11")]
     pub purpose: Option<Purpose>,
     /// Whether the page may show the changes of parts that are committed, but not finished. One from a pinned state never does.
@@ -43,7 +43,7 @@ pub struct Fetch {
     /// For each key, whether a [`Stub`] is enough. An older leader ignores this, and sends whole records.
     #[prost(bool, repeated, tag = "13")]
     pub takes_stubs: Vec<bool>,
-    /// Whether the draft runs a script, which often reads a key after it has tested for it. Short values of single keys then come anyway.
+    /// Whether the evaluation runs a script, which often reads a key after it has tested for it. Short values of single keys then come anyway.
     #[prost(bool, tag = "14")]
     pub is_for_script: bool,
 }
@@ -171,7 +171,7 @@ pub struct Stub<'a> {
 }
 
 impl<'a> Stub<'a> {
-    /// Far more than this version stores behind a head. A draft may allocate so much on a peer's word.
+    /// Far more than this version stores behind a head. An evaluation may allocate so much on a peer's word.
     pub const VALUE_BYTES_MAX: usize = 1 << 20;
 
     /// None for a whole record.
@@ -194,7 +194,7 @@ pub struct Pin {
     /// That of its fetches.
     #[prost(message, required, tag = "1")]
     pub subject: Subject,
-    /// Whether the draft still needs it.
+    /// Whether the evaluation still needs the pin.
     #[prost(bool, tag = "2")]
     pub is_needed: bool,
 }

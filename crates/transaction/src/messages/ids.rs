@@ -9,7 +9,7 @@ use dstore_wire::{LaneId, NumericId, Origin, id_message};
 /// An encoded [`TransactionName`] from this value on is numbered. No encoded lane is as high.
 const FIRST_NUMBERED: u64 = 0x1ff << 55;
 
-/// Names one attempt of a transaction, or its holds. The ids of a node only rise.
+/// Names one attempt of a transaction, or its unreplicated locks. The ids of a node only rise.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Id {
     /// The coordinator's node.
@@ -42,7 +42,7 @@ pub struct Subject {
 
 /// A range that takes part in a transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Party {
+pub struct Participant {
     /// The range.
     pub range: RangeId,
     /// The only term in which the range may prepare.
@@ -51,7 +51,7 @@ pub struct Party {
 
 id_message!(Id { node = 1, incarnation = 2, number = 3 });
 id_message!(Subject { range = 1, id = 2, name = 3 });
-id_message!(Party { range = 1, term = 2 });
+id_message!(Participant { range = 1, term = 2 });
 
 impl fmt::Display for Id {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

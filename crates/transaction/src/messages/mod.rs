@@ -11,7 +11,7 @@ use dstore_storage::layout::{Head, key};
 
 use self::batch::{Guest, Reserved, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
-pub use self::ids::{Id, Party, Subject, TransactionName};
+pub use self::ids::{Id, Participant, Subject, TransactionName};
 use self::read::{Reads, Replies};
 use crate::key_set::KeySet;
 
@@ -27,10 +27,10 @@ pub struct Envelope {
     /// No version that the answers confirm is higher.
     #[prost(uint64, tag = "3")]
     pub stamp: u64,
-    /// For the leaders at the receiver, from drafts.
+    /// For the leaders at the receiver, from evaluations.
     #[prost(message, repeated, tag = "4")]
     pub fetches: Vec<Fetch>,
-    /// For its drafts.
+    /// For the receiver's evaluations.
     #[prost(message, repeated, tag = "5")]
     pub pages: Vec<Page>,
     /// About the states that it has pinned.
@@ -55,7 +55,7 @@ pub struct Step {
 /// What a leader is asked to do. Each may be lost or repeated.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Action {
-    /// Confirm that what a draft has read is current. Answer: Yes or No.
+    /// Confirm that what an evaluation has read is current. Answer: Yes or No.
     #[prost(message, tag = "8")]
     Validate(Box<Part>),
     /// The same, and log the part with its locks. Only in exactly this term. Answer: Yes or No.
@@ -72,17 +72,17 @@ pub enum Action {
     Forget(()),
     /// Lock keys in memory, behind those that wait for them. Answer: Granted or No.
     #[prost(message, tag = "13")]
-    Hold(Box<Hold>),
-    /// Validate, then hold the first of some keys that gets data. Answer: Granted or No.
+    Lock(Box<LockRequest>),
+    /// Validate, then lock the first of some keys that gets data. Answer: Granted or No.
     #[prost(message, tag = "14")]
     Wait(Box<Wait>),
-    /// Keep a hold or a wait. Answer: Granted, Waiting or No.
+    /// Keep an unreplicated lock or a wait. Answer: Granted, Waiting or No.
     #[prost(message, tag = "15")]
     Renew(()),
-    /// End a hold or a wait. No answer.
+    /// End an unreplicated lock or a wait. No answer.
     #[prost(message, tag = "16")]
     Release(()),
-    /// For a reader of the feed with this data prefix: tell the last version. Answer: Granted, which holds nothing.
+    /// For a reader of the feed with this data prefix: tell the last version. Answer: Granted, which locks nothing.
     #[prost(bytes = "bytes", tag = "24")]
     FeedEnd(Bytes),
     /// Log this stamp or a later one. No answer.
@@ -91,10 +91,10 @@ pub enum Action {
     /// Wait until a feed has news. It is renewed and released like a Wait. Answer: No.
     #[prost(message, tag = "26")]
     FeedWait(Box<FeedWait>),
-    /// Log records of new generations, under the hold with this id. Answer: Staged or No.
+    /// Log records of new generations, under the unreplicated lock with this id. Answer: Staged or No.
     #[prost(message, tag = "32")]
     Stage(Box<Portion>),
-    /// Keep a woken client's turn at these keys: only holds may pass it. It is renewed and released like a hold. No answer.
+    /// Keep a woken client's turn at these keys: only unreplicated locks may pass it. It is renewed and released like a lock. No answer.
     #[prost(message, tag = "33")]
     KeepTurn(Box<WireKeys>),
     /// Only from older releases: tell how far the followers are. Answer: Followers.
@@ -134,10 +134,10 @@ pub enum Verdict {
     /// The step is refused. After a Prepare or a Probe, the part will never commit.
     #[prost(message, tag = "9")]
     No(Refusal),
-    /// The keys are held.
+    /// The keys are locked.
     #[prost(message, tag = "10")]
     Granted(Grant),
-    /// The hold or the wait is in its queue. After a Probe: the range is stalled.
+    /// The unreplicated lock or the wait is in its queue. After a Probe: the range is stalled.
     #[prost(message, tag = "11")]
     Waiting(()),
     /// The outcome is committed.
@@ -149,7 +149,7 @@ pub enum Verdict {
     /// This node does not serve that term. This is no vote.
     #[prost(message, tag = "14")]
     NotLeader(()),
-    /// So many portions of the hold are committed.
+    /// So many portions of the unreplicated lock are committed.
     #[prost(uint64, tag = "32")]
     Staged(u64),
     /// The state of the range's replication.
@@ -166,13 +166,13 @@ pub enum Verdict {
     Reserved(Reserved),
 }
 
-/// The share of one range in a draft.
+/// The share of one range in an evaluation.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Part {
-    /// What all parts of the draft have in common.
+    /// What all parts of the evaluation have in common.
     #[prost(message, required, tag = "1")]
-    pub basis: Basis,
-    /// The stamp of the applied state that the draft has read.
+    pub assumptions: Assumptions,
+    /// The stamp of the applied state that the evaluation has read.
     #[prost(uint64, tag = "2")]
     pub since: u64,
     /// The keys that were read and written.
@@ -184,12 +184,12 @@ pub struct Part {
     /// The keys of a WATCH, or those that EXEC compares.
     #[prost(message, repeated, tag = "5")]
     pub watched: Vec<WatchedKey>,
-    /// The number of the holds that the draft was made under, or 0. The step ends the hold.
+    /// The number of the unreplicated locks that the evaluation ran under, or 0. The step ends the lock.
     #[prost(uint64, tag = "6")]
-    pub hold: u64,
+    pub lock_number: u64,
     /// For Prepare: all parts.
     #[prost(message, repeated, tag = "7")]
-    pub parties: Vec<Party>,
+    pub participants: Vec<Participant>,
     /// For Prepare: a leader begins recovery after this time.
     #[prost(uint64, tag = "8")]
     pub timeout_ms: u64,
@@ -199,10 +199,10 @@ pub struct Part {
     /// In a record: the first version of its changes in feeds; 0 if none is watched.
     #[prost(uint64, tag = "15")]
     pub feed_version: u64,
-    /// The number of portions that its hold has staged. They have all records of the generations that its changes begin.
+    /// The number of portions that the part's unreplicated lock has staged. They have all records of the generations that its changes begin.
     #[prost(uint64, tag = "32")]
     pub portions: u64,
-    /// The prepared parts whose changes the draft has read, because it knew that they are committed.
+    /// The prepared parts whose changes the evaluation has read, because it knew that they are committed.
     #[prost(message, repeated, tag = "16")]
     pub after: Vec<Id>,
     /// In the part of a home: the members that its leader has handed over, and that change something.
@@ -226,14 +226,14 @@ pub struct Part {
     /// From feature level 11 on: whether its coordinator may revoke it.
     #[prost(bool, tag = "23")]
     pub is_revocable: bool,
-    /// Whether its draft has served a blocked client.
+    /// Whether the part's evaluation has served a blocked client.
     #[prost(bool, tag = "24")]
     pub has_woken: bool,
 }
 
-/// Asks for a hold. To a node below feature level 10 it looks like [`WireLocks`].
+/// Asks for an unreplicated lock. To a node below feature level 10 it looks like [`WireLocks`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Hold {
+pub struct LockRequest {
     /// The keys that are read.
     #[prost(message, required, tag = "1")]
     pub reads: WireKeys,
@@ -251,19 +251,19 @@ pub struct Hold {
     pub is_reservation: bool,
 }
 
-/// Records of a large collection or string that a draft creates. Nobody sees them until its Finish writes the head.
+/// Records of a large collection or string that an evaluation creates. Nobody sees them until its Finish writes the head.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Portion {
     /// That of the part.
     #[prost(message, required, tag = "1")]
-    pub basis: Basis,
+    pub assumptions: Assumptions,
     /// That of the part.
     #[prost(uint64, tag = "2")]
     pub since: u64,
     /// The number of portions before it in this range.
     #[prost(uint64, tag = "3")]
     pub number: u64,
-    /// Whether any range has logged a portion of the draft.
+    /// Whether any range has logged a portion of the evaluation.
     #[prost(bool, tag = "4")]
     pub has_begun: bool,
     /// The records.
@@ -282,9 +282,9 @@ pub struct Followers {
     pub matched: Vec<u64>,
 }
 
-/// The assumptions of a draft.
+/// What an evaluation has assumed besides the values of its keys.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Basis {
+pub struct Assumptions {
     /// The time of the evaluation, and its first version.
     #[prost(uint64, tag = "1")]
     pub stamp: u64,
@@ -308,14 +308,14 @@ pub struct Basis {
     pub changes_library: bool,
     /// The commands that were refused for lack of space.
     #[prost(message, required, tag = "8")]
-    pub room: Room,
-    /// Whether a reply or a script has seen a version that the draft writes. Otherwise leaders may change them.
+    pub quota_state: QuotaState,
+    /// Whether a reply or a script has seen a version that the evaluation writes. Otherwise leaders may change them.
     #[prost(bool, tag = "14")]
     pub shows_versions: bool,
     /// Whether it has several commands that can also go one by one: a pipeline, or the requests of several clients.
     #[prost(bool, tag = "15")]
     pub is_pipeline: bool,
-    /// Whether it is the draft of a batch. Then its changes are few, in the order of their keys, and empty no database.
+    /// Whether the evaluation is for a batch. Then its changes are few, in the order of their keys, and empty no database.
     #[prost(bool, tag = "16")]
     pub is_batch: bool,
     /// Whether some of its records are logged in portions, before the Prepare.
@@ -326,7 +326,7 @@ pub struct Basis {
 /// What a range stores of a transaction, from Prepare to Forget.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
-    /// After the commit, only its parties and its timeout are left.
+    /// After the commit, only its participants and its timeout are left.
     #[prost(message, required, tag = "1")]
     pub part: Part,
     /// Whether its changes were written. Until then it is *prepared*, and its keys are locked.
@@ -340,7 +340,7 @@ pub struct Record {
 /// A blocked client.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Wait {
-    /// The draft that found nothing.
+    /// The evaluation that found nothing.
     #[prost(message, required, tag = "1")]
     pub part: Part,
     /// The data keys that it waits for.
@@ -355,7 +355,7 @@ pub struct Wait {
     /// For XREADGROUP CLAIM: it gets a turn after this time, also without a write.
     #[prost(uint32, optional, tag = "5")]
     pub claim_interval_ms: Option<u32>,
-    /// From feature level 10 on: it has no draft. The leader puts it in line, and then looks whether its keys have data.
+    /// From feature level 10 on: the wait has no evaluation. The leader puts it in line, and then looks whether its keys have data.
     #[prost(bool, tag = "6")]
     pub is_unchecked: bool,
     /// If it waits as a guest: its home. Writes of its keys are cheaper there.
@@ -374,10 +374,11 @@ pub struct FeedWait {
     pub cursor: u64,
 }
 
-/// A hold has begun.
+/// An unreplicated lock is granted.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Grant {
-    /// The held keys have not changed behind this stamp; for a batch, other than by batches of its node. The draft reads a state that has applied it.
+    /// The locked keys have not changed behind this stamp; for a batch, other than by batches of its node. The evaluation reads a state that has
+    /// applied it.
     #[prost(uint64, tag = "1")]
     pub changed_at: u64,
     /// The time of the range's next entry.
@@ -413,7 +414,7 @@ pub struct WatchedKey {
 /// A No.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
-    /// None for a conflict: a key has changed or is locked, or a hold has ended.
+    /// None for a conflict: a key has changed or is locked, or an unreplicated lock has ended.
     #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 16, 17, 18, 32")]
     pub why: Option<Why>,
     /// For a batch: the data keys that are the cause, as far as they are known.
@@ -430,13 +431,13 @@ pub enum Why {
     /// The changes exceed a log entry.
     #[prost(message, tag = "9")]
     TooLarge(()),
-    /// The range refuses more commands than the draft assumed.
+    /// The range refuses more commands than the evaluation assumed.
     #[prost(message, tag = "10")]
-    NoRoom(Room),
+    OverQuota(QuotaState),
     /// The keys are locked by a transaction whose outcome is overdue.
     #[prost(message, tag = "11")]
     InDoubt(InDoubt),
-    /// The draft must keep its versions, but the range has given out later ones.
+    /// The evaluation must keep its versions, but the range has given out later ones.
     #[prost(message, tag = "15")]
     Overtaken(()),
     /// A feed or a blocked client must see each write of the batch by itself.
@@ -448,7 +449,7 @@ pub enum Why {
     /// This range has not voted, or long work has locked the named keys there.
     #[prost(uint64, tag = "18")]
     Stalled(u64),
-    /// The node that leads this range has too many bytes in flight. A Hold or a Stage may be sent again.
+    /// The node that leads this range has too many bytes in flight. A Lock or a Stage may be sent again.
     #[prost(uint64, tag = "32")]
     Busy(u64),
 }
@@ -461,12 +462,12 @@ pub struct InDoubt {
     pub id: Id,
     /// Its parts.
     #[prost(message, repeated, tag = "2")]
-    pub parties: Vec<Party>,
+    pub participants: Vec<Participant>,
 }
 
 /// Which commands a range refuses for lack of space.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Room {
+pub struct QuotaState {
     /// Some database is full. From a node below feature level 9, it means all of them.
     #[prost(bool, tag = "1")]
     pub is_full: bool,
@@ -537,8 +538,8 @@ impl Answer {
     }
 }
 
-impl Basis {
-    /// The version behind those that the draft has used.
+impl Assumptions {
+    /// The version behind those that the evaluation has used.
     pub fn end(&self) -> u64 {
         self.stamp.saturating_add(self.versions)
     }
@@ -557,19 +558,19 @@ impl From<Why> for Verdict {
     }
 }
 
-impl Room {
+impl QuotaState {
     /// That of a range.
-    pub fn of(state: &RangeState) -> Room {
+    pub fn of(state: &RangeState) -> QuotaState {
         let only_removals = state.growth.as_ref().is_some_and(|growth| growth.all_but_removals);
         let full_disks = state.growth.as_ref().map(|growth| growth.why.clone());
-        Room { full_disks, only_removals, ..Room::default() }.with_full(state.full)
+        QuotaState { full_disks, only_removals, ..QuotaState::default() }.with_full(state.full)
     }
 
     /// The same with these full databases instead of its own.
     #[must_use]
-    pub fn with_full(self, full: DatabaseSet) -> Room {
+    pub fn with_full(self, full: DatabaseSet) -> QuotaState {
         let not_full = if full.is_empty() { 0 } else { DatabaseSet::ALL.0 & !full.0 };
-        Room { is_full: !full.is_empty(), not_full: not_full.into(), ..self }
+        QuotaState { is_full: !full.is_empty(), not_full: not_full.into(), ..self }
     }
 
     fn full(&self) -> DatabaseSet {
@@ -584,10 +585,10 @@ impl Room {
 
     /// Refuses what either refuses.
     #[must_use]
-    pub fn join(&self, other: &Room) -> Room {
+    pub fn join(&self, other: &QuotaState) -> QuotaState {
         let full_disks = self.full_disks.as_ref().or(other.full_disks.as_ref()).cloned();
         let only_removals = self.only_removals || other.only_removals;
-        Room { full_disks, only_removals, ..Room::default() }.with_full(self.full() | other.full())
+        QuotaState { full_disks, only_removals, ..QuotaState::default() }.with_full(self.full() | other.full())
     }
 }
 

@@ -47,7 +47,7 @@ pub struct Replies {
     pub data: Bytes,
 }
 
-/// The command needs a draft: it has met a lock, needs the disk, or is long.
+/// The command needs an evaluation: it has met a lock, needs the disk, or is long.
 pub const REFUSED: i32 = 0;
 
 /// The command may succeed if it is sent again, with the stamp of this answer.

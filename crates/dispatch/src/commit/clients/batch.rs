@@ -1,4 +1,4 @@
-//! [`BatchClient`]: the requests of many clients in one transaction. It makes one attempt; after a [`Setback`], its members are batched anew.
+//! [`BatchClient`]: the requests of many clients in one transaction. It makes one attempt; after a [`BatchFailure`], its members are batched anew.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,31 +16,31 @@ use crate::commit::context::Context;
 use crate::commit::line::LineId;
 use crate::commit::outbox::{Outbox, Output};
 use crate::commit::transaction::{Event, Transaction};
-use crate::draft::{Draft, DraftRequest, MemberResult, Members, Regroup};
+use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Regroup};
 
 /// A batch may take one interval, and another for every so many commands. On a saturated node, a large one is slow without any fault.
 const COMMANDS_PER_INTERVAL: usize = 64;
 const INTERVALS_MAX: usize = 4;
 
-/// A member at the coordinator.
+/// A member of a batch, with its state at the coordinator.
 #[derive(Debug)]
 pub(in crate::commit) struct Seat {
     pub(in crate::commit) member: Member,
-    /// Its client gets an error at this time.
+    /// The member's client gets an error at this time.
     pub(in crate::commit) deadline: Time,
-    /// The batches that leaders have refused while it was a member.
+    /// The batches that leaders have refused while the member was a member.
     pub(in crate::commit) refusals: u32,
-    /// How often it has travelled as commands in vain.
+    /// How often the member has travelled as commands in vain.
     pub(in crate::commit) rounds: u32,
-    /// Whether it was too much for a batch of its own.
+    /// Whether the member was too much for a batch of its own.
     pub(in crate::commit) is_long: bool,
-    /// Whether it must not share a batch with those before it.
+    /// Whether the member must not share a batch with the members before it.
     pub(in crate::commit) begins_batch: bool,
-    /// Whether its client has left since its batch began. It joins no other.
+    /// Whether the member's client has left since its batch began. It joins no other.
     pub(in crate::commit) has_left: bool,
-    /// Until this time it begins no batch by itself, and waits for other members.
+    /// Until this time the member begins no batch by itself, and waits for other members.
     pub(in crate::commit) rests_until: Time,
-    /// One of its keys that its batch could not reserve, with its range.
+    /// A key of the member that its batch could not reserve, with its range.
     pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
 }
 
@@ -62,7 +62,7 @@ impl Seat {
 
 /// Why an attempt has changed nothing.
 #[derive(Debug)]
-pub(in crate::commit) enum Setback {
+pub(in crate::commit) enum BatchFailure {
     /// The batch is too slow, or a range is unavailable.
     Apart,
     /// The members need other batches.
@@ -76,22 +76,22 @@ pub(in crate::commit) enum Setback {
 pub(in crate::commit) struct BatchClient {
     /// The members that have no outcome yet.
     pub(in crate::commit) seats: Vec<Seat>,
-    /// Those that its draft had no room for, and those whose keys were taken.
+    /// The members that the batch's evaluation had no room for, and those whose keys were taken.
     pub(in crate::commit) postponed: Vec<Seat>,
-    /// The blocked clients that its draft has served, while they have no outcome.
+    /// The blocked clients that the batch's evaluation has served, while they have no outcome.
     pub(in crate::commit) woken: Vec<Waiter>,
-    /// The members that have found nothing and must wait, once it is confirmed; each with its result after a timeout.
+    /// The members that have found nothing and must wait, once the batch is confirmed; each with its result after a timeout.
     pub(in crate::commit) blocked: Vec<(Seat, Done)>,
-    /// The line in which it runs.
+    /// The line in which the batch runs.
     pub(in crate::commit) line: Option<LineId>,
-    /// The ranges of its draft.
+    /// The ranges of the batch's evaluation.
     pub(in crate::commit) ranges: Vec<RangeId>,
-    /// The keys of its draft, after a setback.
+    /// The keys of the batch's evaluation, after a failure.
     pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
-    pub(in crate::commit) setback: Option<Setback>,
-    /// The number of members that it began with.
+    pub(in crate::commit) failure: Option<BatchFailure>,
+    /// The number of members that the batch began with.
     pub(in crate::commit) size: usize,
-    /// Whether the first of them may write.
+    /// Whether the first member may write.
     pub(in crate::commit) writes: bool,
     began: Time,
 }
@@ -110,43 +110,46 @@ impl BatchClient {
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let outdated = Setback::Regroup(Regroup::Outdated);
+        let outdated = BatchFailure::Regroup(Regroup::Outdated);
         match event {
-            Event::Begun => transaction.advance_holds(context),
+            Event::Begun => transaction.advance_locks(context),
             Event::Reserved(range, reserved) => self.handle_reserved(range, reserved, transaction, context),
-            Event::Held => {
+            Event::Locked => {
                 let members = Some(self.members(context.commits).into());
-                transaction.begin_draft(DraftRequest { members, ..transaction.draft_request(context.now) }, context);
+                transaction.begin_evaluation(
+                    EvaluationRequest { members, ..transaction.evaluation_request(context.now) },
+                    context,
+                );
             }
-            Event::Drafted(mut draft) => {
-                self.note_draft(&mut draft);
-                transaction.check(draft, context);
+            Event::Evaluated(mut evaluation) => {
+                self.note_evaluation(&mut evaluation);
+                transaction.check(evaluation, context);
             }
-            Event::Checked(mut draft, parties) => {
-                draft.flag_parts(self.is_tracking(), !self.woken.is_empty());
-                transaction.send(draft, parties, context);
+            Event::Checked(mut evaluation, participants) => {
+                evaluation.flag_parts(self.is_tracking(), !self.woken.is_empty());
+                transaction.send(evaluation, participants, context);
             }
             Event::Confirmed { has_written } => {
-                let draft = transaction.conclude(
+                let evaluation = transaction.conclude(
                     has_written,
                     self.seats.iter().map(|seat| &*seat.member.request.batch),
                     context,
                 );
-                self.succeed(*draft, &mut context.outbox);
+                self.succeed(*evaluation, &mut context.outbox);
             }
-            Event::Regroup(how) => self.give_up(Setback::Regroup(how), transaction, context),
-            // The next draft finds the members that need this range.
+            Event::Regroup(how) => self.give_up(BatchFailure::Regroup(how), transaction, context),
+            // The next evaluation finds the members that need this range.
             Event::Refused(Refusal { why: Some(Why::Stalled(range)), .. })
-                if context.outbox.ranges.party(RangeId(range)).is_none() =>
+                if context.outbox.ranges.participant(RangeId(range)).is_none() =>
             {
                 self.give_up(outdated, transaction, context)
             }
-            Event::Refused(refusal) => self.give_up(Setback::Refused(refusal), transaction, context),
+            Event::Refused(refusal) => self.give_up(BatchFailure::Refused(refusal), transaction, context),
             Event::Obstructed(obstacle) if dstore_wire::planted!(context.commits, BatchPastLeaderless) => {
                 transaction.back_off(obstacle, context)
             }
             Event::Obstructed(_) | Event::Lagged | Event::Failed(_) => {
-                self.give_up(Setback::Apart, transaction, context)
+                self.give_up(BatchFailure::Apart, transaction, context)
             }
             Event::Reshaped { is_void: true } => self.give_up(outdated, transaction, context),
             Event::Lost => {
@@ -174,17 +177,17 @@ impl BatchClient {
             seat.taken.is_some()
         }));
         let Some(first) = self.seats.first() else {
-            return self.give_up(Setback::Regroup(Regroup::Outdated), transaction, context);
+            return self.give_up(BatchFailure::Regroup(Regroup::Outdated), transaction, context);
         };
         transaction.work = first.member.request.batch.clone();
         transaction.handle_verdict(range, Verdict::Granted(grant), context);
     }
 
     /// Ends the attempt, which has changed nothing.
-    pub(super) fn give_up(&mut self, setback: Setback, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let parts = transaction.draft.iter_mut().flat_map(|draft| std::mem::take(&mut draft.parts));
+    pub(super) fn give_up(&mut self, failure: BatchFailure, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let parts = transaction.evaluation.iter_mut().flat_map(|evaluation| std::mem::take(&mut evaluation.parts));
         self.locks = parts.map(|(range, (locks, _))| (range, locks)).collect();
-        self.setback = Some(setback);
+        self.failure = Some(failure);
         transaction.end(context);
     }
 
@@ -195,7 +198,7 @@ impl BatchClient {
         }
     }
 
-    /// Whether it takes longer than its size explains.
+    /// Whether the batch takes longer than its size explains.
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
         let commands: usize = self.seats.iter().map(|seat| seat.member.request.batch.commands().count()).sum();
         now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(INTERVALS_MAX) as u32
@@ -214,23 +217,23 @@ impl BatchClient {
             .any(|member| member.request.batch.is_tracking())
     }
 
-    /// Whether its home has refused it because of this guest's ticket.
+    /// Whether the batch's home has refused it because of this guest's ticket.
     pub(in crate::commit) fn has_dismissed(&self, guest: &Member) -> bool {
-        let Some(Setback::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.setback else {
+        let Some(BatchFailure::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.failure else {
             return false;
         };
         guest.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
     }
 
-    fn note_draft(&mut self, draft: &mut Draft) {
-        self.woken = std::mem::take(&mut draft.woken);
-        self.postponed.extend(self.seats.drain(draft.results.len() - self.woken.len()..));
-        self.ranges = draft.parts.keys().copied().collect();
+    fn note_evaluation(&mut self, evaluation: &mut Evaluation) {
+        self.woken = std::mem::take(&mut evaluation.woken);
+        self.postponed.extend(self.seats.drain(evaluation.results.len() - self.woken.len()..));
+        self.ranges = evaluation.parts.keys().copied().collect();
     }
 
-    /// Sends the results of a draft that is validated or committed.
-    fn succeed(&mut self, draft: Draft, outbox: &mut Outbox<'_>) {
-        let mut results = draft.results.into_iter();
+    /// Sends the results of an evaluation that is validated or committed.
+    fn succeed(&mut self, evaluation: Evaluation, outbox: &mut Outbox<'_>) {
+        let mut results = evaluation.results.into_iter();
         for (seat, mut result) in self.seats.drain(..).zip(&mut results) {
             match result.done.pop_if(|_| result.blocks) {
                 Some(nothing) => self.blocked.push((seat, nothing)),

@@ -1,7 +1,7 @@
 //! [`BlockingClient`]: a blocking command, such as BLPOP.
 //!
-//! While the command finds no data, its transaction is idle, and the client has a place among the blocked clients of each of its ranges.
-//! A leader *offers* it a key by granting a hold, and the next attempt runs under that hold.
+//! While the command finds no data, its transaction is idle, and the client has a place among the blocked clients of each of its ranges. A leader
+//! *offers* it a key by granting a lock, and the next attempt runs under that lock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use dstore_range::blocking::{Awaited, Found, is_move, timeout_reply};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::batch::Ticket;
-use dstore_transaction::messages::{Action, Part, Party, Refusal, Verdict, Wait, Why};
+use dstore_transaction::messages::{Action, Part, Participant, Refusal, Verdict, Wait, Why};
 use dstore_transaction::{Member, awaited_keys};
 use dstore_wire::messages::UNBLOCKED;
 use dstore_wire::{Done, Hint, Refused};
@@ -20,7 +20,7 @@ use dstore_wire::{Done, Hint, Refused};
 use super::single::SingleClient;
 use crate::commit::context::Context;
 use crate::commit::transaction::{Event, Obstacle, Transaction};
-use crate::draft::{Draft, DraftRequest};
+use crate::evaluation::{Evaluation, EvaluationRequest};
 
 /// The state of a blocking command.
 #[derive(Debug)]
@@ -28,17 +28,17 @@ pub(super) struct BlockingClient {
     pub(super) single: SingleClient,
     /// Set if the client waits at its home.
     guest: Option<(RangeId, Ticket)>,
-    /// It is answered without data from this time on.
+    /// The client is answered without data from this time on.
     until: Time,
-    /// Instead with an error: CLIENT UNBLOCK.
+    /// Whether the wait ends with an error, after CLIENT UNBLOCK.
     fails: bool,
-    /// It has found nothing before. What that has changed, such as a new consumer, is committed.
+    /// The client has found nothing before. What that has changed, such as a new consumer, is committed.
     has_found_nothing: bool,
-    /// A leader has offered it a key of the right type since it last began to wait.
+    /// A leader has offered the client a key of the right type since it last began to wait.
     was_offered: bool,
-    /// Its result after a timeout, if a batch that was confirmed has found nothing for it. It needs no further draft for that.
+    /// The client's result after a timeout, if a batch that was confirmed has found nothing for it. It needs no further evaluation for that.
     nothing: Option<Done>,
-    /// It renews its waits at multiples of this time.
+    /// The client renews its waits at multiples of this time.
     renewal_step: Duration,
 }
 
@@ -58,7 +58,7 @@ impl BlockingClient {
         }
     }
 
-    /// The same client after a batch of its home has found nothing for it.
+    /// The client after a batch of its home has found nothing for it.
     pub(super) fn after_batch(self, guest: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
         BlockingClient { guest, nothing: Some(nothing), ..self }
     }
@@ -66,41 +66,48 @@ impl BlockingClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
             Event::Begun if self.only_lacks_place(context) => self.wait_again(transaction, context),
-            Event::Held => {
-                let request =
-                    DraftRequest { guest: self.guest(), ..self.single.draft_request(transaction, context.now) };
-                transaction.begin_draft(request, context);
+            Event::Locked => {
+                let request = EvaluationRequest {
+                    guest: self.guest(),
+                    ..self.single.evaluation_request(transaction, context.now)
+                };
+                transaction.begin_evaluation(request, context);
             }
-            Event::Checked(mut draft, parties) => {
-                draft.flag_parts(false, self.was_offered);
-                if !self.goes_on_waiting(&draft, context) {
-                    self.single.handle(Event::Checked(draft, parties), transaction, context);
-                } else if draft.writes() && !self.has_found_nothing {
-                    transaction.send(draft, parties, context);
+            Event::Checked(mut evaluation, participants) => {
+                evaluation.flag_parts(false, self.was_offered);
+                if !self.goes_on_waiting(&evaluation, context) {
+                    self.single.handle(Event::Checked(evaluation, participants), transaction, context);
+                } else if evaluation.writes() && !self.has_found_nothing {
+                    transaction.send(evaluation, participants, context);
                 } else {
-                    self.block(&parties, &mut draft, transaction, context);
-                    transaction.draft = Some(draft);
+                    self.block(&participants, &mut evaluation, transaction, context);
+                    transaction.evaluation = Some(evaluation);
                 }
             }
             Event::Confirmed { has_written: true }
-                if transaction.draft.as_ref().is_some_and(|draft| self.goes_on_waiting(draft, context)) =>
+                if transaction
+                    .evaluation
+                    .as_ref()
+                    .is_some_and(|evaluation| self.goes_on_waiting(evaluation, context)) =>
             {
                 self.has_found_nothing = true;
                 transaction.begin_attempt(context);
             }
             Event::Confirmed { .. } => {
-                if let Some(draft) = transaction.draft.as_mut().filter(|draft| self.has_nothing(draft)) {
-                    let reply = if self.fails { Reply::error(UNBLOCKED) } else { timeout_reply(&draft.done[0]) };
-                    draft.done = vec![Done::Reply(reply)];
+                if let Some(evaluation) =
+                    transaction.evaluation.as_mut().filter(|evaluation| self.has_nothing(evaluation))
+                {
+                    let reply = if self.fails { Reply::error(UNBLOCKED) } else { timeout_reply(&evaluation.done[0]) };
+                    evaluation.done = vec![Done::Reply(reply)];
                 }
                 self.single.handle(event, transaction, context);
             }
             Event::Refused(Refusal { why: Some(Why::Dismissed(_)), .. }) => self.dismiss(transaction, context),
-            Event::Answer(subject, verdict) if transaction.holding.is_about(subject) => {
+            Event::Answer(subject, verdict) if transaction.locking.is_about(subject) => {
                 if let Verdict::Granted(_) = verdict {
                     mark!(TransactionWoken);
                     self.was_offered = true;
-                    transaction.holding.keep_only(subject.range, &mut context.outbox);
+                    transaction.locking.keep_only(subject.range, &mut context.outbox);
                     transaction.forget_conflicts();
                 }
                 transaction.handle_verdict(subject.range, verdict, context);
@@ -116,45 +123,45 @@ impl BlockingClient {
     }
 
     /// Whether the command has found no data.
-    fn has_nothing(&self, draft: &Draft) -> bool {
+    fn has_nothing(&self, evaluation: &Evaluation) -> bool {
         let batch = &self.single.request.batch;
         // With data in its source, the wrong type of a move is that of its destination.
         let blames_destination = self.was_offered && batch.waiting_command().is_some_and(is_move);
-        Found::of(&batch.items[0].work, &draft.done[0], self.has_found_nothing && !blames_destination).is_some()
+        Found::of(&batch.items[0].work, &evaluation.done[0], self.has_found_nothing && !blames_destination).is_some()
     }
 
-    pub(super) fn goes_on_waiting(&self, draft: &Draft, context: &Context<'_>) -> bool {
-        context.now < self.until && self.has_nothing(draft)
+    pub(super) fn goes_on_waiting(&self, evaluation: &Evaluation, context: &Context<'_>) -> bool {
+        context.now < self.until && self.has_nothing(evaluation)
     }
 
-    /// Puts the client in line for its keys, after a draft that has found nothing.
+    /// Puts the client in line for its keys, after an evaluation that has found nothing.
     fn block(
         &mut self,
-        parties: &[Party],
-        draft: &mut Draft,
+        participants: &[Participant],
+        evaluation: &mut Evaluation,
         transaction: &mut Transaction,
         context: &mut Context<'_>,
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
         // The source of a move may have data all the same.
         wait.is_unchecked =
-            matches!(draft.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
-        for (party, (locks, part)) in parties.iter().zip(draft.parts.values_mut()) {
+            matches!(evaluation.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
+        for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
             let keys = keys.iter().filter(|key| locks.reads.has(key)).cloned().collect();
             let part = Part { changes: Vec::new(), ..std::mem::take(part) };
-            transaction.holding.ask(
-                *party,
+            transaction.locking.ask(
+                *participant,
                 Action::Wait(Wait { part, keys, ..wait.clone() }.into()),
                 &mut context.outbox,
             );
         }
-        // A draft that has stopped at a key of the wrong type has not read the later ones.
+        // An evaluation that has stopped at a key of the wrong type has not read the later ones.
         if wait.is_unchecked {
             self.wait_unchecked(&keys, &wait, transaction, context);
         }
     }
 
-    /// Whether it has waited, and lost its place to a split, a merge or a new leader. A draft could take an earlier client's element.
+    /// Whether the client has waited, and lost its place to a split, a merge or a new leader. An evaluation could take an earlier client's element.
     fn only_lacks_place(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_offered, until, .. } = *self;
         has_found_nothing
@@ -164,7 +171,7 @@ impl BlockingClient {
             && self.single.request.batch.taker().is_some()
     }
 
-    /// Takes its places again, by the time of its arrival.
+    /// Takes the client's places again, by the time of its arrival.
     pub(super) fn wait_again(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let (keys, wait) = self.begin_wait(transaction, context);
         if !self.wait_unchecked(&keys, &Wait { is_unchecked: true, ..wait }, transaction, context) {
@@ -183,9 +190,15 @@ impl BlockingClient {
         let mut by_range = BTreeMap::<_, Vec<Bytes>>::new();
         keys.iter().for_each(|key| by_range.entry(context.outbox.ranges.owner_of(key)).or_default().push(key.clone()));
         by_range.into_iter().all(|(range, keys)| {
-            let Some(party) = range.and_then(|range| context.outbox.ranges.party(range)) else { return false };
-            if !transaction.holding.has(party.range) {
-                transaction.holding.ask(party, Action::Wait(Wait { keys, ..wait.clone() }.into()), &mut context.outbox);
+            let Some(participant) = range.and_then(|range| context.outbox.ranges.participant(range)) else {
+                return false;
+            };
+            if !transaction.locking.has(participant.range) {
+                transaction.locking.ask(
+                    participant,
+                    Action::Wait(Wait { keys, ..wait.clone() }.into()),
+                    &mut context.outbox,
+                );
             }
             true
         })
@@ -194,7 +207,7 @@ impl BlockingClient {
     /// Leaves the transaction idle. Returns the data keys that it waits for, and what all its waits have in common.
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
-        transaction.holding.end_turn(&mut context.outbox);
+        transaction.locking.end_turn(&mut context.outbox);
         let kind = Awaited::by(command).encode();
         let claim_interval_ms =
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
@@ -241,7 +254,7 @@ impl BlockingClient {
 
 /// Keeps a client's places, or begins again if one has ended with its term.
 pub(super) fn renew(transaction: &mut Transaction, context: &mut Context<'_>) {
-    if !transaction.holding.renew(&mut context.outbox) {
+    if !transaction.locking.renew(&mut context.outbox) {
         transaction.begin_attempt(context);
     }
 }

@@ -2,26 +2,26 @@
 //!
 //! ```text
 //!  FeedEnd: each leader tells its last version ──> the highest is the goal ──> Pass: the other ranges log a later stamp
-//!      ──> this node applies that, and the outcomes of parts that were prepared before ──> a draft is complete up to the goal
+//!      ──> this node applies that, and the outcomes of parts that were prepared before ──> an evaluation is complete up to the goal
 //! ```
 //!
 //! The goal stays while writes go on, so a reader does not starve. The leader of a remote range answers a fetch when it has reached the goal.
 
 use dstore_storage::RangeId;
-use dstore_transaction::messages::{Action, FeedWait, Id, Party, Subject, TransactionName, Verdict};
+use dstore_transaction::messages::{Action, FeedWait, Id, Participant, Subject, TransactionName, Verdict};
 
 use super::blocking::BlockingClient;
 use crate::commit::context::Context;
 use crate::commit::outbox::Outbox;
 use crate::commit::transaction::{Event, Obstacle, Transaction};
-use crate::draft::{Draft, FeedRead};
+use crate::evaluation::{Evaluation, FeedRead};
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct FeedClient {
     pub(super) blocking: BlockingClient,
     following: Following,
-    /// While the transaction is idle: whether its draft may lack changes. Otherwise the client waits for new ones.
+    /// While the transaction is idle: whether its evaluation may lack changes. Otherwise the client waits for new ones.
     is_behind: bool,
 }
 
@@ -40,19 +40,19 @@ impl FeedClient {
             Event::Begun => {
                 self.following.repeat();
                 self.is_behind = false;
-                transaction.advance_holds(context);
+                transaction.advance_locks(context);
             }
-            Event::Held => {
-                let mut request = self.blocking.single.draft_request(transaction, context.now);
+            Event::Locked => {
+                let mut request = self.blocking.single.evaluation_request(transaction, context.now);
                 request.at_least.extend(self.following.goals());
                 self.is_behind = false;
-                transaction.begin_draft(request, context);
+                transaction.begin_evaluation(request, context);
             }
-            Event::Drafted(draft) if draft.feed.is_some() => {
+            Event::Evaluated(evaluation) if evaluation.feed.is_some() => {
                 // If a message is lost, the attempt is repeated then.
                 transaction.timer = transaction.deadline().min(context.now + context.election_timeout);
-                transaction.draft = Some(draft);
-                transaction.holding.release(&[], &mut context.outbox);
+                transaction.evaluation = Some(evaluation);
+                transaction.locking.release(&[], &mut context.outbox);
                 self.follow(transaction, context);
             }
             Event::Applied => self.follow(transaction, context),
@@ -66,7 +66,7 @@ impl FeedClient {
                 other => transaction.handle_verdict(subject.range, other, context),
             },
             // A leader has a new change.
-            Event::Answer(subject, Verdict::No(_)) if transaction.holding.is_about(subject) => {
+            Event::Answer(subject, Verdict::No(_)) if transaction.locking.is_about(subject) => {
                 transaction.begin_attempt(context)
             }
             Event::Timeout if is_behind => transaction.begin_attempt(context),
@@ -79,24 +79,24 @@ impl FeedClient {
         }
     }
 
-    /// Answers with the current draft if it is complete, and otherwise takes the next step towards the goal.
+    /// Answers with the current evaluation if it is complete, and otherwise takes the next step towards the goal.
     fn follow(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let Some(draft @ Draft { feed: Some(read), .. }) = transaction.draft.as_deref() else { return };
-        let parties: Vec<Party> =
-            match read.ranges.keys().map(|range| context.outbox.ranges.party(*range).ok_or(*range)).collect() {
-                Ok(parties) => parties,
+        let Some(evaluation @ Evaluation { feed: Some(read), .. }) = transaction.evaluation.as_deref() else { return };
+        let participants: Vec<Participant> =
+            match read.ranges.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range)).collect() {
+                Ok(participants) => participants,
                 Err(range) => return transaction.back_off(Obstacle::Range(range), context),
             };
-        let next = self.following.advance(read, &parties, transaction.name(), &mut context.outbox);
+        let next = self.following.advance(read, &participants, transaction.name(), &mut context.outbox);
         self.is_behind = !matches!(next, Next::Answer);
         match next {
             Next::Await(range) => transaction.go_idle(Some(Obstacle::Range(range))),
             Next::AwaitPrepared => transaction.go_idle(Some(Obstacle::Prepared)),
-            Next::Draft => transaction.advance_holds(context),
-            Next::Answer if self.blocking.goes_on_waiting(draft, context) => {
+            Next::Evaluate => transaction.advance_locks(context),
+            Next::Answer if self.blocking.goes_on_waiting(evaluation, context) => {
                 let wait = Action::FeedWait(FeedWait { prefix: read.prefix.clone(), cursor: read.cursor }.into());
-                for party in parties {
-                    transaction.holding.ask(party, wait.clone(), &mut context.outbox);
+                for participant in participants {
+                    transaction.locking.ask(participant, wait.clone(), &mut context.outbox);
                 }
                 self.following = Following::default();
                 transaction.go_idle(None);
@@ -109,32 +109,38 @@ impl FeedClient {
 
 /// What a reader does next.
 enum Next {
-    /// Its draft has all changes that were acknowledged before it asked.
+    /// The reader's evaluation has all changes that were acknowledged before it asked.
     Answer,
-    /// A new draft would get further.
-    Draft,
-    /// It waits for this range: for its leader, or for its replica here.
+    /// A new evaluation would get further.
+    Evaluate,
+    /// The reader waits for this range: for its leader, or for its replica here.
     Await(RangeId),
-    /// It waits for the outcome of a transaction.
+    /// The reader waits for the outcome of a transaction.
     AwaitPrepared,
 }
 
 /// The goal of a reader, and its way there.
 #[derive(Debug, Default)]
 struct Following {
-    /// Names the question; none before it is sent.
+    /// Names the question for the last versions; none before it is sent.
     id: Option<Id>,
-    /// The ranges that have not answered it.
+    /// The ranges that have not answered the question.
     pending: Vec<RangeId>,
-    /// All that were asked, with their generations.
+    /// All ranges that were asked, with their generations.
     asked: Vec<(RangeId, u64)>,
     goal: u64,
     has_sent_goal: bool,
 }
 
 impl Following {
-    /// Sends the steps that are due to the parties, which are the ranges of the read.
-    fn advance(&mut self, read: &FeedRead, parties: &[Party], name: TransactionName, outbox: &mut Outbox<'_>) -> Next {
+    /// Sends the steps that are due to the participants, which are the ranges of the read.
+    fn advance(
+        &mut self,
+        read: &FeedRead,
+        participants: &[Participant],
+        name: TransactionName,
+        outbox: &mut Outbox<'_>,
+    ) -> Next {
         // A fetch may show a split or a merge before the coordinator hears of it.
         let asked = Vec::from_iter(read.ranges.iter().map(|(range, state)| (*range, state.generation)));
         if asked != self.asked {
@@ -142,7 +148,9 @@ impl Following {
         }
         let id = *self.id.get_or_insert_with(|| {
             let id = outbox.next_id();
-            parties.iter().for_each(|party| outbox.send(*party, (id, name), Action::FeedEnd(read.prefix.clone())));
+            participants
+                .iter()
+                .for_each(|participant| outbox.send(*participant, (id, name), Action::FeedEnd(read.prefix.clone())));
             self.pending = read.ranges.keys().copied().collect();
             id
         });
@@ -157,14 +165,14 @@ impl Following {
             None if ranges()
                 .any(|(_, read, local)| local.map_or(read.complete_to < self.goal, |at| at > read.stamp)) =>
             {
-                Next::Draft
+                Next::Evaluate
             }
             None => Next::AwaitPrepared,
         };
         if !std::mem::replace(&mut self.has_sent_goal, true) {
-            for (party, (range, state)) in parties.iter().zip(&read.ranges) {
+            for (participant, (range, state)) in participants.iter().zip(&read.ranges) {
                 if outbox.ranges.applied(*range).unwrap_or(state.stamp) < self.goal {
-                    outbox.send(*party, (id, name), Action::Pass(self.goal));
+                    outbox.send(*participant, (id, name), Action::Pass(self.goal));
                 }
             }
         }

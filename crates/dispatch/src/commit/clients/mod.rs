@@ -8,7 +8,7 @@ mod blocking;
 mod feed;
 mod single;
 
-pub(super) use self::batch::{BatchClient, Seat, Setback};
+pub(super) use self::batch::{BatchClient, BatchFailure, Seat};
 use std::time::Duration;
 
 use dstore_raft::Time;
@@ -22,11 +22,11 @@ use self::feed::FeedClient;
 use self::single::SingleClient;
 use super::commits::Commits;
 use super::context::Context;
-use super::holding::{BatchHolds, Holding};
 use super::line::LineId;
+use super::locking::{BatchLocks, Locking};
 use super::transaction::{Event, Transaction};
 use crate::cache::RangeCache;
-use crate::draft::asks_for_point;
+use crate::evaluation::asks_for_point;
 use crate::status::OpenTransaction;
 
 #[derive(Debug)]
@@ -41,17 +41,17 @@ enum Client {
 
 /// A transaction with its client.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: Client,
 }
 
-impl Run {
-    /// For a request of this node that runs alone.
-    pub(super) fn alone(seat: Seat) -> Run {
+impl ActiveTransaction {
+    /// The transaction for a request of this node that runs alone.
+    pub(super) fn alone(seat: Seat) -> ActiveTransaction {
         let name = TransactionName::Lane(seat.member.request.origin.lane);
-        Run::of_seat(name, seat, |single, timeout| match &single.request.batch.items[0].work {
-            work if crate::draft::feed_cursor(work).is_some() => {
+        ActiveTransaction::of_seat(name, seat, |single, timeout| match &single.request.batch.items[0].work {
+            work if crate::evaluation::feed_cursor(work).is_some() => {
                 Client::Feed(FeedClient::new(BlockingClient::new(single, timeout)))
             }
             _ if timeout.is_some() => Client::Blocking(BlockingClient::new(single, timeout)),
@@ -60,10 +60,10 @@ impl Run {
         })
     }
 
-    /// For a guest that has found nothing in a batch of its home.
-    pub(super) fn of_blocked(name: TransactionName, home: RangeId, seat: Seat, nothing: Done) -> Run {
+    /// The transaction for a guest that has found nothing in a batch of its home.
+    pub(super) fn of_blocked(name: TransactionName, home: RangeId, seat: Seat, nothing: Done) -> ActiveTransaction {
         let guest = seat.member.ticket.map(|ticket| (home, ticket));
-        Run::of_seat(name, seat, |single, timeout| {
+        ActiveTransaction::of_seat(name, seat, |single, timeout| {
             Client::Blocking(BlockingClient::new(single, timeout).after_batch(guest, nothing))
         })
     }
@@ -73,7 +73,7 @@ impl Run {
         name: TransactionName,
         seat: Seat,
         client: impl FnOnce(SingleClient, Option<Duration>) -> Client,
-    ) -> Run {
+    ) -> ActiveTransaction {
         let Seat { member: Member { request, .. }, deadline, is_long, .. } = seat;
         let timeout = request
             .batch
@@ -81,22 +81,22 @@ impl Run {
             .and_then(|it| dstore_kv::Wait::of(it.spec, &it.args))
             .map(|wait| wait.timeout);
         let transaction =
-            Transaction::new(request.batch.clone(), Holding::new(name), deadline + timeout.unwrap_or_default());
-        Run { transaction, client: client(SingleClient { request, is_long }, timeout) }
+            Transaction::new(request.batch.clone(), Locking::new(name), deadline + timeout.unwrap_or_default());
+        ActiveTransaction { transaction, client: client(SingleClient { request, is_long }, timeout) }
     }
 
-    /// For one attempt of these members, of which there is at least one.
+    /// The transaction for one attempt of these members, of which there is at least one.
     pub(super) fn of_batch(
         now: Time,
         name: TransactionName,
         seats: Vec<Seat>,
         line: Option<LineId>,
-        holds: BatchHolds,
-    ) -> Run {
+        locks: BatchLocks,
+    ) -> ActiveTransaction {
         let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
         let transaction =
-            Transaction::new(seats[0].member.request.batch.clone(), Holding::for_batch(name, holds), deadline);
-        Run { transaction, client: Client::Batch(BatchClient::new(now, seats, line)) }
+            Transaction::new(seats[0].member.request.batch.clone(), Locking::for_batch(name, locks), deadline);
+        ActiveTransaction { transaction, client: Client::Batch(BatchClient::new(now, seats, line)) }
     }
 
     /// Passes the transaction's events to its client, until both wait for input.
@@ -104,7 +104,7 @@ impl Run {
         let transaction = &mut self.transaction;
         while let Some(event) = transaction.poll_event() {
             match &mut self.client {
-                // A point holds all keys, and a backup can use another node.
+                // A point locks all keys, and a backup can use another node.
                 Client::Point(_) if matches!(event, Event::Lagged) => {
                     transaction.fail("TRYAGAIN this node does not have all data yet")
                 }
@@ -116,7 +116,7 @@ impl Run {
         }
     }
 
-    /// When [`Run::handle_timeout`] is due.
+    /// When [`ActiveTransaction::handle_timeout`] is due.
     pub(super) fn timer(&self) -> Time {
         match &self.client {
             Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. })
@@ -130,9 +130,9 @@ impl Run {
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         match &mut self.client {
-            // Its members may wait for a range that only one of them needs.
+            // The batch's members may wait for a range that only one of them needs.
             Client::Batch(batch) if !self.transaction.is_voting() && batch.is_slow(context.now, context.interval) => {
-                batch.give_up(Setback::Apart, &mut self.transaction, context)
+                batch.give_up(BatchFailure::Apart, &mut self.transaction, context)
             }
             _ => self.transaction.handle_timeout(context),
         }
@@ -202,7 +202,7 @@ impl Run {
         }
     }
 
-    /// CLIENT UNBLOCK
+    /// Ends the wait of a blocking command early: CLIENT UNBLOCK.
     pub(super) fn unblock(&mut self, with_error: bool, context: &Context<'_>) {
         if let Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) = &mut self.client {
             blocking.unblock(context.now, with_error);

@@ -6,25 +6,25 @@ use dstore_wire::{Done, Refused, Request, Told, Work};
 use crate::commit::context::Context;
 use crate::commit::outbox::Output;
 use crate::commit::transaction::{Event, Obstacle, Transaction};
-use crate::draft::DraftRequest;
+use crate::evaluation::EvaluationRequest;
 
 /// See the [module](self).
 #[derive(Debug)]
 pub(super) struct SingleClient {
     pub(super) request: Request,
-    /// See [`DraftRequest::is_long`].
+    /// See [`EvaluationRequest::is_long`].
     pub(super) is_long: bool,
 }
 
 impl SingleClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
-            Event::Begun => transaction.advance_holds(context),
-            Event::Held => transaction.begin_draft(self.draft_request(transaction, context.now), context),
-            Event::Drafted(draft) => transaction.check(draft, context),
-            Event::Checked(mut draft, parties) => {
-                self.request.sign(0, &mut draft.messages);
-                transaction.send(draft, parties, context);
+            Event::Begun => transaction.advance_locks(context),
+            Event::Locked => transaction.begin_evaluation(self.evaluation_request(transaction, context.now), context),
+            Event::Evaluated(evaluation) => transaction.check(evaluation, context),
+            Event::Checked(mut evaluation, participants) => {
+                self.request.sign(0, &mut evaluation.messages);
+                transaction.send(evaluation, participants, context);
             }
             Event::Confirmed { has_written } => self.succeed(has_written, transaction, context),
             Event::Refused(refusal) => transaction.retry(refusal, context),
@@ -42,21 +42,21 @@ impl SingleClient {
         }
     }
 
-    pub(super) fn draft_request(&self, transaction: &Transaction, now: Time) -> DraftRequest {
-        DraftRequest { is_long: self.is_long, ..transaction.draft_request(now) }
+    pub(super) fn evaluation_request(&self, transaction: &Transaction, now: Time) -> EvaluationRequest {
+        EvaluationRequest { is_long: self.is_long, ..transaction.evaluation_request(now) }
     }
 
     fn succeed(&self, has_written: bool, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let mut draft = transaction.conclude(has_written, std::iter::once(&*self.request.batch), context);
+        let mut evaluation = transaction.conclude(has_written, std::iter::once(&*self.request.batch), context);
         if let Work::Watch { keys, .. } = &self.request.batch.items[0].work {
             // No key has the version 0, so EXEC fails if a leader has left one out.
-            draft.done =
+            evaluation.done =
                 vec![Done::Versions(keys.iter().map(|name| transaction.watched_version(name).unwrap_or(0)).collect())];
         }
-        let calls = draft.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
-        let flush = draft.flushes_nothing.then_some(Told::FlushedNothing);
+        let calls = evaluation.script_calls.map(|calls| Told::ScriptCalls(self.request.reply_to, calls));
+        let flush = evaluation.flushes_nothing.then_some(Told::FlushedNothing);
         context.outbox.outputs.extend(calls.into_iter().chain(flush).map(Output::Tell));
-        context.outbox.answer(self.request.clone(), Ok(draft.done));
+        context.outbox.answer(self.request.clone(), Ok(evaluation.done));
     }
 
     pub(super) fn answer(

@@ -23,16 +23,16 @@ impl Transaction {
         self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
 
-    /// Its client has closed its sending side. It may still read the reply, but has probably given up.
+    /// The transaction's client has closed its sending side. It may still read the reply, but has probably given up.
     pub(in crate::commit) fn note_end_of_input(&mut self) {
         self.is_half_closed = true;
     }
 
-    /// One of its holds waits in the queue of a range.
+    /// One of the transaction's locks waits in the queue of a range.
     pub(super) fn handle_queued(&mut self, range: RangeId, context: &mut Context<'_>) {
-        self.holding.note_queued(range, &mut context.outbox);
+        self.locking.note_queued(range, &mut context.outbox);
         if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
-            self.holding.note_stalled(range, &mut context.outbox);
+            self.locking.note_stalled(range, &mut context.outbox);
         }
         // Changes of the library run one at a time. Clients that give up and try again would queue behind their own earlier requests.
         if self.changes_library && self.is_half_closed {
@@ -53,13 +53,15 @@ impl Transaction {
         }
     }
 
-    /// Whether it waits for a range that is down. A blocking command waits all the same.
+    /// Whether the transaction waits for a range that is down. A blocking command waits all the same.
     pub(super) fn is_hopeless(&self, context: &Context<'_>) -> bool {
         let is_down = |range| context.outbox.ranges.route(range).is_down;
         self.work.waiting_command().is_none()
             && match &self.obstacle {
                 Obstacle::Range(range) => is_down(*range),
-                Obstacle::InDoubt(InDoubt { parties, .. }) => parties.iter().any(|party| is_down(party.range)),
+                Obstacle::InDoubt(InDoubt { participants, .. }) => {
+                    participants.iter().any(|participant| is_down(participant.range))
+                }
                 _ => false,
             }
     }
@@ -72,9 +74,12 @@ impl Transaction {
             Obstacle::Prepared => "a transaction on watched keys did not end".to_owned(),
             Obstacle::Queue => "earlier transactions did not end".to_owned(),
             Obstacle::Conflicts => "no attempt found its keys unchanged".to_owned(),
-            Obstacle::InDoubt(InDoubt { id, parties }) => {
-                let silent = parties.iter().find(|party| context.outbox.ranges.party(party.range).is_none());
-                let range = silent.map_or("one of its ranges".to_owned(), |party| format!("range {}", party.range));
+            Obstacle::InDoubt(InDoubt { id, participants }) => {
+                let silent = participants
+                    .iter()
+                    .find(|participant| context.outbox.ranges.participant(participant.range).is_none());
+                let range =
+                    silent.map_or("one of its ranges".to_owned(), |participant| format!("range {}", participant.range));
                 format!("transaction {id} has locked a key, and no quorum of {range} answered")
             }
         };

@@ -1,12 +1,12 @@
 //! [`Transaction`]: evaluates work over several ranges and commits it, through as many attempts as that takes.
 //!
 //! ```text
-//!  Holding ──> Drafting ──> Validating, or Voting ──> confirmed
+//!  Locking ──> Evaluating ──> Validating, or Voting ──> confirmed
 //!     ^
 //!     └── Backoff <── a conflict, or a leader is gone
 //! ```
 //!
-//! The first attempt wants no holds, so it passes `Holding` at once. A large draft needs holds, and is `Staging` before `Voting`.
+//! The first attempt wants no locks, so it passes `Locking` at once. A large evaluation needs locks, and is `Staging` before `Voting`.
 //!
 //! A transaction knows no request and answers nobody. At each decision it gives an [`Event`] to its [client](super::clients), which
 //! calls the next step. A client may also leave it `Idle`, and talk to the leaders by itself.
@@ -25,15 +25,15 @@ use dstore_storage::RangeId;
 use dstore_transaction::Locks;
 use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{
-    Action, Basis, Id, InDoubt, Part, Party, Refusal, Room, Subject, TransactionName, Verdict, Why,
+    Action, Assumptions, Id, InDoubt, Part, Participant, QuotaState, Refusal, Subject, TransactionName, Verdict, Why,
 };
 use dstore_wire::{Batch, Done, Item, Told};
 
 use super::context::Context;
-use super::holding::{Awaits, Holding};
+use super::locking::{Awaits, Locking};
 use super::outbox::Output;
 use super::staging::Staging;
-use crate::draft::{Draft, DraftRequest, Drafted, Regroup};
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 
 /// The delay of the next attempt while a range or a key is unavailable.
 const BACKOFF: Duration = Duration::from_millis(20);
@@ -44,16 +44,16 @@ const QUICK_CONFLICTS: u32 = 8;
 #[derive(Debug)]
 enum Phase {
     Backoff,
-    Holding(Awaits),
+    Locking(Awaits),
     /// `is_long` once the work runs on frozen data.
-    Drafting {
+    Evaluating {
         is_long: bool,
     },
     Staging(Staging),
-    /// Until all parties have said Yes. A long read under holds is validated before its draft is there.
+    /// Until all participants have said Yes. A long read under locks is validated before its evaluation is there.
     Validating {
         id: Id,
-        pending: Vec<Party>,
+        pending: Vec<Participant>,
     },
     Voting(Id),
     /// The client waits for something else than the attempt, and gets all input as events.
@@ -64,25 +64,25 @@ enum Phase {
 /// What a transaction tells its client. Each event names the step that usually follows.
 #[derive(Debug)]
 pub(super) enum Event {
-    /// An attempt begins: [`Transaction::advance_holds`].
+    /// An attempt begins: [`Transaction::advance_locks`].
     Begun,
     /// A reservation lacks some keys of this range: [`Transaction::handle_verdict`] with its grant.
     Reserved(RangeId, Reserved),
-    /// The attempt has its holds: [`Transaction::begin_draft`].
-    Held,
+    /// The attempt has its locks: [`Transaction::begin_evaluation`].
+    Locked,
     /// The work is evaluated: [`Transaction::check`].
-    Drafted(Box<Draft>),
+    Evaluated(Box<Evaluation>),
     /// The members of a batch cannot be evaluated together.
     Regroup(Regroup),
     /// No conflict is known, and these leaders can take the parts: [`Transaction::send`].
-    Checked(Box<Draft>, Vec<Party>),
+    Checked(Box<Evaluation>, Vec<Participant>),
     /// All leaders have said Yes: [`Transaction::conclude`].
     Confirmed { has_written: bool },
     /// A leader has refused the attempt, or would: [`Transaction::retry`].
     Refused(Refusal),
     /// A range or a key is unavailable: [`Transaction::back_off`].
     Obstructed(Obstacle),
-    /// A replica on this node has kept the holds waiting for too long: [`Transaction::back_off`].
+    /// A replica on this node has kept the locks waiting for too long: [`Transaction::back_off`].
     Lagged,
     /// A range has split or merged. If the attempt `is_void`: [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
@@ -90,15 +90,15 @@ pub(super) enum Event {
     Failed(Done),
     /// The outcome of the Prepares is not known in time.
     Lost,
-    /// While it is idle: a leader has answered.
+    /// While the transaction is idle: a leader has answered.
     Answer(Subject, Verdict),
-    /// While it is idle: a replica has applied entries.
+    /// While the transaction is idle: a replica has applied entries.
     Applied,
-    /// While it is idle: its timer is due.
+    /// While the transaction is idle: its timer is due.
     Timeout,
 }
 
-/// Why a transaction has not got on lately.
+/// Why a transaction has not made progress lately.
 #[derive(Debug)]
 pub(super) enum Obstacle {
     Range(RangeId),
@@ -118,25 +118,25 @@ pub(super) struct Transaction {
     phase: Phase,
     /// The event that the client has not taken yet.
     event: Option<Event>,
-    pub(super) holding: Holding,
-    /// The draft of this attempt, once it is there.
-    pub(super) draft: Option<Box<Draft>>,
+    pub(super) locking: Locking,
+    /// The evaluation of this attempt, once it is there.
+    pub(super) evaluation: Option<Box<Evaluation>>,
     /// The versions that leaders have told a WATCH.
     versions: BTreeMap<Bytes, u64>,
-    /// How often a draft has taken so long that its holds were given up.
-    stuck_drafts: u32,
-    room: Room,
+    /// How often an evaluation has taken so long that its locks were given up.
+    stuck_evaluations: u32,
+    quota_state: QuotaState,
     conflicts: u32,
     obstacle: Obstacle,
     /// The client gets an error at this time. Signs of progress move it.
     deadline: Time,
-    /// When the current draft began, and the deadline then.
-    before_draft: (Time, Time),
+    /// When the current evaluation began, and the deadline then.
+    before_evaluation: (Time, Time),
     /// The stamp at which a long read was validated.
     frozen_at: u64,
-    /// Whether its last draft changes the library.
+    /// Whether the transaction's last evaluation changes the library.
     changes_library: bool,
-    /// Whether its client has closed its sending side.
+    /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
     /// Whether an attempt was revoked because a vote was slow. The next one waits until the deadline.
     was_revoked: bool,
@@ -145,20 +145,20 @@ pub(super) struct Transaction {
 }
 
 impl Transaction {
-    pub(super) fn new(work: Arc<Batch>, holding: Holding, deadline: Time) -> Transaction {
+    pub(super) fn new(work: Arc<Batch>, locking: Locking, deadline: Time) -> Transaction {
         Transaction {
             work,
-            holding,
+            locking,
             deadline,
             phase: Phase::Backoff,
             event: None,
-            draft: None,
+            evaluation: None,
             versions: BTreeMap::new(),
-            stuck_drafts: 0,
-            room: Room::default(),
+            stuck_evaluations: 0,
+            quota_state: QuotaState::default(),
             conflicts: 0,
             obstacle: Obstacle::Conflicts,
-            before_draft: Default::default(),
+            before_evaluation: Default::default(),
             frozen_at: 0,
             changes_library: false,
             is_half_closed: false,
@@ -168,7 +168,7 @@ impl Transaction {
     }
 
     pub(super) fn name(&self) -> TransactionName {
-        self.holding.name()
+        self.locking.name()
     }
 
     /// Each step ends with at most one event.
@@ -189,13 +189,13 @@ impl Transaction {
         &self.work.items[0]
     }
 
-    pub(super) fn awaits_draft(&self) -> bool {
-        matches!(self.phase, Phase::Drafting { .. } | Phase::Validating { .. }) && self.draft.is_none()
+    pub(super) fn awaits_evaluation(&self) -> bool {
+        matches!(self.phase, Phase::Evaluating { .. } | Phase::Validating { .. }) && self.evaluation.is_none()
     }
 
-    /// Whether the transaction has no draft under way, and will ask for one.
+    /// Whether the transaction has no evaluation under way, and will ask for one.
     pub(super) fn is_between_attempts(&self) -> bool {
-        matches!(self.phase, Phase::Backoff | Phase::Holding(_))
+        matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
 
     /// Whether its Prepares are sent, so that it may commit whatever happens here.
@@ -215,23 +215,23 @@ impl Transaction {
         }
     }
 
-    /// Whether it has its holds, and waits for a replica on this node.
+    /// Whether the transaction has its locks, and waits for a replica on this node.
     pub(super) fn is_catching_up(&self) -> bool {
-        matches!(self.phase, Phase::Holding(Awaits::Replica(_)))
+        matches!(self.phase, Phase::Locking(Awaits::Replica(_)))
     }
 
     /// A replica has applied entries that the transaction or its client waits for.
     pub(super) fn handle_applied(&mut self, context: &mut Context<'_>) {
-        if self.is_idle() { self.emit(Event::Applied) } else { self.advance_holds(context) }
+        if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
 
-    /// A range has split or merged. Its leader has dropped all holds and waits, and finds no earlier draft current.
+    /// A range has split or merged. Its leader has dropped all locks and waits, and finds no earlier evaluation current.
     pub(super) fn handle_reshaped(&mut self, range: RangeId) {
         let is_void = match &self.phase {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
-            Phase::Validating { pending, .. } => pending.iter().any(|party| party.range == range),
-            Phase::Holding(_) | Phase::Drafting { .. } | Phase::Staging(_) | Phase::Idle => {
-                self.holding.concerns(range)
+            Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
+            Phase::Locking(_) | Phase::Evaluating { .. } | Phase::Staging(_) | Phase::Idle => {
+                self.locking.concerns(range)
             }
         };
         self.emit(Event::Reshaped { is_void });
@@ -248,51 +248,51 @@ impl Transaction {
         self.emit(Event::Begun);
     }
 
-    /// Takes the next hold, until the draft may begin.
-    pub(super) fn advance_holds(&mut self, context: &mut Context<'_>) {
-        match self.holding.advance(&mut context.outbox) {
+    /// Takes the next lock, until the evaluation may begin.
+    pub(super) fn advance_locks(&mut self, context: &mut Context<'_>) {
+        match self.locking.advance(&mut context.outbox) {
             Some(Awaits::Leader(range)) => self.emit(Event::Obstructed(Obstacle::Range(range))),
             Some(awaits @ Awaits::Grant(range)) => {
-                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Range(range))
+                (self.phase, self.obstacle) = (Phase::Locking(awaits), Obstacle::Range(range))
             }
             Some(awaits @ Awaits::Replica(_)) => {
-                (self.phase, self.obstacle) = (Phase::Holding(awaits), Obstacle::Replicas)
+                (self.phase, self.obstacle) = (Phase::Locking(awaits), Obstacle::Replicas)
             }
-            None => self.emit(Event::Held),
+            None => self.emit(Event::Locked),
         }
     }
 
-    /// The request for a draft of the work alone, under the current holds.
-    pub(super) fn draft_request(&self, now: Time) -> DraftRequest {
-        DraftRequest {
+    /// The request for an evaluation of the work alone, under the current locks.
+    pub(super) fn evaluation_request(&self, now: Time) -> EvaluationRequest {
+        EvaluationRequest {
             name: self.name(),
             batch: self.work.clone(),
             members: None,
             guest: None,
             is_long: false,
-            date_ms: self.holding.date_ms(now),
-            room: self.room.clone(),
-            at_least: self.holding.changed_at(),
+            date_ms: self.locking.date_ms(now),
+            quota_state: self.quota_state.clone(),
+            at_least: self.locking.changed_at(),
         }
     }
 
-    pub(super) fn begin_draft(&mut self, request: DraftRequest, context: &mut Context<'_>) {
-        self.phase = Phase::Drafting { is_long: false };
-        self.draft = None;
-        self.before_draft = (context.now, self.deadline);
-        context.outbox.outputs.push_back(Output::Draft(request));
+    pub(super) fn begin_evaluation(&mut self, request: EvaluationRequest, context: &mut Context<'_>) {
+        self.phase = Phase::Evaluating { is_long: false };
+        self.evaluation = None;
+        self.before_evaluation = (context.now, self.deadline);
+        context.outbox.outputs.push_back(Output::Evaluate(request));
     }
 
-    pub(super) fn handle_drafted(&mut self, drafted: Drafted, context: &mut Context<'_>) {
+    pub(super) fn handle_evaluated(&mut self, evaluated: Evaluated, context: &mut Context<'_>) {
         let is_validated = matches!(self.phase, Phase::Validating { .. });
-        match drafted {
-            _ if !self.awaits_draft() => {}
-            Drafted::Refused(error) => self.emit(Event::Failed(error)),
-            Drafted::Regroup(how) => self.emit(Event::Regroup(how)),
-            Drafted::Unavailable => self.emit(Event::Obstructed(Obstacle::Replicas)),
-            Drafted::Unreachable(range) => {
+        match evaluated {
+            _ if !self.awaits_evaluation() => {}
+            Evaluated::Refused(error) => self.emit(Event::Failed(error)),
+            Evaluated::Regroup(how) => self.emit(Event::Regroup(how)),
+            Evaluated::Unavailable => self.emit(Event::Obstructed(Obstacle::Replicas)),
+            Evaluated::Unreachable(range) => {
                 // Waiting for a silent leader is no progress. Only work that took longer than that keeps the time it has gained.
-                let (began, deadline) = self.before_draft;
+                let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
                 } else {
@@ -300,123 +300,133 @@ impl Transaction {
                 }
                 self.emit(Event::Obstructed(Obstacle::Range(range)))
             }
-            // It begins again, on other data than what was validated.
-            Drafted::Frozen(_) if is_validated => self.phase = Phase::Drafting { is_long: true },
-            // The work has waited so long for a thread that its holds were given up. Without them, it would run in vain.
-            Drafted::Frozen(_)
-                if matches!(self.phase, Phase::Drafting { is_long: false })
-                    && self.holding.number() == 0
-                    && !self.holding.wanted().is_empty() =>
+            // The work begins again, on other data than what was validated.
+            Evaluated::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
+            // The work has waited so long for a thread that its locks were given up. Without them, it would run in vain.
+            Evaluated::Frozen(_)
+                if matches!(self.phase, Phase::Evaluating { is_long: false })
+                    && self.locking.number() == 0
+                    && !self.locking.wanted().is_empty() =>
             {
                 self.begin_attempt(context)
             }
-            Drafted::Frozen(basis) => {
-                self.phase = Phase::Drafting { is_long: true };
-                self.validate_holds(&basis, context);
-                // Splits and merges wait for holds that were renewed.
-                self.holding.renew(&mut context.outbox);
+            Evaluated::Frozen(assumptions) => {
+                self.phase = Phase::Evaluating { is_long: true };
+                self.validate_locks(&assumptions, context);
+                // Splits and merges wait for locks that were renewed.
+                self.locking.renew(&mut context.outbox);
             }
-            Drafted::Done(draft) if is_validated && draft.is_read_at(self.frozen_at) && self.holding.covers(&draft) => {
-                self.draft = Some(draft);
+            Evaluated::Done(evaluation)
+                if is_validated && evaluation.is_read_at(self.frozen_at) && self.locking.covers(&evaluation) =>
+            {
+                self.evaluation = Some(evaluation);
                 self.maybe_validated();
             }
-            Drafted::Done(draft) => self.emit(Event::Drafted(draft)),
+            Evaluated::Done(evaluation) => self.emit(Event::Evaluated(evaluation)),
         }
     }
 
-    /// A long read has frozen its data under holds. They end now, so that writers do not wait for the evaluation.
-    fn validate_holds(&mut self, basis: &Basis, context: &mut Context<'_>) {
-        let (hold, batch) = (self.holding.number(), &self.work);
-        if hold == 0
+    /// A long read has frozen its data under locks. They end now, so that writers do not wait for the evaluation.
+    fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
+        let (lock_number, batch) = (self.locking.number(), &self.work);
+        if lock_number == 0
             || !batch.only_reads()
             || batch.watches()
             || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
-            || self.holding.wanted().values().any(|locks| !locks.writes.is_empty())
+            || self.locking.wanted().values().any(|locks| !locks.writes.is_empty())
         {
             return;
         }
         mark!(TransactionFrozen);
-        let changed_at = self.holding.changed_at();
-        self.frozen_at = basis.stamp;
-        let parts = self.holding.wanted().iter().map(|(range, locks)| {
-            let (basis, since) = (Basis { needs_time: true, ..basis.clone() }, *changed_at.get(range)?);
+        let changed_at = self.locking.changed_at();
+        self.frozen_at = assumptions.stamp;
+        let parts = self.locking.wanted().iter().map(|(range, locks)| {
+            let (assumptions, since) =
+                (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
             Some((
-                context.outbox.ranges.party(*range)?,
-                Part { basis, since, locks: locks.into(), hold, ..Part::default() },
+                context.outbox.ranges.participant(*range)?,
+                Part { assumptions, since, locks: locks.into(), lock_number, ..Part::default() },
             ))
         });
-        if let Some((parties, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
-            self.holding.release(&parties, &mut context.outbox);
-            self.validate(parties, parts, context);
+        if let Some((participants, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
+            self.locking.release(&participants, &mut context.outbox);
+            self.validate(participants, parts, context);
         }
     }
 
-    /// Checks whether a draft can be sent, and stages its large values first.
-    pub(super) fn check(&mut self, mut draft: Box<Draft>, context: &mut Context<'_>) {
-        let parties = draft.parts.keys().map(|range| context.outbox.ranges.party(*range).ok_or(*range));
-        let parties: Vec<Party> = match parties.collect() {
-            Ok(parties) => parties,
+    /// Checks whether an evaluation can be sent, and stages its large values first.
+    pub(super) fn check(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
+        let participants = evaluation.parts.keys().map(|range| context.outbox.ranges.participant(*range).ok_or(*range));
+        let participants: Vec<Participant> = match participants.collect() {
+            Ok(participants) => participants,
             Err(range) => return self.emit(Event::Obstructed(Obstacle::Range(range))),
         };
-        self.holding.keep_turn(&draft, &mut context.outbox);
-        if draft.staged.is_some() {
-            return self.begin_staging(draft, context);
+        self.locking.keep_turn(&evaluation, &mut context.outbox);
+        if evaluation.staged.is_some() {
+            return self.begin_staging(evaluation, context);
         }
-        let hold = self.holding.number();
-        // If it were left in doubt, it would lock all keys. Holds show first that all leaders answer.
-        let locks_all = draft.parts.values().any(|(_, part)| part.basis.changes_library);
+        let lock_number = self.locking.number();
+        // If the transaction were left in doubt, it would lock all keys. Unreplicated locks show first that all leaders answer.
+        let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_library);
         self.changes_library = locks_all;
-        if let Some(keys) = self.foreseen_conflict(&mut draft, context).or((hold == 0 && locks_all).then(Vec::new)) {
-            self.draft = Some(draft);
+        if let Some(keys) =
+            self.foreseen_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
+        {
+            self.evaluation = Some(evaluation);
             return self.refuse(Refusal { why: None, keys }, context);
         }
-        self.holding.release(&parties, &mut context.outbox);
+        self.locking.release(&participants, &mut context.outbox);
         // Nodes read users and settings without looking at locks. Clients that cache keys hear of a write or a flush when it is finished.
-        let flushes = draft.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
-        draft.flag_parts(locks_all || flushes || self.work.is_tracking(), false);
-        for (_, part) in draft.parts.values_mut() {
-            part.hold = hold;
+        let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
+        evaluation.flag_parts(locks_all || flushes || self.work.is_tracking(), false);
+        for (_, part) in evaluation.parts.values_mut() {
+            part.lock_number = lock_number;
         }
-        self.emit(Event::Checked(draft, parties));
+        self.emit(Event::Checked(evaluation, participants));
     }
 
-    /// Sends the parts of a checked draft to their leaders: with Prepare if it writes, else with Validate.
-    pub(super) fn send(&mut self, mut draft: Box<Draft>, parties: Vec<Party>, context: &mut Context<'_>) {
-        if draft.writes() {
+    /// Sends the parts of a checked evaluation to their leaders: with Prepare if it writes, else with Validate.
+    pub(super) fn send(
+        &mut self,
+        mut evaluation: Box<Evaluation>,
+        participants: Vec<Participant>,
+        context: &mut Context<'_>,
+    ) {
+        if evaluation.writes() {
             let timeout = context.election_timeout + context.request_timeout / 2 * self.was_revoked.into();
             self.phase = Phase::Voting(context.commits.prepare(
                 context.now,
                 (self.name(), timeout),
-                parties,
-                &mut draft,
+                participants,
+                &mut evaluation,
                 &mut context.outbox,
             ));
         } else {
-            self.validate(parties, draft.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
+            self.validate(participants, evaluation.parts.values_mut().map(|(_, part)| std::mem::take(part)), context);
         }
-        self.draft = Some(draft);
+        self.evaluation = Some(evaluation);
     }
 
-    /// Whether this node already knows that a leader would refuse a draft. For a batch, it returns the keys that are the cause.
-    fn foreseen_conflict(&self, draft: &mut Draft, context: &Context<'_>) -> Option<Vec<Bytes>> {
-        // Under a hold, the locks that this node sees may be released already.
-        let is_unheld = |range: &RangeId| match self.holding.is_for_batch() {
-            true => !self.holding.has(*range),
-            false => self.holding.number() == 0,
+    /// Whether this node already knows that a leader would refuse an evaluation. For a batch, it returns the keys that are the cause.
+    fn foreseen_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
+        // Under an unreplicated lock, the prepared locks that this node sees may be released already.
+        let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
+            true => !self.locking.has(*range),
+            false => self.locking.number() == 0,
         };
-        let unheld = draft.parts.iter().filter(|(range, _)| is_unheld(range)).map(|(_, (locks, _))| locks);
-        let mut conflicting = unheld.filter(|locks| context.commits.conflict_with(locks)).peekable();
-        (conflicting.peek().is_some() || draft.locked_ranges.iter().any(is_unheld)).then(|| {
+        let unlocked = evaluation.parts.iter().filter(|(range, _)| is_unlocked(range)).map(|(_, (locks, _))| locks);
+        let mut conflicting = unlocked.filter(|locks| context.commits.conflict_with(locks)).peekable();
+        (conflicting.peek().is_some() || evaluation.locked_ranges.iter().any(is_unlocked)).then(|| {
             let own = conflicting.flat_map(|locks| context.commits.conflicting_keys(locks));
-            own.chain(std::mem::take(&mut draft.locked_keys)).collect()
+            own.chain(std::mem::take(&mut evaluation.locked_keys)).collect()
         })
     }
 
-    /// Only holds keep the sweep from staged records. A draft without them runs again.
-    fn begin_staging(&mut self, mut draft: Box<Draft>, context: &mut Context<'_>) {
-        let is_held = self.holding.number() != 0 && self.holding.covers(&draft);
-        let staged = draft.staged.take().filter(|staged| !staged.portions.is_empty() && is_held);
-        self.draft = Some(draft);
+    /// Only locks keep the sweep from staged records. An evaluation without them runs again.
+    fn begin_staging(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
+        let is_locked = self.locking.number() != 0 && self.locking.covers(&evaluation);
+        let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
+        self.evaluation = Some(evaluation);
         let Some(staged) = staged else { return self.refuse(Refusal::default(), context) };
         self.phase = Phase::Staging(Staging::new(staged));
         self.stage(context);
@@ -425,43 +435,49 @@ impl Transaction {
     /// Sends the next portion if it is due, or the parts after the last.
     pub(super) fn stage(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
-        let Some(draft) = self.draft.take() else { return };
-        let Some(range) = staging.range() else { return self.check(draft, context) };
-        if !staging.load(self.holding.name(), &mut context.outbox) {
+        let Some(evaluation) = self.evaluation.take() else { return };
+        let Some(range) = staging.range() else { return self.check(evaluation, context) };
+        if !staging.load(self.locking.name(), &mut context.outbox) {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
         }
-        staging.send(context.now, context.election_timeout, &draft, &self.holding, &mut context.outbox);
-        (self.draft, self.obstacle) = (Some(draft), Obstacle::Range(range));
+        staging.send(context.now, context.election_timeout, &evaluation, &self.locking, &mut context.outbox);
+        (self.evaluation, self.obstacle) = (Some(evaluation), Obstacle::Range(range));
     }
 
-    /// A congested leader has refused a Hold or a Stage. The attempt keeps what it has, and asks again soon.
+    /// A congested leader has refused a Lock or a Stage. The attempt keeps what it has, and asks again soon.
     fn put_off(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
         (self.obstacle, self.timer) = (Obstacle::Busy(range), self.timer.min(context.now + BACKOFF));
         match &mut self.phase {
             Phase::Staging(staging) => staging.put_off(self.timer),
-            _ => self.holding.note_busy(range, &mut context.outbox),
+            _ => self.locking.note_busy(range, &mut context.outbox),
         }
     }
 
-    fn validate(&mut self, parties: Vec<Party>, parts: impl IntoIterator<Item = Part>, context: &mut Context<'_>) {
+    fn validate(
+        &mut self,
+        participants: Vec<Participant>,
+        parts: impl IntoIterator<Item = Part>,
+        context: &mut Context<'_>,
+    ) {
         let id = context.outbox.next_id();
-        for (party, part) in parties.iter().zip(parts) {
-            context.outbox.send(*party, (id, self.name()), Action::Validate(part.into()));
+        for (participant, part) in participants.iter().zip(parts) {
+            context.outbox.send(*participant, (id, self.name()), Action::Validate(part.into()));
         }
         // If a message is lost, the attempt is repeated then.
-        (self.phase, self.timer) = (Phase::Validating { id, pending: parties }, context.now + context.election_timeout);
+        (self.phase, self.timer) =
+            (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
 
-    /// Takes the answer to a Validate, a Hold, a Stage or a Renew, or to a step of the client's own.
+    /// Takes the answer to a Validate, a Lock, a Stage or a Renew, or to a step of the client's own.
     pub(super) fn handle_answer(&mut self, subject: Subject, verdict: Verdict, context: &mut Context<'_>) {
         let is_expected = match &self.phase {
             Phase::Validating { id, pending } => {
-                *id == subject.id && pending.iter().any(|party| party.range == subject.range)
+                *id == subject.id && pending.iter().any(|participant| participant.range == subject.range)
             }
-            Phase::Holding(_) | Phase::Staging(_) => self.holding.is_about(subject),
+            Phase::Locking(_) | Phase::Staging(_) => self.locking.is_about(subject),
             Phase::Idle => return self.emit(Event::Answer(subject, verdict)),
-            Phase::Backoff | Phase::Drafting { .. } | Phase::Voting(_) | Phase::Ended => false,
+            Phase::Backoff | Phase::Evaluating { .. } | Phase::Voting(_) | Phase::Ended => false,
         };
         if is_expected {
             self.handle_verdict(subject.range, verdict, context);
@@ -472,28 +488,28 @@ impl Transaction {
     pub(super) fn handle_verdict(&mut self, range: RangeId, verdict: Verdict, context: &mut Context<'_>) {
         match (verdict, &mut self.phase) {
             (Verdict::Yes(versions), Phase::Validating { pending, .. }) => {
-                pending.retain(|party| party.range != range);
+                pending.retain(|participant| participant.range != range);
                 self.versions.extend(versions.keys.into_iter().filter_map(|key| Some((key.name, key.version?))));
                 self.maybe_validated();
             }
-            (Verdict::Granted(grant), Phase::Holding(_) | Phase::Idle) => {
-                self.holding.note_grant(context.now, range, grant);
-                if self.holding.note_progress() {
+            (Verdict::Granted(grant), Phase::Locking(_) | Phase::Idle) => {
+                self.locking.note_grant(context.now, range, grant);
+                if self.locking.note_progress() {
                     self.prolong(context);
                 }
-                self.advance_holds(context);
+                self.advance_locks(context);
             }
-            (Verdict::Reserved(reserved), Phase::Holding(_)) => self.emit(Event::Reserved(range, reserved)),
+            (Verdict::Reserved(reserved), Phase::Locking(_)) => self.emit(Event::Reserved(range, reserved)),
             (Verdict::Staged(count), Phase::Staging(staging)) => {
                 if staging.note_logged(range, count) {
                     self.deadline = self.deadline.max(context.now + context.request_timeout);
                     self.stage(context);
                 }
             }
-            (Verdict::No(Refusal { why: Some(Why::Busy(_)), .. }), Phase::Holding(_) | Phase::Staging(_)) => {
+            (Verdict::No(Refusal { why: Some(Why::Busy(_)), .. }), Phase::Locking(_) | Phase::Staging(_)) => {
                 self.put_off(range, context)
             }
-            (Verdict::Waiting(()), Phase::Holding(_)) => self.handle_queued(range, context),
+            (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_queued(range, context),
             (Verdict::Waiting(()), _) => self.prolong(context),
             (Verdict::No(refusal), _) => self.refuse(refusal, context),
             (Verdict::NotLeader(()), _) => self.emit(Event::Obstructed(Obstacle::Range(range))),
@@ -504,7 +520,7 @@ impl Transaction {
     }
 
     fn maybe_validated(&mut self) {
-        if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.draft.is_some() {
+        if matches!(&self.phase, Phase::Validating { pending, .. } if pending.is_empty()) && self.evaluation.is_some() {
             self.emit(Event::Confirmed { has_written: false });
         }
     }
@@ -528,33 +544,33 @@ impl Transaction {
     pub(super) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         match refusal.why {
             Some(Why::Stalled(range)) => {
-                self.was_revoked = context.outbox.ranges.party(RangeId(range)).is_some();
+                self.was_revoked = context.outbox.ranges.participant(RangeId(range)).is_some();
                 self.emit(Event::Obstructed(Obstacle::Range(RangeId(range))))
             }
             Some(Why::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
             Some(Why::TooLarge(())) => self.fail("ERR the changes are too large for one log entry; nothing was done"),
-            Some(Why::NoRoom(room)) => {
-                self.room = self.room.join(&room);
+            Some(Why::OverQuota(quota_state)) => {
+                self.quota_state = self.quota_state.join(&quota_state);
                 self.begin_attempt(context);
             }
             Some(Why::Overtaken(())) => {
-                self.draft.iter().for_each(|draft| self.holding.want_ranges(draft, &context.outbox));
+                self.evaluation.iter().for_each(|evaluation| self.locking.want_ranges(evaluation, &context.outbox));
                 self.refuse(Refusal::default(), context);
             }
             Some(Why::Busy(range)) => {
                 mark!(TransactionBusy);
-                // A Prepare under holds is admitted. Otherwise one large part could keep the next one out, at every attempt.
-                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.outbox));
+                // A Prepare under locks is admitted. Otherwise one large part could keep the next one out, at every attempt.
+                self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.emit(Event::Obstructed(Obstacle::Busy(RangeId(range))));
             }
             Some(Why::InDoubt(in_doubt)) => {
                 mark!(TransactionInDoubt);
                 self.emit(Event::Obstructed(Obstacle::InDoubt(in_doubt)));
             }
-            // The clients that can meet the last two handle them by themselves.
+            // The clients that can meet `Observed` or `Dismissed` handle them by themselves.
             None | Some(Why::Observed(()) | Why::Dismissed(_)) => {
                 mark!(TransactionHolds);
-                self.draft.iter().for_each(|draft| self.holding.want(draft, &context.outbox));
+                self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.conflicts += 1;
                 if self.conflicts < QUICK_CONFLICTS && context.now < self.deadline {
                     self.begin_attempt(context)
@@ -578,7 +594,7 @@ impl Transaction {
 
     pub(super) fn handle_timeout(&mut self, context: &mut Context<'_>) {
         self.timer = context.now + context.interval;
-        if self.awaits_draft() {
+        if self.awaits_evaluation() {
             self.prolong(context);
         }
         self.prolong_commit(context);
@@ -595,59 +611,59 @@ impl Transaction {
             _ if is_late => self.time_out(context),
             Phase::Backoff => self.begin_attempt(context),
             Phase::Idle => self.emit(Event::Timeout),
-            &Phase::Holding(Awaits::Replica(range)) if self.holding.has_lagged_too_long(range, &mut context.outbox) => {
+            &Phase::Locking(Awaits::Replica(range)) if self.locking.has_lagged_too_long(range, &mut context.outbox) => {
                 self.emit(Event::Lagged)
             }
-            Phase::Drafting { is_long: false } if self.is_draft_stuck(context) => {
-                self.stuck_drafts += 1;
-                self.holding.release(&[], &mut context.outbox);
+            Phase::Evaluating { is_long: false } if self.is_evaluation_stuck(context) => {
+                self.stuck_evaluations += 1;
+                self.locking.release(&[], &mut context.outbox);
             }
-            Phase::Holding(_) | Phase::Staging(_) => {
-                if !self.holding.renew(&mut context.outbox) {
+            Phase::Locking(_) | Phase::Staging(_) => {
+                if !self.locking.renew(&mut context.outbox) {
                     self.begin_attempt(context);
                 } else if matches!(self.phase, Phase::Staging(_)) {
                     self.stage(context);
                 }
             }
-            Phase::Drafting { .. } => _ = self.holding.renew(&mut context.outbox),
+            Phase::Evaluating { .. } => _ = self.locking.renew(&mut context.outbox),
             Phase::Validating { .. } | Phase::Voting(_) | Phase::Ended => {}
         }
     }
 
-    /// Whether a draft under holds waits for a disk, a thread or a fetch for so long that others must get its keys. The time doubles each
-    /// time, so that slow work cannot starve.
-    fn is_draft_stuck(&self, context: &Context<'_>) -> bool {
-        let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_drafts));
-        self.holding.number() != 0 && context.now.since(self.before_draft.0) >= patience
+    /// Whether an evaluation under locks waits for a disk, a thread or a fetch for so long that others must get its keys. The time doubles each time,
+    /// so that slow work cannot starve.
+    fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
+        let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
+        self.locking.number() != 0 && context.now.since(self.before_evaluation.0) >= patience
     }
 
     pub(super) fn fail(&mut self, error: &str) {
         self.emit(Event::Failed(Done::Reply(Reply::error(error.to_owned()))));
     }
 
-    /// Ends a confirmed transaction, and returns its draft. `requests`: the work of each client that it answers.
+    /// Ends a confirmed transaction, and returns its evaluation. `requests`: the work of each client that it answers.
     pub(super) fn conclude<'a>(
         &mut self,
         has_written: bool,
         requests: impl ExactSizeIterator<Item = &'a Batch>,
         context: &mut Context<'_>,
-    ) -> Box<Draft> {
-        let mut draft = self.draft.take().expect("it was confirmed");
+    ) -> Box<Evaluation> {
+        let mut evaluation = self.evaluation.take().expect("it was confirmed");
         self.phase = Phase::Ended;
         self.end(context);
         let count = if has_written { &mut context.counts.commits } else { &mut context.counts.reads };
         *count += requests.len() as u64;
-        if let Some((first, last)) = &draft.ends {
+        if let Some((first, last)) = &evaluation.ends {
             let counted =
                 |locks: &Locks| if locks.writes.is_empty() { &locks.reads } else { &locks.writes }.keys().count();
-            let keys = draft.parts.values().map(|(locks, _)| counted(locks)).sum();
+            let keys = evaluation.parts.values().map(|(locks, _)| counted(locks)).sum();
             context.crossings.note((first, last), requests, keys, &context.outbox);
         }
         context
             .outbox
             .outputs
-            .extend(draft.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
-        draft
+            .extend(evaluation.messages.drain(..).map(|message| Output::Tell(Told::Message(message.into()))));
+        evaluation
     }
 
     /// The version that a leader has told for a key of a WATCH.
@@ -658,17 +674,20 @@ impl Transaction {
     /// Ends the attempt, and lets the next blocked client have its turn.
     pub(super) fn end(&mut self, context: &mut Context<'_>) {
         self.end_attempt(context);
-        self.holding.end_turn(&mut context.outbox);
+        self.locking.end_turn(&mut context.outbox);
     }
 
-    /// Drops the draft and the holds of this attempt.
+    /// Drops the evaluation and the locks of this attempt.
     fn end_attempt(&mut self, context: &mut Context<'_>) {
-        if self.awaits_draft() {
+        if self.awaits_evaluation() {
             let name = self.name();
-            context.outbox.outputs.retain(|output| !matches!(output, Output::Draft(draft) if draft.name == name));
-            context.outbox.outputs.push_back(Output::CancelDraft(name));
+            context
+                .outbox
+                .outputs
+                .retain(|output| !matches!(output, Output::Evaluate(evaluation) if evaluation.name == name));
+            context.outbox.outputs.push_back(Output::CancelEvaluation(name));
         }
-        self.holding.release(&[], &mut context.outbox);
-        (self.phase, self.draft) = (Phase::Ended, None);
+        self.locking.release(&[], &mut context.outbox);
+        (self.phase, self.evaluation) = (Phase::Ended, None);
     }
 }

@@ -1,7 +1,7 @@
-//! [`Excerpt`]: the records that a draft has fetched from one applied state of a range.
+//! [`Excerpt`]: the records that an evaluation has fetched from one applied state of a range.
 //!
-//! The latest are in memory, and a long draft may have [spilled](super::spill) earlier ones. All layers are of the same state, so any that knows
-//! an answer can give it.
+//! The latest records are in memory, and a long evaluation may have [spilled](super::spill) earlier ones. All layers are of the same state, so any that
+//! knows an answer can give it.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -29,7 +29,7 @@ pub(crate) struct Excerpt {
 /// The rest of a scan, from the first record that is not known.
 pub(crate) struct Gap {
     pub(crate) span: Range<Bytes>,
-    /// Whether an earlier scan has ended there.
+    /// Whether an earlier scan has ended at the start of the gap.
     pub(crate) continues: bool,
 }
 
@@ -87,7 +87,7 @@ impl Excerpt {
         (self.state, self.after) = (state, page.after.clone());
     }
 
-    /// Takes the latest records. They must come back by [`Excerpt::add_spilled`] before the next evaluation.
+    /// Takes the latest records. They must come back by [`Excerpt::add_spilled`] before the next pass.
     pub(super) fn take_latest(&mut self) -> Layer {
         std::mem::take(&mut self.latest)
     }

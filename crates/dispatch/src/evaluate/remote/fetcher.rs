@@ -1,4 +1,4 @@
-//! [`Fetcher`]: fills the [`Excerpt`] of one range for one draft, with one fetch in flight.
+//! [`Fetcher`]: fills the [`Excerpt`] of one range for one evaluation, with one fetch in flight.
 //!
 //! An excerpt never mixes states. Without a pin, each fetch asks for everything again, and its page replaces the excerpt. With one, pages add up.
 
@@ -35,7 +35,7 @@ pub(super) struct Fetcher {
     node: NodeId,
     /// The current fetch, without keys and scans.
     fetch: Fetch,
-    /// Each with whether a stub is enough.
+    /// The keys to fetch, each with whether a stub is enough.
     keys: Vec<(Bytes, bool)>,
     scans: Vec<Scan>,
     phase: Phase,
@@ -74,7 +74,7 @@ impl Fetcher {
         self.excerpt.as_mut().map(Arc::make_mut)
     }
 
-    /// What it has for a draft that assumes this span.
+    /// What the fetcher has for an evaluation that assumes this span.
     pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
@@ -162,7 +162,7 @@ impl Fetcher {
         (silent_ticks > 0).then(|| self.message(page_bytes))
     }
 
-    /// The message that renews or releases its pin, if it has one.
+    /// The message that renews or releases the fetcher's pin, if it has one.
     pub(super) fn pin(&self, is_needed: bool) -> Option<Pin> {
         self.fetch.pins.then_some(Pin { subject: self.fetch.subject, is_needed })
     }

@@ -1,4 +1,4 @@
-//! [`Fetches`]: the rounds of fetches of this node's drafts, and the limits of their memory.
+//! [`Fetches`]: the rounds of fetches of this node's evaluations, and the limits of their memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -18,24 +18,24 @@ use super::fetcher::{Fetcher, SILENT_TICKS_MAX};
 use super::page_bytes;
 use super::spill::{Spill, SpilledLayer};
 use crate::cache::RangeCache;
-use crate::draft::DraftRequest;
 use crate::evaluate::job::{JobDone, JobResult, job};
 use crate::evaluate::misses::Misses;
 use crate::evaluate::source::Source;
+use crate::evaluation::EvaluationRequest;
 
-/// A draft with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
+/// An evaluation with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
 const SHORT_ROUNDS_MAX: u32 = 24;
 
-/// So is one whose pages have cost more than so many full ones.
+/// An evaluation is also long if its pages have cost more than so many full ones.
 const SHORT_PAGES_MAX: u64 = 4;
 
-/// After so many rounds, a draft fetches the neighbours of its last miss.
+/// After so many rounds, an evaluation fetches the neighbours of its last miss.
 const NARROW_ROUNDS_MAX: u32 = 5;
 
 /// Scans that continue may read so far ahead, or as far as all rounds before.
 const FAR_BYTES: u64 = 256 << 20;
 
-/// Other scans read ahead eagerly until the draft has fetched so much, or has filled its memory. Later, much of that would come twice.
+/// Other scans read ahead eagerly until the evaluation has fetched so much, or has filled its memory. Later, much of that would come twice.
 const EAGER_BYTES_MIN: u64 = 8 << 20;
 
 /// What a job has spilled of each range. It is empty until the job has succeeded.
@@ -43,10 +43,10 @@ type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 
 /// An action for the node.
 #[derive(Debug)]
-pub(crate) enum DraftOutput {
-    /// Pass this to a node, which may be this one. It may be lost.
+pub(crate) enum EvaluationOutput {
+    /// Pass this fetch to a node, which may be this one. It may be lost.
     Fetch(NodeId, Fetch),
-    /// The same.
+    /// Pass the renewal or release of a pin to a node, which may be this one. It may be lost.
     Pin(NodeId, Pin),
     /// Run this job on another thread.
     Job(Job<JobDone>),
@@ -57,11 +57,11 @@ pub(crate) enum DraftOutput {
 pub(crate) enum RoundEnd {
     /// Each range has answered, or is given up.
     Done,
-    /// A short draft exceeds its limit, or a long one has no room on the disk.
+    /// A short evaluation exceeds its limit, or a long one has no room on the disk.
     TooMuch,
 }
 
-/// The fetches of one draft.
+/// The fetches of one evaluation.
 #[derive(Debug, Default)]
 struct Fetching {
     id: Id,
@@ -72,11 +72,11 @@ struct Fetching {
     cost: u64,
     /// The excerpts in memory and the index of the spilled ones count as replies.
     charge: Option<Charge>,
-    /// The excerpts of a long draft go to the disk when they exceed its memory.
+    /// The excerpts of a long evaluation go to the disk when they exceed its memory.
     spill: Option<Spill>,
     spilled_bytes: u64,
     index_bytes: usize,
-    /// While a job writes them, no fetch is sent and the round does not end.
+    /// While a job writes the excerpts, no fetch is sent and the round does not end.
     spilling: Option<SpillResult>,
 }
 
@@ -115,7 +115,7 @@ pub(crate) struct Fetches {
     ticks_at: Time,
     limits: NodeLimits,
     replies: ReplyBudget,
-    outputs: VecDeque<DraftOutput>,
+    outputs: VecDeque<EvaluationOutput>,
     ended: VecDeque<(TransactionName, RoundEnd)>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -137,13 +137,13 @@ impl Fetches {
         }
     }
 
-    /// The memory for the records of a long draft.
+    /// The memory for the records of a long evaluation.
     fn bytes_max(&self) -> u64 {
         self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
     }
 
-    /// Gives the sources of a draft what it has fetched. Returns how many further ranges a scan should ask when it misses.
-    pub(crate) fn fill(&self, request: &DraftRequest, sources: &mut [Source]) -> usize {
+    /// Gives the sources of an evaluation what it has fetched. Returns how many further ranges a scan should ask when it misses.
+    pub(crate) fn fill(&self, request: &EvaluationRequest, sources: &mut [Source]) -> usize {
         let fetching = self.all.get(&request.name);
         for source in sources {
             if let Some(fetcher) = fetching.and_then(|fetching| fetching.ranges.get(&source.unfetched()?)) {
@@ -153,10 +153,10 @@ impl Fetches {
         if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
     }
 
-    /// Begins a round, after an evaluation that has cost `spent`.
+    /// Begins a round, after a pass that has cost `spent`.
     pub(crate) fn begin_round(
         &mut self,
-        (request, is_long): (&DraftRequest, bool),
+        (request, is_long): (&EvaluationRequest, bool),
         (misses, spent): (Misses, u64),
         cache: &RangeCache,
     ) {
@@ -167,7 +167,7 @@ impl Fetches {
             Fetching { id: self.last_id, is_long, ..Fetching::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // Each round fetches a share of what its evaluation has cost. So the excerpts grow geometrically, and their limit bounds the work.
+        // Each round fetches a share of what its pass has cost. So the excerpts grow geometrically, and their limit bounds the work.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
         let far = spent.min(bytes.max(FAR_BYTES));
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
@@ -205,7 +205,7 @@ impl Fetches {
         }
     }
 
-    /// The job has ended that spills for the draft with this id.
+    /// The job has ended that spills for the evaluation with this id.
     pub(crate) fn handle_spilled(&mut self, id: Id) {
         let Some((&name, fetching)) = self.all.iter_mut().find(|(_, it)| it.id == id) else { return };
         let result = fetching.spilling.take().unwrap_or_default();
@@ -236,32 +236,33 @@ impl Fetches {
         fetching.charge = (!self.replies.is_small(memory_bytes)).then(|| self.replies.charge(memory_bytes));
         let fits = fetching.is_long || is_short;
         if fetching.is_long && bytes > bytes_max {
-            self.outputs.push_back(DraftOutput::Job(fetching.begin_spill(self.scratch.clone())));
+            self.outputs.push_back(EvaluationOutput::Job(fetching.begin_spill(self.scratch.clone())));
         } else if !fits || !fetching.ranges.values().any(Fetcher::is_busy) {
             fetching.is_waiting = false;
             self.ended.push_back((name, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
         } else {
             for fetcher in fetching.ranges.values_mut() {
-                self.outputs.extend(fetcher.poll(page_bytes).map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
+                self.outputs
+                    .extend(fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch)));
             }
         }
     }
 
-    /// The ranges that a draft has asked.
+    /// The ranges that an evaluation has asked.
     pub(crate) fn ranges(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
         self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
     }
 
-    /// Drops the excerpts of a draft, and releases its pins.
+    /// Drops the excerpts of an evaluation, and releases its pins.
     pub(crate) fn end(&mut self, name: TransactionName) {
         let Some(fetching) = self.all.remove(&name) else { return };
         self.ended.retain(|(ended, _)| *ended != name);
         for fetcher in fetching.ranges.values() {
-            self.outputs.extend(fetcher.pin(false).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+            self.outputs.extend(fetcher.pin(false).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
         // Freeing millions of records, or a file, would stall the loop.
         if fetching.spill.is_some() || fetching.bytes() > SHORT_PAGES_MAX * page_bytes(&self.limits) {
-            self.outputs.push_back(DraftOutput::Job(job(move || {
+            self.outputs.push_back(EvaluationOutput::Job(job(move || {
                 drop(fetching);
                 Ok(JobResult::Freed)
             })));
@@ -277,8 +278,8 @@ impl Fetches {
         self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
         for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
             let again = fetcher.tick(cache.leader(*range), page_bytes(&self.limits));
-            self.outputs.extend(again.map(|fetch| DraftOutput::Fetch(fetcher.node(), fetch)));
-            self.outputs.extend(fetcher.pin(true).map(|pin| DraftOutput::Pin(fetcher.node(), pin)));
+            self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch)));
+            self.outputs.extend(fetcher.pin(true).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
         Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance(name));
     }
@@ -293,7 +294,7 @@ impl Fetches {
     }
 
     #[inline]
-    pub(crate) fn poll_output(&mut self) -> Option<DraftOutput> {
+    pub(crate) fn poll_output(&mut self) -> Option<EvaluationOutput> {
         self.outputs.pop_front()
     }
 

@@ -44,7 +44,7 @@ pub(super) fn is_stub(key: &[u8], record: Option<&Bytes>) -> bool {
 }
 
 impl Layer {
-    /// An upper bound for its memory.
+    /// An upper bound for the layer's memory.
     pub(super) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -53,7 +53,7 @@ impl Layer {
         self.records.keys()
     }
 
-    /// From the start of its first span to the end of its last.
+    /// From the start of the layer's first span to the end of its last.
     pub(super) fn hull(&self) -> Option<Range<&Bytes>> {
         Some(self.known.first_key_value()?.0..self.known.last_key_value()?.1)
     }
@@ -109,7 +109,7 @@ impl Layer {
         }
     }
 
-    /// Cuts it into layers of about so many bytes, the last first. Each comes with the key at which it begins.
+    /// Divides the layer into layers of about so many bytes, the last first. Each comes with the key at which it begins.
     pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, Layer)> {
         let mut sizes = Vec::from_iter(self.sizes());
         sizes.sort_by_key(|(key, _)| *key);
@@ -128,7 +128,7 @@ impl Layer {
         starts.into_iter().rev().map(move |start| (start.clone(), self.split_off(start)))
     }
 
-    /// Takes all that it knows from this key on.
+    /// Takes all that the layer knows from this key on.
     fn split_off(&mut self, start: Bytes) -> Layer {
         let (records, mut known) = (self.records.split_off(&start), self.known.split_off(&start));
         if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {

@@ -1,12 +1,12 @@
-//! Lets a draft read the ranges that its node lacks.
+//! Lets an evaluation read the ranges that its node lacks.
 //!
 //! ```text
-//!  evaluation ── Misses ──> Fetches ── Fetch ──> Pages, at the range's leader
+//!  pass ──────── Misses ──> Fetches ── Fetch ──> Pages, at the range's leader
 //!      ^                       │  ^──── Page ──────┘
 //!      └─────── Excerpt ───────┘
 //! ```
 //!
-//! Only an evaluation without a miss counts. It has seen one applied state of each range, as it would over local replicas.
+//! Only a pass without a miss counts. It has seen one applied state of each range, as it would over local replicas.
 
 pub(super) mod excerpt;
 mod fetcher;
@@ -18,7 +18,7 @@ mod spill;
 
 use dstore_wire::NodeLimits;
 
-/// A page ends with the record that reaches this size. Job<JobDone> it or taking it in costs a loop about a millisecond.
+/// A page ends with the record that reaches this size. Reading it or taking it in costs a loop about a millisecond.
 fn page_bytes(limits: &NodeLimits) -> u64 {
     (limits.portion_bytes_max / 4).max(4 << 10)
 }

@@ -14,7 +14,7 @@ use dstore_range::eval::Barrier;
 /// A value up to this size is sent although a stub would do. It costs about as much as its key.
 const TINY_VALUE_BYTES_MAX: usize = 32;
 
-/// The same for a string that a script may read next, which would cost a round trip.
+/// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
 const SCRIPT_STRING_BYTES_MAX: usize = 256;
 
 /// Answers a fetch until the page has cost `cost_max`.
@@ -113,7 +113,7 @@ impl PageReader<'_> {
         })
     }
 
-    /// Adds a record, as far as the draft needs it. Returns the bytes added.
+    /// Adds a record, as far as the evaluation needs it. Returns the bytes added.
     fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
         if let Some(pattern) = self.pattern
             && let Ok(name) = key::decode(key)

@@ -1,4 +1,4 @@
-//! [`Pages`]: answers the fetches of drafts for the ranges that this node leads.
+//! [`Pages`]: answers the fetches of evaluations for the ranges that this node leads.
 //!
 //! The loop answers from memory. Other threads read the disk, and pinned states.
 
@@ -33,10 +33,10 @@ const PIN_TIMEOUTS: u32 = 3;
 
 /// An action for the node.
 #[derive(Debug)]
-pub(crate) enum Served {
-    /// Send this to the node of its subject.
+pub(crate) enum PageOutput {
+    /// Send this page to the node of its subject.
     Page(Page),
-    /// The same for the point of a backup. The range is as the page says until the node goes on.
+    /// Send this page, which was read for the point of a backup. The range is as the page says until the node goes on.
     Point(Page),
     /// Run this job on another thread.
     Job(Job<JobDone>),
@@ -45,41 +45,41 @@ pub(crate) enum Served {
 /// The node's engine at one moment.
 struct PinnedView {
     data: Box<dyn Reader + Send + Sync>,
-    /// The applied index of each range that it led.
+    /// The applied index of each range that the node led.
     applied: BTreeMap<RangeId, u64>,
     _counted: Arc<()>,
 }
 
-/// One range in it.
+/// One range in a pinned view.
 #[derive(Clone)]
 struct Pinned {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
-    /// Empty if it is kept for later fetches.
+    /// Empty if the state is kept for later fetches.
     decided: Decided,
 }
 
 /// What a fetch waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Awaits {
+enum FetchWait {
     Turn,
     Entries,
     Thread,
 }
 
-/// Answers the fetches of drafts for the ranges that this node leads.
+/// Answers the fetches of evaluations for the ranges that this node leads.
 pub(crate) struct Pages {
     pool: NodePool,
     limits: NodeLimits,
-    /// Each with the time of its arrival.
+    /// The waiting fetches, each with the time of its arrival.
     queue: VecDeque<(Fetch, Time)>,
-    /// So many of them are still to be tried in this turn.
+    /// So many queued fetches are still to be tried in this turn.
     due: usize,
-    /// Those in the queue and on other threads, by draft, range and number.
-    open: BTreeMap<((Id, RangeId), u64), Awaits>,
+    /// The fetches in the queue and on other threads, by evaluation, range and number.
+    open: BTreeMap<((Id, RangeId), u64), FetchWait>,
     jobs: usize,
-    /// Each with the time of its last use.
+    /// The pins, each with the time of its last use.
     pins: BTreeMap<(Id, RangeId), (Pinned, Time)>,
     expires_at: Time,
     latest: Weak<PinnedView>,
@@ -87,7 +87,7 @@ pub(crate) struct Pages {
 }
 
 impl Pages {
-    /// Creates the one of a node.
+    /// Creates the state for a node.
     pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> Pages {
         let (queue, open, pins, expires_at, latest, views) = Default::default();
         Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, pins, expires_at, latest, views }
@@ -99,11 +99,11 @@ impl Pages {
         let name = (name_of(fetch.subject), fetch.number);
         match self.open.get(&name) {
             // The range may lack a quorum, so this is no sign of progress.
-            Some(Awaits::Entries) => None,
-            Some(Awaits::Turn | Awaits::Thread) => Some(Page { is_pending: true, ..refusal(&fetch) }),
+            Some(FetchWait::Entries) => None,
+            Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal(&fetch) }),
             None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal(&fetch)),
             None => {
-                self.open.insert(name, Awaits::Turn);
+                self.open.insert(name, FetchWait::Turn);
                 self.queue.push_back((fetch, now));
                 None
             }
@@ -151,19 +151,19 @@ impl Pages {
         &mut self,
         now: Now,
         ranges: impl Iterator<Item = &'a Range<E>> + Clone,
-    ) -> Result<Option<Served>, NodeError> {
+    ) -> Result<Option<PageOutput>, NodeError> {
         while self.due > 0
             && !self.pool.turn.is_spent()
             && let Some((fetch, arrived)) = self.queue.pop_front()
         {
             self.due -= 1;
             let name = (name_of(fetch.subject), fetch.number);
-            let is_cold = self.open.remove(&name) == Some(Awaits::Thread);
+            let is_cold = self.open.remove(&name) == Some(FetchWait::Thread);
             let led = ranges.clone().filter(|range| range.leads() && !range.is_being_replaced());
             match self.serve(now, &fetch, is_cold, led)? {
                 Ok(served) => return Ok(Some(served)),
-                Err(Awaits::Entries) if now.mono.since(arrived) > self.limits.election_timeout => {
-                    return Ok(Some(Served::Page(refusal(&fetch))));
+                Err(FetchWait::Entries) if now.mono.since(arrived) > self.limits.election_timeout => {
+                    return Ok(Some(PageOutput::Page(refusal(&fetch))));
                 }
                 Err(awaits) => {
                     self.open.insert(name, awaits);
@@ -180,10 +180,10 @@ impl Pages {
         fetch: &Fetch,
         is_cold: bool,
         led: impl Iterator<Item = &'a Range<E>> + Clone,
-    ) -> Result<Result<Served, Awaits>, NodeError> {
-        let (range, refused) = (fetch.subject.range, || Ok(Ok(Served::Page(refusal(fetch)))));
+    ) -> Result<Result<PageOutput, FetchWait>, NodeError> {
+        let (range, refused) = (fetch.subject.range, || Ok(Ok(PageOutput::Page(refusal(fetch)))));
         if (is_cold || fetch.pins) && self.jobs >= JOBS_MAX {
-            return Ok(Err(Awaits::Thread));
+            return Ok(Err(FetchWait::Thread));
         } else if let Some((pinned, _)) = self.pins.get(&name_of(fetch.subject)).filter(|_| fetch.pins).cloned() {
             return if self.allows(fetch, &pinned.ownership) { Ok(Ok(self.job(fetch, pinned))) } else { refused() };
         }
@@ -197,24 +197,24 @@ impl Pages {
         let state = state_of(ownership, applied, feed);
         if state.complete_to < fetch.at_least {
             mark!(FetchWaits);
-            return Ok(Err(Awaits::Entries));
+            return Ok(Err(FetchWait::Entries));
         }
         let decided = if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { Decided::default() };
         if !fetch.pins {
             let view = OverlayView::of_node(engine, IoMode::NonBlocking);
             match read_page(fetch, &view, (state, ownership, &decided), page_bytes(&self.limits)) {
-                Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(Awaits::Thread)),
+                Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(FetchWait::Thread)),
                 Err(ViewError::NotInMemory) => {}
                 page => {
                     let (page, is_point) = (page?, fetch.purpose == Some(Purpose::Point(())));
                     self.pool.turn.spend(page.cost.into());
-                    return Ok(Ok(if is_point { Served::Point(page) } else { Served::Page(page) }));
+                    return Ok(Ok(if is_point { PageOutput::Point(page) } else { PageOutput::Page(page) }));
                 }
             }
         }
         let frozen = match self.latest.upgrade().filter(|frozen| frozen.applied.get(&range) == Some(&state.index)) {
             Some(frozen) => frozen,
-            // Waiting could be a deadlock: the draft may have pins on other nodes.
+            // Waiting could be a deadlock: the evaluation may have pins on other nodes.
             None if fetch.pins && Arc::strong_count(&self.views) > VIEWS_MAX => return refused(),
             None => {
                 let walks = fetch.scans.iter().any(|scan| scan.leaps);
@@ -243,11 +243,11 @@ impl Pages {
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided }: Pinned) -> Served {
+    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided }: Pinned) -> PageOutput {
         let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
         self.jobs += 1;
-        self.open.insert((name_of(fetch.subject), fetch.number), Awaits::Thread);
-        Served::Job(job(move || {
+        self.open.insert((name_of(fetch.subject), fetch.number), FetchWait::Thread);
+        PageOutput::Job(job(move || {
             let view = OverlayView::of_node(&*frozen.data, IoMode::Blocking);
             Ok(JobResult::Page(read_page(&fetch, &view, (state, &ownership, &decided), cost_max)?.into()))
         }))

@@ -1,4 +1,4 @@
-//! [`Spill`]: the scratch file of a long draft, for the fetched records that exceed its memory.
+//! [`Spill`]: the scratch file of a long evaluation, for the fetched records that exceed its memory.
 //!
 //! A [`Layer`] is written in blocks, each a layer for adjacent keys. Memory keeps an index: a few percent of their size.
 
@@ -20,10 +20,10 @@ const BLOCK_BYTES: u64 = 8 << 10;
 /// The cache of decoded blocks is emptied at this size.
 const CACHE_BYTES_MAX: u64 = 4 << 20;
 
-/// More than any write or script may read.
+/// The limit of the file: more than any write or script may read.
 const FILE_BYTES_MAX: u64 = 16 << 30;
 
-/// Enough for some 40 million small records, which is more than they may read too.
+/// The limit of the index: enough for some 40 million small records, which is more than any write or script may read.
 const INDEX_BYTES_MAX: usize = 128 << 20;
 
 /// See the [module](self). Clones share the file.
@@ -44,7 +44,7 @@ pub(super) struct SpilledLayer {
     spill: Spill,
     /// See [`Layer::hull`].
     hull: Range<Vec<u8>>,
-    /// Ascending.
+    /// The blocks, in the order of their keys.
     blocks: Vec<BlockHandle>,
     /// The memory of `blocks`.
     index_bytes: usize,
@@ -55,7 +55,7 @@ struct BlockHandle {
     start: Bytes,
     address: BlockAddress,
     has_spans: bool,
-    /// One for each key. Layers of single records overlap, and most lack a given key.
+    /// One fingerprint for each key. Layers of single records overlap, and most lack a given key.
     fingerprints: Box<[u16]>,
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::{Configuration, EntryId, NodeId};
-use dstore_range::{LIBRARY_RANGE, Phase, RECOVERY_TERM_LEAP, SYSTEM_RANGE, Shape};
+use dstore_range::{METADATA_RANGE, Phase, RECOVERY_TERM_LEAP, SYSTEM_RANGE, Shape};
 use dstore_storage::layout::tag;
 use dstore_storage::{LogIndex, RangeId, Term};
 use dstore_wire::operations::{Inspected, RangeShape, ReplicaReport, Revival};
@@ -148,8 +148,8 @@ impl<'a> Diagnosis<'a> {
 
     /// Whether the library must continue from a replica that lacks that version.
     pub(super) fn loses_library_change(&self) -> bool {
-        let Some(facts) = self.ranges.get(&LIBRARY_RANGE) else { return false };
-        matches!(self.finding(LIBRARY_RANGE, facts), Some(Finding::Recoverable(..)))
+        let Some(facts) = self.ranges.get(&METADATA_RANGE) else { return false };
+        matches!(self.finding(METADATA_RANGE, facts), Some(Finding::Recoverable(..)))
             && facts.best().is_some_and(|(_, best)| best.library_version < self.newest_library_version())
     }
 
@@ -194,7 +194,7 @@ impl<'a> Diagnosis<'a> {
             outdated => {
                 // Always the same node, so that a repeated order creates no second range.
                 let node = *self.replies.keys().nth(id.0 as usize % self.replies.len().max(1))?;
-                let shape = wanted.filter(|_| id != LIBRARY_RANGE).as_ref().map(Shape::encode);
+                let shape = wanted.filter(|_| id != METADATA_RANGE).as_ref().map(Shape::encode);
                 Finding::Lost(Revival { shape, is_given_up: true, ..order(node) }, outdated.is_some())
             }
         })

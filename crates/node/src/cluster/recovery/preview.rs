@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{LIBRARY_RANGE, SYSTEM_RANGE};
+use dstore_range::{METADATA_RANGE, SYSTEM_RANGE};
 use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
 use dstore_wire::Now;
@@ -96,7 +96,7 @@ fn name(id: RangeId, diagnosis: &Diagnosis<'_>) -> String {
     };
     let content = match diagnosis.shape(id) {
         _ if id == SYSTEM_RANGE => "the lists of nodes and ranges".to_owned(),
-        _ if id == LIBRARY_RANGE => "users, scripts and settings".to_owned(),
+        _ if id == METADATA_RANGE => "users, scripts and settings".to_owned(),
         Some(it) => format!("keys from {} to {}", bound(&it.span.start, "the start"), bound(&it.span.end, "the end")),
         None => "all keys, users, scripts and settings".to_owned(),
     };

@@ -27,7 +27,7 @@ fn they_rise_along_a_connection_although_a_leader_is_ahead() {
     }
 }
 
-/// Runs a MULTI on `k:a` and another range. A write to `k:b` comes between its draft and its Prepare.
+/// Runs a MULTI on `k:a` and another range. A write to `k:b` comes between its evaluation and its Prepare.
 fn overtaken(cluster: &mut Cluster, line: &str) -> String {
     let ([(_, leader), _], third) = apart(cluster);
     let (client, other) = (Client::at(third, cluster), Client::at(leader, cluster));

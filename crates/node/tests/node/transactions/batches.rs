@@ -10,7 +10,7 @@ scenarios! {
     only_the_members_that_would_grow_a_full_database_fail: BatchPastFullDatabase;
     a_member_that_needs_a_range_without_a_leader_keeps_no_other_waiting: BatchPastLeaderless;
     noloop_hides_only_the_own_change: SilenceAllWriters;
-    a_draft_over_the_last_batch_is_refused_after_any_other_change: IgnoreChangesAfterBatch;
+    an_evaluation_over_the_last_batch_is_refused_after_any_other_change: IgnoreChangesAfterBatch;
     no_read_sees_a_batch_whose_outcome_is_open: ReadUndecided;
     a_multi_fails_if_a_request_of_the_same_turn_has_changed_its_watched_key: BatchWatched;
     each_member_keeps_its_database_protocol_rights_and_errors: ShareErrors;
@@ -91,7 +91,7 @@ fn noloop_hides_only_the_own_change(cluster: &mut Cluster) {
     assert_eq!(all, ["+OK", "+OK", ">2 $10 invalidate *1 $1 b"]);
 }
 
-fn a_draft_over_the_last_batch_is_refused_after_any_other_change(cluster: &mut Cluster) {
+fn an_evaluation_over_the_last_batch_is_refused_after_any_other_change(cluster: &mut Cluster) {
     withhold_steps(cluster);
     begin(cluster, 3, "MSET a 1 z 1");
     let prepares = take_steps(cluster);
@@ -161,7 +161,7 @@ fn a_new_leader_finishes_the_parts_of_a_release_without_batches(cluster: &mut Cl
     let mut steps = take_steps(cluster);
     for step in &mut steps {
         if let Some(Action::Prepare(part)) = &mut step.action {
-            part.basis.is_batch = false;
+            part.assumptions.is_batch = false;
         }
     }
     cluster.machine(3).away = true;
@@ -235,7 +235,7 @@ fn a_client_goes_on_waiting_for_a_key_of_another_type_after_a_split() {
 }
 
 #[test]
-fn members_that_a_draft_had_no_room_for_are_answered_after_a_split() {
+fn members_that_an_evaluation_had_no_room_for_are_answered_after_a_split() {
     let cluster = &mut cut_cluster();
     run(cluster, 1, "SETRANGE a 100000 x; SETRANGE z 100000 x");
     cluster.pass(10);

@@ -1,4 +1,4 @@
-//! Drafts that fetch their records. Node 3 has no replica, and node 1 leads all ranges.
+//! Evaluations that fetch their records. Node 3 has no replica, and node 1 leads all ranges.
 
 use dstore_node::ReshapeKind;
 use dstore_testkit::babble::Babble;
@@ -13,7 +13,7 @@ scenarios! {
     a_feed_has_the_changes_of_a_child_whose_news_is_late: FetchPastSpan;
 }
 
-/// Pages have 4 KiB, and a long draft spills after five.
+/// Pages have 4 KiB, and a long evaluation spills after five.
 fn with_small_pages() -> Cluster {
     cut_cluster_with(NodeLimits { portion_bytes_max: 16 << 10, fetched_bytes_max: 20 << 10, ..limits() })
 }
@@ -202,11 +202,13 @@ fn long_work_ends_although_ranges_change_during_each_of_its_evaluations() {
         cluster.machine(3).reads_stand_still = true;
         begin(cluster, 3, request);
         let answered = [ReshapeKind::Split, ReshapeKind::Merge].repeat(20).into_iter().find_map(|kind| {
-            let drafts = std::mem::take(&mut cluster.machine(3).readings);
+            let evaluations = std::mem::take(&mut cluster.machine(3).readings);
             cluster.ask_to_reshape(kind, "l", 0);
             cluster.pass(10);
             let now = cluster.now;
-            drafts.into_iter().for_each(|draft| cluster.machine(3).node.handle_read(now, draft.run()).unwrap());
+            evaluations
+                .into_iter()
+                .for_each(|evaluation| cluster.machine(3).node.handle_read(now, evaluation.run()).unwrap());
             cluster.pass(5);
             cluster.take_replies(3).pop()
         });

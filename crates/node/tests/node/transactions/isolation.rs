@@ -30,9 +30,9 @@ fn kinds(cluster: &mut Cluster, node: u64, lines: &str) -> String {
 }
 
 fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster: &mut Cluster) {
-    use dstore_transaction::messages::{Hold, Id, Subject, WireKeys};
+    use dstore_transaction::messages::{Id, LockRequest, Subject, WireKeys};
     let keys = WireKeys { keys: vec![dstore_storage::layout::key::encode(0, b"y")], bounds: Vec::new() };
-    let hold = Hold { reads: keys.clone(), writes: keys, ..Hold::default() };
+    let hold = LockRequest { reads: keys.clone(), writes: keys, ..LockRequest::default() };
     for (number, work) in (1..).zip(["DBSIZE", "KEYS *", "FLUSHDB", "CONFIG SET maxmemory 1gb", "MSET a 1 y 1"]) {
         let subject = Subject {
             range: RangeId(4),
@@ -41,7 +41,7 @@ fn work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction(cluster:
         };
         let term = status(cluster, 1, RangeId(4)).term;
         let step = |action| Step { subject, term, action: Some(action) };
-        deliver(cluster, 1, &[step(Action::Hold(hold.clone().into())), step(Action::Renew(()))]);
+        deliver(cluster, 1, &[step(Action::Lock(hold.clone().into())), step(Action::Renew(()))]);
         // A conflict makes it take holds.
         cluster.delay(2, 1);
         begin(cluster, 2, work);

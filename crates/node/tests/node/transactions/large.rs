@@ -134,7 +134,7 @@ fn portions_may_be_lost_and_repeated_for_longer_than_a_request_may_wait() {
     heal(cluster);
     assert_is_copied(cluster);
     // Its holds are granted again, but its generation is alive now.
-    all.retain(|step| matches!(step.action, Some(Action::Hold(_) | Action::Stage(_))));
+    all.retain(|step| matches!(step.action, Some(Action::Lock(_) | Action::Stage(_))));
     deliver(cluster, 1, &all);
     assert_is_copied(cluster);
 }

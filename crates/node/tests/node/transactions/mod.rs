@@ -37,7 +37,7 @@ mod reshape;
 mod spread;
 mod tracking;
 
-use dstore_node::{Administer, HandOver, LIBRARY_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
+use dstore_node::{Administer, HandOver, METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
 use dstore_storage::layout::local;
 use dstore_storage::{Direction, RangeId, Reader};
 use dstore_transaction::messages::{Action, Envelope, Step};
@@ -46,7 +46,7 @@ use prost::Message as _;
 
 use crate::driver::cluster::Cluster;
 
-const RANGES: [RangeId; 4] = [RangeId(1), LIBRARY_RANGE, RangeId(3), RangeId(4)];
+const RANGES: [RangeId; 4] = [RangeId(1), METADATA_RANGE, RangeId(3), RangeId(4)];
 
 /// In steps of the cluster's clock.
 const ELECTION_TIMEOUT: u64 = 70;
@@ -172,7 +172,7 @@ fn deliver(cluster: &mut Cluster, to: u64, steps: &[Step]) {
     let mut steps = steps.to_vec();
     for step in &mut steps {
         if let Some(Action::Prepare(part)) = &mut step.action {
-            part.basis.date_ms = cluster.now.wall_ms();
+            part.assumptions.date_ms = cluster.now.wall_ms();
         }
     }
     cluster.say(3, to, (TRANSACT, Envelope { steps, ..Envelope::default() }.encode_to_vec().into()));

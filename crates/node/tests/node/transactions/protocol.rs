@@ -12,8 +12,8 @@ scenarios! {
     a_coordinator_that_missed_the_votes_does_not_commit_twice: ForgetAtFinish, ForgetBeforeCoordinator, NotLeaderCountsAsNo;
     an_acknowledged_write_is_read_although_its_finish_is_lost: ReadPastPrepared, ValidatePastPrepared, RecoveryAborts;
     a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader: SkipReadLocks, ForgetPrepared;
-    a_new_leader_refuses_a_draft_from_before_its_history: HistoryFromZero;
-    a_draft_is_not_trusted_after_its_hold_has_ended: TrustEndedHold;
+    a_new_leader_refuses_an_evaluation_from_before_its_history: HistoryFromZero;
+    an_evaluation_is_not_trusted_after_its_lock_has_ended: TrustEndedHold;
     the_time_of_a_key_does_not_go_back_in_a_merge: KeepLeftStamp;
     a_transaction_that_recovery_commits_cannot_be_revoked: CommitUnconfirmed, RevokeConfirmed;
 }
@@ -87,7 +87,7 @@ fn a_coordinator_that_missed_the_votes_does_not_commit_twice(cluster: &mut Clust
 
 fn an_acknowledged_write_is_read_although_its_finish_is_lost(cluster: &mut Cluster) {
     let prepares = increment(cluster);
-    // Node 2 drafts without seeing the locks.
+    // Node 2 evaluates without seeing the locks.
     cluster.delay(1, 2);
     deliver(cluster, 1, &prepares);
     assert_eq!(replies(cluster, 3, 1), ["*2 :1 :1"]);
@@ -112,7 +112,7 @@ fn a_key_that_a_prepared_part_has_read_stays_locked_under_a_new_leader(cluster: 
     assert_eq!(replies(cluster, 1, 1), [":2"]);
 }
 
-fn a_new_leader_refuses_a_draft_from_before_its_history(cluster: &mut Cluster) {
+fn a_new_leader_refuses_an_evaluation_from_before_its_history(cluster: &mut Cluster) {
     let mut prepares = increment(cluster);
     run(cluster, 1, "SET a 5");
     lead_at(cluster, 2);
@@ -121,14 +121,16 @@ fn a_new_leader_refuses_a_draft_from_before_its_history(cluster: &mut Cluster) {
     for step in &mut prepares {
         step.term = term(step.subject.range.0);
         if let Some(Action::Prepare(part)) = &mut step.action {
-            part.parties.iter_mut().for_each(|party| party.term = dstore_storage::Term(term(party.range.0)));
+            part.participants
+                .iter_mut()
+                .for_each(|participant| participant.term = dstore_storage::Term(term(participant.range.0)));
         }
     }
     deliver(cluster, 2, &prepares);
     assert_ends_with(cluster, 6, 1);
 }
 
-fn a_draft_is_not_trusted_after_its_hold_has_ended(cluster: &mut Cluster) {
+fn an_evaluation_is_not_trusted_after_its_lock_has_ended(cluster: &mut Cluster) {
     // With a watched key it runs alone, and takes its holds from its own node.
     let client = begin(cluster, 3, "WATCH k");
     assert_eq!(replies(cluster, 3, 1), ["+OK"]);
@@ -138,13 +140,13 @@ fn a_draft_is_not_trusted_after_its_hold_has_ended(cluster: &mut Cluster) {
     cluster.pass(2);
     let mut steps = take_steps(cluster);
     run(cluster, 1, "SET a 3");
-    let is_under_holds = |step: &Step| matches!(&step.action, Some(Action::Prepare(part)) if part.hold != 0);
-    let has_drafted_again = (0..50).any(|_| {
+    let is_under_locks = |step: &Step| matches!(&step.action, Some(Action::Prepare(part)) if part.lock_number != 0);
+    let has_evaluated_again = (0..50).any(|_| {
         deliver(cluster, 1, &steps);
         steps = take_steps(cluster);
-        steps.iter().any(is_under_holds)
+        steps.iter().any(is_under_locks)
     });
-    assert!(has_drafted_again);
+    assert!(has_evaluated_again);
     assert_eq!(run(cluster, 1, "SET a 5"), "+OK", "once the hold has expired");
     deliver(cluster, 1, &steps);
     assert_ends_with(cluster, 6, 1);

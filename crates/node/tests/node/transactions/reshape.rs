@@ -12,7 +12,7 @@ fn layout(cluster: &Cluster, node: u64) -> Vec<(u64, String, u64)> {
     machine.node.write_back_all().unwrap();
     let data = &*machine.engine;
     let mut all = Vec::new();
-    for range in ranges_in(data).unwrap().into_iter().filter(|range| ![SYSTEM_RANGE, LIBRARY_RANGE].contains(range)) {
+    for range in ranges_in(data).unwrap().into_iter().filter(|range| ![SYSTEM_RANGE, METADATA_RANGE].contains(range)) {
         let start = stored_shape(data, range).unwrap().unwrap_or_default().span.start;
         let keys =
             data.get(&local::count_key(range, 0)).unwrap().map_or(0, |count| local::decode_count(&count).unwrap());
@@ -224,7 +224,7 @@ fn a_merge_ends_although_the_leader_of_the_sealed_range_is_replaced() {
 }
 
 #[test]
-fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
+fn long_work_ends_although_ranges_change_during_each_of_its_evaluations() {
     for request in ["KEYS *k", "EVAL redis.call('set','a',1)return(redis.call('keys','*k')) 0"] {
         let mut cluster = cut_cluster();
         for first in ["k", "m", "z"] {
@@ -235,7 +235,7 @@ fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
         begin(&mut cluster, 3, request);
         let answered = [ReshapeKind::Split, ReshapeKind::Merge].repeat(3).into_iter().find_map(|kind| {
             cluster.until("a draft runs on another thread", |cluster| !cluster.machines[&3].readings.is_empty());
-            let drafts = std::mem::take(&mut cluster.machine(3).readings);
+            let evaluations = std::mem::take(&mut cluster.machine(3).readings);
             if request.starts_with("KEYS") {
                 assert_eq!(cluster.reshape(kind, "l").error, "");
             } else {
@@ -244,7 +244,7 @@ fn long_work_ends_although_ranges_change_during_each_of_its_drafts() {
             }
             cluster.pass(10);
             let now = cluster.now;
-            for reading in drafts {
+            for reading in evaluations {
                 cluster.machine(3).node.handle_read(now, reading.run()).unwrap();
             }
             cluster.pass(5);

@@ -1,4 +1,4 @@
-//! [`WorkMemory`]: the memory of one evaluation of a long write or a long draft, with its [`Overflow`].
+//! [`WorkMemory`]: the memory of one pass of a long write or a long evaluation, with its [`Overflow`].
 //!
 //! ```text
 //!  COPY, RENAME, a STORE ── spill ──> sorted runs in a scratch file ── merge ──> one run ──> portions, loaded one at a time
@@ -115,7 +115,7 @@ impl WorkMemory {
         Ok(true)
     }
 
-    /// Cuts the records of these spilled generations into portions.
+    /// Divides the records of these spilled generations into portions.
     pub(super) fn portions_of(&self, names: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
         let (mut portions, mut places, mut extent) = (Vec::new(), Vec::new(), Extent::default());
         for name in names {

@@ -117,7 +117,7 @@ pub(super) struct Evictor {
     pauses_until: Time,
     /// While a survey waits for a burst of writes to be applied: the least number of keys that the log has had since.
     awaited_keys: Option<u64>,
-    /// None if the key space is not cut: the only range evicts all that is too much.
+    /// None if the key space is not split: the only range evicts all that is too much.
     allowance: Option<Allowance>,
     /// Whether it needs the cluster's lowest score, and has not been told. Random scores from zero would be the worst of all.
     lacks_floor: bool,
@@ -127,7 +127,7 @@ pub(super) struct Evictor {
 
 impl Evictor {
     /// `is_late` is true for a new leader: the other ranges may have begun to evict long ago.
-    pub(super) fn new(quota: Quota, is_cut: bool, is_late: bool) -> Evictor {
+    pub(super) fn new(quota: Quota, is_split: bool, is_late: bool) -> Evictor {
         Evictor {
             quota,
             stock: Stock::default(),
@@ -142,8 +142,8 @@ impl Evictor {
             evicted: Vec::new(),
             pauses_until: Time::default(),
             awaited_keys: None,
-            allowance: is_cut.then(Allowance::default),
-            lacks_floor: is_cut && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
+            allowance: is_split.then(Allowance::default),
+            lacks_floor: is_split && is_late && matches!(quota.policy, Policy::AllRandom | Policy::VolatileRandom),
             orphans: VecDeque::new(),
         }
     }

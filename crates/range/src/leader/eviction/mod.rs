@@ -100,13 +100,13 @@ impl Eviction {
     }
 
     /// Keeps the evictors of the quotas that are near their limits. What one has found outlasts a change of the limit alone.
-    fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_cut: bool) {
+    fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
         let mut before = std::mem::take(&mut self.evictors);
         let is_late = !std::mem::replace(&mut self.has_looked, true);
         for quota in quotas.filter(|it| it.evicts() && it.excess(&size.bytes, it.bytes_max / LARGE_NEAR_SHARE) > 0) {
             let is_alike = |it: &Evictor| (it.quota.databases, it.quota.policy) == (quota.databases, quota.policy);
             let kept = before.iter().position(is_alike).map(|at| before.swap_remove(at));
-            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_cut, is_late));
+            let mut evictor = kept.unwrap_or_else(|| Evictor::new(quota, is_split, is_late));
             evictor.quota = quota;
             self.evictors.push(evictor);
         }
@@ -120,11 +120,11 @@ impl Eviction {
         concurrency: &mut ConcurrencyManager,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), ViewError> {
-        let (size, is_cut) =
+        let (size, is_split) =
             (unsplit::data_size(self, proposals, context.replica, context.executor), proposals.ownership().is_some());
-        self.follow(context.executor.settings().state.shared.quotas(), &size, is_cut);
-        // A long write may hold all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
-        let is_held = self.is_held || context.replica.state().is_behind() || concurrency.is_held_by_long_write();
+        self.follow(context.executor.settings().state.shared.quotas(), &size, is_split);
+        // A long write may lock all keys. Eviction would then use up its candidates, and the quota would count as exhausted.
+        let is_held = self.is_held || context.replica.state().is_behind() || concurrency.is_locked_by_long_write();
         for place in 0..self.evictors.len() {
             let quota = self.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);

@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //!
-//! 1. A leader that is *paused* serves nothing, and has no waiting batch, hold or long write. Only this module logs entries then.
+//! 1. A leader that is *paused* serves nothing, and has no waiting batch, unreplicated lock or long write. Only this module logs entries then.
 //! 2. A step begins when the entries of the step before it are applied. So the applied shape is the latest.
 //! 3. Progress is not logged. A new leader begins its phase again.
 
@@ -29,7 +29,7 @@ use self::mover::Mover;
 use self::split::Split;
 use super::Leader;
 use super::long_writes::LongWrites;
-use super::participant::Participant;
+use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::sweep::Sweeper;
 use crate::context::Context;
@@ -67,7 +67,7 @@ enum Job {
 
 /// The work in a range that a split or a merge waits for.
 struct Activity<'a> {
-    participant: &'a Participant,
+    participant: &'a ParticipantState,
     /// Whether a pause would end work that takes long. Under constant splits and merges, that would never finish.
     has_long_work: bool,
 }
@@ -292,7 +292,7 @@ impl Leader {
     }
 
     fn has_long_work(&self) -> bool {
-        self.long_writes.first().is_some() || self.concurrency.is_held_by_long_transaction()
+        self.long_writes.first().is_some() || self.concurrency.is_locked_by_long_transaction()
     }
 
     /// If a pause has just begun, the waiting batches return to their gateways. The results of the others follow with their entries.
@@ -311,7 +311,7 @@ impl Leader {
             self,
             Leader::new(context.now.mono, self.proposals.term(), context.replica, context.executor)?,
         );
-        self.participant.keep_fences(before.participant);
+        self.participant.keep_vote_floors(before.participant);
         (self.gateways, self.check) = (before.gateways, before.check);
         Ok(())
     }

@@ -10,7 +10,7 @@ use dstore_storage::layout::{key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 
 use crate::format::feeds::{LocalFeeds, stored_key};
-use crate::format::request_record::Record;
+use crate::format::request_record::RequestRecord;
 use crate::format::spans::UNSHARDED;
 
 /// A portion ends at this size.
@@ -19,8 +19,8 @@ const PORTION_BYTES_MAX: usize = 256 << 10;
 /// What is done with each record.
 #[derive(Clone, Debug)]
 enum Purpose {
-    /// The annex gets copies of the records of the keys from `cut` on, and loses all others.
-    Copy { child: RangeId, cut: Bytes },
+    /// The annex gets copies of the records of the keys from `split_key` on, and loses all others.
+    Copy { child: RangeId, split_key: Bytes },
     /// The expiry index loses the keys from `end` on.
     Trim { end: Bytes },
     /// The records of the annex become the range's own.
@@ -41,9 +41,9 @@ type Prefixes = BTreeMap<u64, Bytes>;
 
 impl Mover {
     /// An earlier attempt may have left copies, so the annex is looked at first.
-    pub(super) fn copy(range: RangeId, child: RangeId, cut: Bytes) -> Mover {
+    pub(super) fn copy(range: RangeId, child: RangeId, split_key: Bytes) -> Mover {
         let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
-        Mover { range, purpose: Purpose::Copy { child, cut }, left }
+        Mover { range, purpose: Purpose::Copy { child, split_key }, left }
     }
 
     pub(super) fn trim(range: RangeId, end: Bytes) -> Mover {
@@ -117,15 +117,15 @@ impl Mover {
 
     /// Writes or deletes the child's copy of a record, if the child needs that.
     fn copy_of(&self, own: &[u8], value: Option<Bytes>, prefixes: &Prefixes) -> Option<WriteOp> {
-        let Purpose::Copy { child, cut } = &self.purpose else { return None };
-        if local::decode_expiry(own).is_some_and(|(_, named)| *named < **cut) {
+        let Purpose::Copy { child, split_key } = &self.purpose else { return None };
+        if local::decode_expiry(own).is_some_and(|(_, named)| *named < **split_key) {
             return None;
         }
         let key = local::moved_to(*child, own);
         let Some(value) = value else { return Some(WriteOp::Delete { key }) };
         if let Some((id, _)) = local::decode_feed(own).and_then(feed::change_of) {
             let (db, (what, name, _)) = (*prefixes.get(&id)?.get(1)?, feed::decode_change(&value)?);
-            if what != What::Emptied && key::encode(db, name) < cut {
+            if what != What::Emptied && key::encode(db, name) < split_key {
                 return None;
             }
         }
@@ -143,7 +143,8 @@ impl Mover {
         if local::decode_expiry(key).is_some() {
             return Ok(Some(WriteOp::Put { key: local::moved_to(self.range, key), value }));
         } else if local::is_request(key) {
-            let (key, progress) = (local::moved_to(self.range, key), |stored| Some(Record::decode(stored)?.progress()));
+            let (key, progress) =
+                (local::moved_to(self.range, key), |stored| Some(RequestRecord::decode(stored)?.progress()));
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }

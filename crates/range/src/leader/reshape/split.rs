@@ -1,4 +1,4 @@
-//! The leader of a range that is split. The first split of a cluster gives away the library, which has no records to copy.
+//! The leader of a range that is split. The first split of a cluster gives away the metadata range, which has no records to copy.
 
 use std::ops::Range;
 
@@ -18,7 +18,7 @@ use crate::division::Division;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;
 use crate::format::shape::{Divided, Phase, Shape};
-use crate::format::spans::LIBRARY_RANGE;
+use crate::format::spans::METADATA_RANGE;
 use crate::job::Read;
 use crate::leader::proposals::Proposals;
 use crate::tally::Tally;
@@ -31,7 +31,7 @@ const YIELD_TIMEOUTS: u32 = 30;
 pub(super) struct Split {
     plan: u64,
     child: RangeId,
-    /// The user keys that are counted: those of the child, or all if that is the library.
+    /// The user keys that are counted: those of the child, or all if that is the metadata range.
     counted: Range<Bytes>,
     mover: Option<Mover>,
     /// Until this time, transactions on the child's keys are refused, so that those in progress can end.
@@ -59,7 +59,7 @@ fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (division, count) = Division::begin((range, token), split.counted.clone(), data);
     context.replica.state_mut().begin_division(division);
     context.scheduler.spawn(range, token, || Ok(count()?.map_or(Read::Nothing, |tally| Read::Tally(Box::new(tally)))));
-    split.mover = (split.child != LIBRARY_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
+    split.mover = (split.child != METADATA_RANGE).then(|| Mover::copy(range, split.child, split.counted.start.clone()));
     split.drains_until = None;
 }
 
@@ -74,7 +74,7 @@ impl Reshaper {
         let (child, all) = (RangeId(plan.right), key::user_span());
         let counted = match context.replica.state().shape() {
             _ if self.job.is_some() => return false,
-            None if child == LIBRARY_RANGE => all.start.into()..all.end.into(),
+            None if child == METADATA_RANGE => all.start.into()..all.end.into(),
             Some(shape) if plan.right == plan.number && shape.span.start < plan.cut && plan.cut < shape.span.end => {
                 let dividing = Shape { phase: Some(Phase::Dividing(plan.right)), ..shape.clone() };
                 if shape.phase.is_none() {
@@ -169,14 +169,14 @@ impl Reshaper {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
-        let (ops, span, phase) = if split.child == LIBRARY_RANGE {
+        let (ops, span, phase) = if split.child == METADATA_RANGE {
             (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))
         } else {
-            let Range { start: cut, end } = split.counted.clone();
+            let Range { start: split_key, end } = split.counted.clone();
             let expiring = dstore_kv::expiring_counts(&view, range)?.map(|_| local::encode_counts(&tally.expiring()));
             let (keys, bytes) = (tally.keys().into(), tally.bytes().into());
             let child = Divided { child: split.child.0, end, keys, bytes, expiring };
-            (entries::of_split(range, tally, &view)?, context.shape().span.start..cut, Phase::Divided(child))
+            (entries::of_split(range, tally, &view)?, context.shape().span.start..split_key, Phase::Divided(child))
         };
         let ops = if planted!(context.replica, KeepCounts) && split.mover.is_some() { Vec::new() } else { ops };
         let is_lost = |op: &WriteOp| {

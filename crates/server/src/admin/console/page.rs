@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use dstore_driver::ClusterOverview;
 use dstore_node::{
-    Cut, KeyFigure, LIBRARY_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer,
+    Cut, KeyFigure, METADATA_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer,
 };
 use dstore_rpc::NodeId;
 use serde::Serialize;
@@ -294,7 +294,7 @@ fn ranges(cluster: &ClusterOverview, placed: &[PlacedRange], viewer: &Viewer) ->
         Some(Range {
             range,
             is_system: range == SYSTEM_RANGE.0,
-            is_library: range == LIBRARY_RANGE.0,
+            is_library: range == METADATA_RANGE.0,
             start: share.and_then(|share| share.start.clone()).map(start),
             keys: share.map(|share| share.keys),
             bytes: share.and_then(|share| share.bytes),
@@ -307,7 +307,7 @@ fn ranges(cluster: &ClusterOverview, placed: &[PlacedRange], viewer: &Viewer) ->
             behind: commit.saturating_sub(applied),
         })
     };
-    let everywhere = replicas.keys().filter(|id| placed.is_empty() || [SYSTEM_RANGE.0, LIBRARY_RANGE.0].contains(id));
+    let everywhere = replicas.keys().filter(|id| placed.is_empty() || [SYSTEM_RANGE.0, METADATA_RANGE.0].contains(id));
     everywhere
         .map(|id| row(*id, None))
         .chain(placed.iter().map(|placed| row(placed.range, Some(placed))))

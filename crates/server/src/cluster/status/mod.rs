@@ -5,7 +5,7 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
-use dstore_node::{LIBRARY_RANGE, PlacedRange, PlacementOverview, RangeState, SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{METADATA_RANGE, PlacedRange, PlacementOverview, RangeState, SYSTEM_RANGE, USER_RANGE};
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
@@ -187,7 +187,7 @@ impl ClusterStatus {
 
     /// Notes that the library, or the only range, has no quorum. Nodes do not report on the system range, but it has the same voters.
     fn note_core_is_down(&mut self, is_cut: bool) {
-        self.down.insert(if is_cut { LIBRARY_RANGE.0 } else { USER_RANGE.0 });
+        self.down.insert(if is_cut { METADATA_RANGE.0 } else { USER_RANGE.0 });
         let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
         if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
             self.down.insert(SYSTEM_RANGE.0);
@@ -201,7 +201,7 @@ impl ClusterStatus {
         }
         let name = |range: &u64| match *range {
             id if id == SYSTEM_RANGE.0 => format!("{id} (the lists of nodes and ranges)"),
-            id if id == LIBRARY_RANGE.0 => format!("{id} (users, scripts and settings)"),
+            id if id == METADATA_RANGE.0 => format!("{id} (users, scripts and settings)"),
             id => id.to_string(),
         };
         let mut text =
@@ -241,7 +241,7 @@ impl ClusterStatus {
         let mut text = aligned(&rows);
         let leaders = Vec::from_iter(self.nodes.iter().filter_map(|node| {
             let with_keys = node.info.as_ref().filter(|info| !info.ranges.is_empty())?.ranges.iter();
-            let led = with_keys.filter(|replica| replica.role == "leader" && replica.range != LIBRARY_RANGE.0);
+            let led = with_keys.filter(|replica| replica.role == "leader" && replica.range != METADATA_RANGE.0);
             Some(format!("{} by {}", led.count(), node.address))
         }));
         if !leaders.is_empty() {
@@ -263,7 +263,7 @@ impl ClusterStatus {
 pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let replicas = Replicas::of(asked);
     // Every node holds the library, or the only range.
-    let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(LIBRARY_RANGE.0, &asked.node) {
+    let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
         Some(library) => about_replica(asked, Some(library)),
         None => asked.clone(),
     }));
@@ -275,7 +275,7 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
     if status.verdict == Verdict::NoQuorum {
-        status.note_core_is_down(replicas.of_range(LIBRARY_RANGE.0).next().is_some());
+        status.note_core_is_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {

@@ -1,6 +1,6 @@
 //! Tests of partial points: ranges without a leader, open transactions, and logs that a recovery has shortened.
 
-use dstore_transaction::messages::{Part, Party, Record, WireChange};
+use dstore_transaction::messages::{Part, Participant, Record, WireChange};
 use prost::Message as _;
 
 use super::*;
@@ -60,11 +60,13 @@ impl Cluster {
     }
 
     /// Logs a record in some ranges. A transaction writes the key with its number.
-    fn record(&mut self, ranges: &[u64], (number, parties): (u8, [u64; 2]), is_committed: bool) {
+    fn record(&mut self, ranges: &[u64], (number, participants): (u8, [u64; 2]), is_committed: bool) {
         let changes = Vec::from_iter((!is_committed).then(|| WireChange { key: key(number), ..WireChange::default() }));
         let part = Part {
             changes,
-            parties: parties.map(|range| Party { range: RangeId(range), term: dstore_storage::Term(1) }).into(),
+            participants: participants
+                .map(|range| Participant { range: RangeId(range), term: dstore_storage::Term(1) })
+                .into(),
             ..Part::default()
         };
         let record = Record { part, is_committed, ..Record::default() };
@@ -188,9 +190,9 @@ fn only_a_finish_proves_a_commit() {
 fn a_log_is_read_on_just_until_it_has_its_parts_of_finished_transactions() {
     let kept = Kept::new();
     let (mut cluster, backup, mut logs) = Cluster::start(&kept);
-    for transaction @ (_, parties) in [(1, [1, 2]), (2, [2, 3])] {
-        cluster.record(&parties, transaction, false);
-        cluster.record(&parties, transaction, true);
+    for transaction @ (_, participants) in [(1, [1, 2]), (2, [2, 3])] {
+        cluster.record(&participants, transaction, false);
+        cluster.record(&participants, transaction, true);
     }
     cluster.first_tips = [(1, 1), (2, 1)].into();
     cluster.partial(&mut logs);

@@ -1,4 +1,4 @@
-//! The steps with which a transaction waits at a leader: for locks, as a hold; or for data, as a blocked client.
+//! The steps with which a transaction waits at a leader: for unreplicated locks; or for data, as a blocked client.
 
 use std::time::Duration;
 
@@ -7,16 +7,16 @@ use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::Reserved;
-use dstore_transaction::messages::{Grant, Hold, Id, Subject, Verdict, Wait, Why};
+use dstore_transaction::messages::{Grant, Id, LockRequest, Subject, Verdict, Wait, Why};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::Now;
 
-use super::participant::Participant;
+use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::steps::{CONFLICT, Response, answer, refusal};
 use super::{Leader, validation};
 use crate::blocking::{Awaited, Found};
-use crate::concurrency::{ConcurrencyManager, HoldStatus, LockOwner, Obstacle, RemoteWait, Served};
+use crate::concurrency::{Blocker, ConcurrencyManager, LockOwner, LockStatus, RemoteWait, Served};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::job::Token;
@@ -24,9 +24,14 @@ use crate::replica::Replica;
 use crate::scheduler::{Reason, Resume};
 
 impl Leader {
-    pub(super) fn hold(&mut self, subject: Subject, hold: &Hold, context: &mut Context<'_, impl Engine>) -> Response {
-        let locks = Locks::from(hold);
-        if hold.is_reservation {
+    pub(super) fn lock(
+        &mut self,
+        subject: Subject,
+        request: &LockRequest,
+        context: &mut Context<'_, impl Engine>,
+    ) -> Response {
+        let locks = Locks::from(request);
+        if request.is_reservation {
             let (free, taken) = self.concurrency.reserve(context.now.mono, subject, locks);
             let grant = grant(context.now, subject, free, &mut self.proposals, &mut self.concurrency, context.replica);
             return Response::Now(
@@ -34,25 +39,25 @@ impl Leader {
             );
         }
         let keys_of = |owner| {
-            let held = self.concurrency.locks_of(owner);
-            locks.reads.keys().filter(move |key| held.is_some_and(|it| it.reads.has(key))).cloned()
+            let locked = self.concurrency.locks_of(owner);
+            locks.reads.keys().filter(move |key| locked.is_some_and(|it| it.reads.has(key))).cloned()
         };
-        let obstacle = self.concurrency.obstacle(&locks);
-        match obstacle {
-            Some(Obstacle::InDoubt(id)) => {
+        let blocker = self.concurrency.blocker(&locks);
+        match blocker {
+            Some(Blocker::InDoubt(id)) => {
                 return refusal(self.participant.in_doubt(id), keys_of(LockOwner::Prepared(id)));
             }
-            Some(Obstacle::LongWork(owner)) if hold.is_for_batch => {
+            Some(Blocker::LongWork(owner)) if request.is_for_batch => {
                 return refusal(Some(Why::Stalled(subject.range.0)), keys_of(owner));
             }
-            Some(Obstacle::LongWork(_)) | None => {}
+            Some(Blocker::LongWork(_)) | None => {}
         }
-        if hold.invites && subject.id.node == context.replica.raft().id() {
+        if request.invites && subject.id.node == context.replica.raft().id() {
             self.guests.invite(subject.id);
         }
         let writes_wait =
             || context.scheduler.waiting(Reason::Lock).values().any(|it| matches!(it.resume, Resume::Write(_)));
-        match self.concurrency.request(context.now.mono, subject, locks, hold.is_for_batch, writes_wait) {
+        match self.concurrency.request(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
             Some(locks) => Response::Now(Verdict::Granted(grant(
                 context.now,
                 subject,
@@ -61,15 +66,15 @@ impl Leader {
                 &mut self.concurrency,
                 context.replica,
             ))),
-            None if obstacle.is_some() => {
+            None if blocker.is_some() => {
                 Response::Now(renew(context.now, subject.id, &self.participant, &mut self.concurrency, context.replica))
             }
             None => Response::Nothing,
         }
     }
 
-    /// Grants the holds whose turn it is, after locks were released.
-    pub(crate) fn grant_holds(&mut self, context: &mut Context<'_, impl Engine>) {
+    /// Grants the unreplicated locks whose turn it is, after keys were released.
+    pub(crate) fn grant_locks(&mut self, context: &mut Context<'_, impl Engine>) {
         for (subject, locks) in self.concurrency.dequeue() {
             let granted = Verdict::Granted(grant(
                 context.now,
@@ -101,27 +106,27 @@ fn grant(
     Grant { changed_at: needs.as_u64(), date_ms: replica.next_stamp(now).ms() }
 }
 
-/// Keeps a hold alive, and tells its state.
+/// Keeps an unreplicated lock alive, and tells its state.
 pub(super) fn renew(
     now: Now,
     id: Id,
-    participant: &Participant,
+    participant: &ParticipantState,
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Verdict {
     match concurrency.renew(now.mono, id) {
-        HoldStatus::Ended => Verdict::CONFLICT,
-        HoldStatus::Granted(changed_at) => {
+        LockStatus::Ended => Verdict::CONFLICT,
+        LockStatus::Granted(changed_at) => {
             Verdict::Granted(Grant { changed_at: changed_at.as_u64(), date_ms: replica.next_stamp(now).ms() })
         }
-        HoldStatus::Waiting(Some(Obstacle::InDoubt(other))) => {
+        LockStatus::Waiting(Some(Blocker::InDoubt(other))) => {
             participant.in_doubt(other).map_or(Verdict::Waiting(()), Verdict::from)
         }
-        HoldStatus::Waiting(_) => Verdict::Waiting(()),
+        LockStatus::Waiting(_) => Verdict::Waiting(()),
     }
 }
 
-/// Puts a client that is blocked at a coordinator in line, if its draft is current.
+/// Puts a client that is blocked at a coordinator in line, if its evaluation is current.
 pub(super) fn wait(
     subject: Subject,
     wait: Wait,
@@ -152,7 +157,7 @@ pub(super) fn wait(
     Response::Nothing
 }
 
-/// It is such a client's turn: holds its keys that have data, so that the clients behind it wait.
+/// It is the turn of a client at a coordinator: locks its keys that have data, so that the clients behind it wait.
 pub(super) fn offer(
     token: Token,
     proposals: &mut Proposals,
@@ -161,7 +166,7 @@ pub(super) fn offer(
 ) -> Result<Served, ViewError> {
     let (subject, kind, keys) = concurrency.blocked().remote(token).expect("it waits at a coordinator");
     if kind == Awaited::Feed {
-        concurrency.end_hold(subject.id);
+        concurrency.unlock(subject.id);
         context.scheduler.push(answer(subject.id.node, subject, Verdict::CONFLICT));
         return Ok(Served::Done);
     }

@@ -1,4 +1,4 @@
-//! [`Regulars`]: the group commit of a line with few clients.
+//! [`GroupPause`]: the group commit of a line with few clients.
 //!
 //! Clients that were just answered mostly write again at once. Without a pause, a few of them take turns: each has a batch of its own, and waits
 //! for another's too. So the next batch waits briefly until all are back. A single client never waits.
@@ -18,7 +18,7 @@ const BACKOFF_BATCHES_MAX: u32 = 32;
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Regulars {
+pub(super) struct GroupPause {
     /// When the last batch began, and its writers.
     last: (Time, usize),
     /// The number of writers that the next batch waits for, and until when.
@@ -28,7 +28,7 @@ pub(super) struct Regulars {
     skipped: u32,
 }
 
-impl Regulars {
+impl GroupPause {
     /// A batch begins with so many writers.
     pub(super) fn note_begun(&mut self, now: Time, writers: usize) {
         match self.expected.take() {
@@ -42,7 +42,7 @@ impl Regulars {
         self.last = (now, writers);
     }
 
-    /// That batch has answered its clients, while so many other writers wait.
+    /// The last batch has answered its clients, while so many other writers wait.
     pub(super) fn note_answered(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
         let pauses = self.skipped == 0 && (2..=CLIENTS_MAX).contains(&(answered + waiting));
@@ -63,21 +63,21 @@ mod tests {
     fn a_few_clients_wait_for_each_other_but_one_or_many_do_not() {
         let at = Time::from_millis;
         for (answered, waiting, pause) in [(1, 0, None), (1, 1, Some(at(12))), (2, 0, Some(at(12))), (5, 5, None)] {
-            let mut regulars = Regulars::default();
-            regulars.note_begun(at(10), answered);
-            regulars.note_answered(at(11), waiting);
-            assert_eq!(regulars.pause(at(11), waiting.max(1)), pause);
-            assert_eq!(regulars.pause(at(11), waiting + answered), None);
+            let mut group_pause = GroupPause::default();
+            group_pause.note_begun(at(10), answered);
+            group_pause.note_answered(at(11), waiting);
+            assert_eq!(group_pause.pause(at(11), waiting.max(1)), pause);
+            assert_eq!(group_pause.pause(at(11), waiting + answered), None);
         }
     }
 
     #[test]
     fn clients_that_do_not_come_back_cause_few_pauses() {
-        let (mut regulars, mut pauses, at) = (Regulars::default(), 0, Time::from_millis);
+        let (mut group_pause, mut pauses, at) = (GroupPause::default(), 0, Time::from_millis);
         for ms in (0..5000).step_by(5) {
-            regulars.note_begun(at(ms), 1);
-            regulars.note_answered(at(ms + 2), 1);
-            pauses += usize::from(regulars.pause(at(ms + 2), 1).is_some());
+            group_pause.note_begun(at(ms), 1);
+            group_pause.note_answered(at(ms + 2), 1);
+            pauses += usize::from(group_pause.pause(at(ms + 2), 1).is_some());
         }
         assert!((30..40).contains(&pauses), "{pauses} of 1000");
     }

@@ -1,7 +1,7 @@
-//! [`Choice`]: where to cut a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
+//! [`Choice`]: where to split a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
 //!
-//! A cut never parts keys whose common prefix has a `{tag}`, or that the policy keeps together. Among the others, the best parts no keys that are used together, then
-//! is near the middle, then is short.
+//! A split key never parts keys whose common prefix has a `{tag}`, or that the policy keeps together. Among the others, the best parts no keys that are
+//! used together, then is near the middle, then is short.
 
 use std::ops::Range;
 
@@ -12,15 +12,15 @@ use crate::format::feeds::span_of;
 
 /// The tag and the database, before the name in a data key.
 const NAME_AT: usize = 2;
-/// The longest name of a cut.
+/// The longest name of a split key.
 const NAME_BYTES_MAX: usize = 1024;
-/// A cut is at most so far from the middle, in thousandths of the weight. So each side gets a tenth.
+/// A split key is at most so far from the middle, in thousandths of the weight. So each side gets a tenth.
 const DISTANCE_MAX: u64 = 400;
-/// Within a step of so many thousandths, the shorter cut wins.
+/// Within a step of so many thousandths, the shorter split key wins.
 const DISTANCE_STEP: u64 = 20;
 /// Fewer sampled requests say too little.
 const SAMPLES_MIN: usize = 32;
-/// A request across a cut costs several times as much. So a cut by load helps only if at most one in so many would cross it.
+/// A request across a split key costs several times as much. So a split by load helps only if at most one in so many would cross it.
 const CROSSING_SHARE: usize = 20;
 
 /// Lower is better.
@@ -42,7 +42,7 @@ pub(super) struct Choice {
     passed: u64,
     last: Vec<u8>,
     best: Option<Rank>,
-    cut: Vec<u8>,
+    split_key: Vec<u8>,
 }
 
 impl Choice {
@@ -63,16 +63,16 @@ impl Choice {
             passed: 0,
             last: Vec::new(),
             best: None,
-            cut: Vec::new(),
+            split_key: Vec::new(),
         }
     }
 
-    /// The same, without the cuts that a policy forbids.
+    /// The same choice, without the split keys that a policy forbids.
     pub(super) fn under(self, policy: Policy) -> Choice {
         Choice { policy, ..self }
     }
 
-    /// Takes the next head key, which may equal the last. False once no better cut can follow.
+    /// Takes the next head key, which may equal the last. False once no better split key can follow.
     pub(super) fn push(&mut self, head: &[u8], weight: u64) -> bool {
         let position = self.passed.saturating_mul(1000) / self.total;
         let distance = position.abs_diff(500);
@@ -87,43 +87,43 @@ impl Choice {
         position < 500 || (distance <= DISTANCE_MAX && may_improve)
     }
 
-    fn consider(&mut self, cut: &[u8], distance: u64) {
-        let before = &self.groups[..self.groups.partition_point(|group| group.start[..] < *cut)];
-        let parts_group = before.last().is_some_and(|group| *cut < group.end[..]);
-        let rank = Rank { parts_group, steps: distance / DISTANCE_STEP, length: cut.len(), distance };
+    fn consider(&mut self, split_key: &[u8], distance: u64) {
+        let before = &self.groups[..self.groups.partition_point(|group| group.start[..] < *split_key)];
+        let parts_group = before.last().is_some_and(|group| *split_key < group.end[..]);
+        let rank = Rank { parts_group, steps: distance / DISTANCE_STEP, length: split_key.len(), distance };
         if self.best.is_none_or(|best| rank < best)
-            && cut.len() <= NAME_AT + NAME_BYTES_MAX
-            && !cut.get(NAME_AT..cut.len() - 1).is_some_and(has_tag)
-            && !self.policy.forbids_cut(cut)
+            && split_key.len() <= NAME_AT + NAME_BYTES_MAX
+            && !split_key.get(NAME_AT..split_key.len() - 1).is_some_and(has_tag)
+            && !self.policy.forbids_cut(split_key)
         {
             self.best = Some(rank);
-            cut.clone_into(&mut self.cut);
+            split_key.clone_into(&mut self.split_key);
         }
     }
 
-    /// The best cut; empty if there is none.
+    /// The best split key; empty if there is none.
     pub(super) fn finish(self) -> Bytes {
-        self.cut.into()
+        self.split_key.into()
     }
 }
 
-/// The cut that halves these requests, and that few of them cross. Each is its lowest and its highest head key; the oldest come first.
-/// Empty if there is no such cut.
+/// The split key that halves these requests, and that few of them cross. Each is its lowest and its highest head key; the oldest come first. Empty if
+/// there is no such split key.
 pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
     let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups).under(policy));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
-    let cut = choice.finish();
+    let split_key = choice.finish();
     // With a rising key, the older requests are on one side and the newer ones on the other.
     let divides = |keys: &[Bytes]| {
-        let left = keys.iter().filter(|head| **head < cut).count();
+        let left = keys.iter().filter(|head| **head < split_key).count();
         left.min(keys.len() - left) * 6 >= keys.len()
     };
     let (older, newer) = keys.split_at(keys.len() / 2);
-    let crossing = requests.iter().filter(|(first, last)| *first < cut && cut <= *last).count();
+    let crossing = requests.iter().filter(|(first, last)| *first < split_key && split_key <= *last).count();
     let helps = divides(older) && divides(newer) && crossing * CROSSING_SHARE <= keys.len();
-    if keys.len() >= SAMPLES_MIN && helps { cut } else { Bytes::new() }
+    if keys.len() >= SAMPLES_MIN && helps { split_key } else { Bytes::new() }
 }
 
 /// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
@@ -158,8 +158,8 @@ mod tests {
         key::encode_prefix(0, name.as_bytes()).into()
     }
 
-    /// The cut for so many keys of equal size under each prefix.
-    fn cut(families: &[(&str, u64)], groups: Vec<Range<Bytes>>) -> Bytes {
+    /// The split key for so many keys of equal size under each prefix.
+    fn split_key(families: &[(&str, u64)], groups: Vec<Range<Bytes>>) -> Bytes {
         let mut choice = Choice::new(families.iter().map(|(_, count)| count).sum(), groups);
         let mut names = families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
         _ = names.all(|name| choice.push(&head(&name), 1));
@@ -167,15 +167,15 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_is_short_and_near_the_middle() {
-        assert_eq!(cut(&[("key:", 980)], vec![]), prefix("key:5"));
-        assert_eq!(cut(&[("cart:", 490), ("user:", 510)], vec![]), prefix("u"));
-        assert_eq!(cut(&[("one", 1)], vec![]), "");
-        assert_eq!(cut(&[(&"x".repeat(NAME_BYTES_MAX), 100)], vec![]), "");
+    fn a_split_key_is_short_and_near_the_middle() {
+        assert_eq!(split_key(&[("key:", 980)], vec![]), prefix("key:5"));
+        assert_eq!(split_key(&[("cart:", 490), ("user:", 510)], vec![]), prefix("u"));
+        assert_eq!(split_key(&[("one", 1)], vec![]), "");
+        assert_eq!(split_key(&[(&"x".repeat(NAME_BYTES_MAX), 100)], vec![]), "");
     }
 
     #[test]
-    fn a_cut_is_a_prefix_between_any_two_keys() {
+    fn a_split_key_is_a_prefix_between_any_two_keys() {
         for (db, name, expected) in [(0, "a\0b", "a\0"), (0, "abc", "ab"), (3, "a", "")] {
             let mut choice = Choice::new(2, vec![]);
             choice.push(&head("a"), 1);
@@ -186,14 +186,14 @@ mod tests {
 
     #[test]
     fn keys_with_one_tag_stay_together() {
-        assert_eq!(cut(&[("u{a}", 800), ("u{b}", 200)], vec![]), prefix("u{b"));
-        assert_eq!(cut(&[("u{a}", 1000)], vec![]), "");
-        assert_eq!(cut(&[("u{}", 1000)], vec![]), prefix("u{}5"));
+        assert_eq!(split_key(&[("u{a}", 800), ("u{b}", 200)], vec![]), prefix("u{b"));
+        assert_eq!(split_key(&[("u{a}", 1000)], vec![]), "");
+        assert_eq!(split_key(&[("u{}", 1000)], vec![]), prefix("u{}5"));
     }
 
     #[test]
-    fn no_cut_parts_a_prefix_of_the_policy() {
-        let cut = |families: [(&str, u64); 2]| {
+    fn no_split_key_parts_a_prefix_of_the_policy() {
+        let split_key = |families: [(&str, u64); 2]| {
             let policy = Policy { together: vec!["bull:".into()], ..Policy::default() };
             let mut choice = Choice::new(1000, vec![]).under(policy);
             let mut names =
@@ -201,40 +201,40 @@ mod tests {
             _ = names.all(|name| choice.push(&head(&name), 1));
             choice.finish()
         };
-        assert_eq!(cut([("bull:", 800), ("user:", 200)]), prefix("u"));
-        assert_eq!(cut([("bull", 300), ("bull:", 700)]), prefix("bull:"));
-        assert_eq!(cut([("bull:", 950), ("user:", 50)]), "");
+        assert_eq!(split_key([("bull:", 800), ("user:", 200)]), prefix("u"));
+        assert_eq!(split_key([("bull", 300), ("bull:", 700)]), prefix("bull:"));
+        assert_eq!(split_key([("bull:", 950), ("user:", 50)]), "");
     }
 
     #[test]
-    fn keys_that_are_used_together_stay_together_while_another_cut_will_do() {
+    fn keys_that_are_used_together_stay_together_while_another_split_key_will_do() {
         let queue = || vec![group_of(&(head("bull:a:active"), head("bull:a:wait"))), span_of(&prefix("bull:a:1"))];
-        assert_eq!(cut(&[("bull:a:", 800), ("bull:b:", 200)], queue()), prefix("bull:b"));
-        assert_eq!(cut(&[("bull:a:", 1000)], queue()), prefix("bull:a:5"));
+        assert_eq!(split_key(&[("bull:a:", 800), ("bull:b:", 200)], queue()), prefix("bull:b"));
+        assert_eq!(split_key(&[("bull:a:", 1000)], queue()), prefix("bull:a:5"));
     }
 
     #[test]
     fn requests_are_halved_unless_their_key_rises_or_is_one() {
-        let cut = |number: fn(u64) -> u64| {
+        let split_key = |number: fn(u64) -> u64| {
             let keys = (0..200).map(|at| head(&format!("{:03}", number(at))));
             by_requests(&Vec::from_iter(keys.map(|key| (key.clone(), key))), vec![], Policy::default())
         };
-        assert_eq!(cut(|at| at * 77 % 200), prefix("1"));
-        assert_eq!(cut(|at| at), "");
-        assert_eq!(cut(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
+        assert_eq!(split_key(|at| at * 77 % 200), prefix("1"));
+        assert_eq!(split_key(|at| at), "");
+        assert_eq!(split_key(|at| if at % 7 == 0 { at * 77 % 200 } else { 100 }), "");
         assert_eq!(by_requests(&[], vec![], Policy::default()), "");
     }
 
     #[test]
-    fn no_cut_by_load_is_made_that_many_requests_cross() {
+    fn no_split_key_by_load_is_made_that_many_requests_cross() {
         // Some requests also write one sorted set, which lies behind all sessions.
-        let cut = |one_in: u64| {
+        let split_key = |one_in: u64| {
             let request = |at: u64| {
                 let session = head(&format!("session:{:03}", at * 77 % 200));
                 (session.clone(), if at.is_multiple_of(one_in) { head("timeouts") } else { session })
             };
             by_requests(&Vec::from_iter((0..200).map(request)), vec![], Policy::default())
         };
-        assert_eq!([cut(1), cut(3), cut(21)], [Bytes::new(), Bytes::new(), prefix("session:1")]);
+        assert_eq!([split_key(1), split_key(3), split_key(21)], [Bytes::new(), Bytes::new(), prefix("session:1")]);
     }
 }

@@ -1,24 +1,24 @@
-//! [`Holding`]: the holds and waits that one transaction has at leaders, and those that its next attempt needs.
+//! [`Locking`]: the unreplicated locks and waits that one transaction has at leaders, and those that its next attempt needs.
 //!
-//! Holds are taken in the order of their ranges, so nobody waits in a circle. That costs a round trip for each range. Once it has taken
-//! until the first renewal, a transaction *asks ahead* for all remaining holds. It gives those back while it is queued for an earlier one.
+//! Locks are taken in the order of their ranges, so nobody waits in a circle. That costs a round trip for each range. Once it has taken until the first
+//! renewal, a transaction *asks ahead* for all remaining locks. It gives those back while it is queued for an earlier one.
 //!
-//! A transaction that waits long for one range *stands back*: it gives up its other holds, and begins again when its turn there has come.
+//! A transaction that waits long for one range *stands back*: it gives up its other locks, and begins again when its turn there has come.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_transaction::messages::{Action, Grant, Hold, Id, Party, Subject, TransactionName};
+use dstore_transaction::messages::{Action, Grant, Id, LockRequest, Participant, Subject, TransactionName};
 use dstore_transaction::{KeySet, Locks};
 
 use super::outbox::Outbox;
-use crate::draft::Draft;
+use crate::evaluation::Evaluation;
 
-/// A transaction that has failed on new keys so many times holds all keys.
+/// A transaction that has failed on new keys so many times locks all keys.
 const GROWTHS_MAX: u32 = 4;
 
-/// So many holds must fit into the timeout of a request. Each may take a round trip, so further ones extend it.
+/// So many locks must fit into the timeout of a request. Each may take a round trip, so further ones extend it.
 const USUAL_GRANTS: usize = 2;
 
 /// A transaction stands back at once so many times. Then it bears twice as many stalls each time, so that it cannot starve.
@@ -27,84 +27,84 @@ const QUICK_RETREATS: u32 = 4;
 /// A leader that has not answered at so many renewals counts as stalled.
 const SILENT_RENEWALS: u32 = 3;
 
-/// What a transaction that takes holds waits for.
+/// What a transaction that takes locks waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Awaits {
-    /// This range has none.
+    /// The range has no known leader.
     Leader(RangeId),
-    /// This range has been asked.
+    /// The range's leader was asked for a lock, and has not granted it yet.
     Grant(RangeId),
-    /// This node's replica lacks changes of held keys.
+    /// This node's replica lacks changes of locked keys.
     Replica(RangeId),
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Holding {
+pub(super) struct Locking {
     name: TransactionName,
-    /// The keys of all drafts that have failed.
+    /// The keys of all evaluations that have failed.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
-    /// How often it was found waiting for this node's replicas.
+    /// How often the transaction was found waiting for this node's replicas.
     lags: u32,
-    /// The range that it last waited for.
+    /// The range that the transaction last waited for.
     lagging: Option<RangeId>,
-    /// The most holds that an attempt was granted.
+    /// The most locks that an attempt was granted.
     grants_max: usize,
-    /// Names the holds in `asked`.
+    /// Names the locks in `asked`.
     id: Id,
-    asked: BTreeMap<RangeId, (Party, Option<(Grant, Time)>)>,
-    /// Whether it has taken so long that it asks ahead.
+    asked: BTreeMap<RangeId, (Participant, Option<(Grant, Time)>)>,
+    /// Whether the transaction has taken so long that it asks ahead.
     is_slow: bool,
-    /// The last range in which it was queued while it had all earlier holds.
+    /// The last range in which the transaction was queued while it had all earlier locks.
     queued_in: Option<RangeId>,
-    /// The range that it waits for while it stands back.
+    /// The range that the transaction waits for while it stands back.
     stands_behind: Option<RangeId>,
-    /// How often it has stood back.
+    /// How often the transaction has stood back.
     retreats: u32,
     /// The renewals since the last grant, and the signs that the next one will take long.
     renewals: u32,
     stalls: u32,
     /// The asked ranges that were congested, and are asked again.
     busy: BTreeSet<RangeId>,
-    /// This range has offered a key for the next draft.
+    /// This range has offered a key for the next evaluation.
     offered: Option<RangeId>,
-    /// It outlasts the attempts.
-    turn: Option<(Party, Id)>,
+    /// The turn that a woken client keeps at a leader. It outlasts the attempts.
+    turn: Option<(Participant, Id)>,
     /// Set for a batch.
-    batch: Option<BatchHolds>,
+    batch: Option<BatchLocks>,
 }
 
-/// What a batch needs before its draft.
+/// What a batch needs before its evaluation.
 #[derive(Debug, Default)]
-pub(super) struct BatchHolds {
-    /// The keys to hold.
+pub(super) struct BatchLocks {
+    /// The keys to lock.
     pub(super) wanted: BTreeMap<RangeId, Locks>,
-    /// This range should send the writes of those keys to the next batch.
+    /// This range should send the writes of the wanted keys to the next batch.
     pub(super) inviting: Option<RangeId>,
-    /// Whether it takes only the keys that are free. It waits in no queue then, so it asks all ranges at once.
+    /// Whether the batch takes only the keys that are free. It waits in no queue then, so it asks all ranges at once.
     pub(super) is_reservation: bool,
     /// This node's replicas must reach these stamps: there the batch before it is prepared.
     pub(super) after: BTreeMap<RangeId, u64>,
 }
 
-impl Holding {
-    pub(super) fn new(name: TransactionName) -> Holding {
-        Holding { name, ..Holding::default() }
+impl Locking {
+    pub(super) fn new(name: TransactionName) -> Locking {
+        Locking { name, ..Locking::default() }
     }
 
-    pub(super) fn for_batch(name: TransactionName, mut batch: BatchHolds) -> Holding {
-        Holding { wanted: std::mem::take(&mut batch.wanted), batch: Some(batch), ..Holding::new(name) }
+    pub(super) fn for_batch(name: TransactionName, mut batch: BatchLocks) -> Locking {
+        Locking { wanted: std::mem::take(&mut batch.wanted), batch: Some(batch), ..Locking::new(name) }
     }
 
-    /// Whether it has a hold in a range.
+    /// Whether the transaction has a lock in a range.
     pub(super) fn has(&self, range: RangeId) -> bool {
         self.asked.contains_key(&range)
     }
 
-    fn hold(&self, range: RangeId, locks: &Locks) -> Action {
+    fn lock_step(&self, range: RangeId, locks: &Locks) -> Action {
         let (reads, writes) = ((&locks.reads).into(), (&locks.writes).into());
         let invites = self.batch.as_ref().is_some_and(|batch| batch.inviting == Some(range));
-        Action::Hold(Box::new(Hold {
+        Action::Lock(Box::new(LockRequest {
             reads,
             writes,
             is_for_batch: self.batch.is_some(),
@@ -125,7 +125,7 @@ impl Holding {
         self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 
-    /// The number of the holds; 0 if there are none.
+    /// The number of the locks; 0 if there are none.
     pub(super) fn number(&self) -> u64 {
         if self.asked.is_empty() { 0 } else { self.id.number }
     }
@@ -138,16 +138,16 @@ impl Holding {
         subject.id == self.id && self.asked.contains_key(&subject.range)
     }
 
-    /// Whether it wants or has a hold in a range.
+    /// Whether the transaction wants or has a lock in a range.
     pub(super) fn concerns(&self, range: RangeId) -> bool {
         self.wanted.contains_key(&range) || self.asked.contains_key(&range)
     }
 
-    /// Moves wanted keys to the ranges that have them after splits and merges. Otherwise a draft that takes longer than the time between two
-    /// of these would never run under its holds. Fails with a range whose keys may have no replica here yet.
+    /// Moves wanted keys to the ranges that have them after splits and merges. Otherwise an evaluation that takes longer than the time between two of
+    /// these would never run under its locks. Fails with a range whose keys may have no replica here yet.
     fn regroup(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
         self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| outbox.ranges.state(*range).is_some()));
-        // A change of the library needs the same hold in every range that is not down. Its next draft names them.
+        // A change of the library needs the same lock in every range that is not down. Its next evaluation names them.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             let needed =
                 outbox.ranges.states().map(|(range, _)| range).filter(|range| !outbox.ranges.route(*range).is_down);
@@ -181,53 +181,53 @@ impl Holding {
         Ok(())
     }
 
-    /// Whether the wanted holds include all keys of a draft.
-    pub(super) fn covers(&self, draft: &Draft) -> bool {
-        draft.parts.iter().all(|(range, (locks, _))| {
+    /// Whether the wanted locks include all keys of an evaluation.
+    pub(super) fn covers(&self, evaluation: &Evaluation) -> bool {
+        evaluation.parts.iter().all(|(range, (locks, _))| {
             self.wanted
                 .get(range)
                 .is_some_and(|wanted| wanted.reads.covers(&locks.reads) && wanted.writes.covers(&locks.writes))
         })
     }
 
-    /// The next attempt also holds the keys of this draft.
-    pub(super) fn want(&mut self, draft: &Draft, outbox: &Outbox<'_>) {
-        if self.covers(draft) {
+    /// The next attempt also locks the keys of this evaluation.
+    pub(super) fn want(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
+        if self.covers(evaluation) {
             return;
         }
         self.growths += 1;
         if self.growths < GROWTHS_MAX {
-            return draft
+            return evaluation
                 .parts
                 .iter()
                 .for_each(|(range, (locks, _))| self.wanted.entry(*range).or_default().join(locks));
         }
         for (range, replica) in outbox.ranges.states() {
             let reads = KeySet::from(replica.span.clone());
-            let writes = if draft.writes() { reads.clone() } else { KeySet::default() };
+            let writes = if evaluation.writes() { reads.clone() } else { KeySet::default() };
             self.wanted.entry(range).or_default().join(&Locks { reads, writes });
         }
     }
 
-    /// The next attempt keeps all other writers from the ranges that this draft writes.
-    pub(super) fn want_ranges(&mut self, draft: &Draft, outbox: &Outbox<'_>) {
+    /// The next attempt keeps all other writers from the ranges that this evaluation writes.
+    pub(super) fn want_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         for (range, replica) in outbox.ranges.states() {
-            if draft.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
+            if evaluation.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
                 self.wanted.entry(range).or_default().join(&Locks::shared(replica.span.clone().into()));
             }
         }
     }
 
-    /// The range that it waits for: the lowest whose hold is wanted and not granted, unless it stands back.
+    /// The range that the transaction waits for: the lowest whose lock is wanted and not granted, unless it stands back.
     fn first_missing(&self) -> Option<RangeId> {
         self.stands_behind
             .or_else(|| self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_))))))
     }
 
-    /// Asks for the next holds. None if a draft may begin.
+    /// Asks for the next locks. None if an evaluation may begin.
     pub(super) fn advance(&mut self, outbox: &mut Outbox<'_>) -> Option<Awaits> {
         if self.stands_behind.is_some() {
-            // Its turn has come. Asking for the earlier holds with this one could close a circle of waits.
+            // The transaction's turn has come. Asking for the earlier locks with this one could close a circle of waits.
             self.release(&[], outbox);
         }
         if self.asked.is_empty()
@@ -249,36 +249,37 @@ impl Holding {
             let lagging = needed.find(|(range, stamp)| outbox.ranges.applied(*range).is_some_and(|at| at < *stamp));
             return lagging.map(|(range, _)| Awaits::Replica(range));
         };
-        // Keys of healthy ranges are not held for a transaction that cannot succeed.
-        if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.party(**range).is_none()) {
+        // Keys of healthy ranges are not locked for a transaction that cannot succeed.
+        if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(Awaits::Leader(*range));
         }
-        // Transactions on the same keys queue for their first hold, so only one of them asks ahead.
+        // Transactions on the same keys queue for their first lock, so only one of them asks ahead.
         let asks_ahead = self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range);
         let next = self.wanted.range(range..).take(if asks_ahead || self.is_reservation() { usize::MAX } else { 1 });
         let unasked = next.filter(|(range, _)| !self.has(**range));
-        let steps = Vec::from_iter(
-            unasked.filter_map(|(range, locks)| Some((outbox.ranges.party(*range)?, self.hold(*range, locks)))),
-        );
-        for (party, hold) in steps {
-            self.ask(party, hold, outbox);
+        let steps =
+            Vec::from_iter(unasked.filter_map(|(range, locks)| {
+                Some((outbox.ranges.participant(*range)?, self.lock_step(*range, locks)))
+            }));
+        for (participant, lock_step) in steps {
+            self.ask(participant, lock_step, outbox);
         }
         Some(Awaits::Grant(range))
     }
 
-    /// A hold waits in a range's queue. The owner of its keys may wait for a later range, so the holds there are given back.
+    /// A lock waits in a range's queue. The owner of its keys may wait for a later range, so the locks there are given back.
     pub(super) fn note_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         if self.first_missing() != Some(range) {
             return;
         }
         self.queued_in = Some(range);
-        for (_, (party, _)) in self.asked.extract_if(.., |later, _| *later > range) {
+        for (_, (participant, _)) in self.asked.extract_if(.., |later, _| *later > range) {
             mark!(HoldGivenBack);
-            outbox.send(party, (self.id, self.name), Action::Release(()));
+            outbox.send(participant, (self.id, self.name), Action::Release(()));
         }
     }
 
-    /// The hold in this range will take long. Others must not wait for that, so it stands back.
+    /// The lock in this range will take long. Others must not wait for that, so the transaction stands back.
     pub(super) fn note_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         if self.first_missing() != Some(range) || self.asked.len() < 2 || self.batch.is_some() {
             return;
@@ -286,29 +287,29 @@ impl Holding {
         self.stalls += 1;
         if self.stalls >= 2u32.saturating_pow(self.retreats.saturating_sub(QUICK_RETREATS)) {
             (self.stands_behind, self.retreats) = (Some(range), self.retreats + 1);
-            for (_, (party, _)) in self.asked.extract_if(.., |other, _| *other != range) {
-                outbox.send(party, (self.id, self.name), Action::Release(()));
+            for (_, (participant, _)) in self.asked.extract_if(.., |other, _| *other != range) {
+                outbox.send(participant, (self.id, self.name), Action::Release(()));
             }
         }
     }
 
-    /// Sends a Hold or a Wait.
-    pub(super) fn ask(&mut self, party: Party, action: Action, outbox: &mut Outbox<'_>) {
+    /// Sends a Lock or a Wait.
+    pub(super) fn ask(&mut self, participant: Participant, action: Action, outbox: &mut Outbox<'_>) {
         if self.asked.is_empty() {
             self.id = outbox.next_id();
         }
-        self.asked.insert(party.range, (party, None));
-        outbox.send(party, (self.id, self.name), action);
+        self.asked.insert(participant.range, (participant, None));
+        outbox.send(participant, (self.id, self.name), action);
     }
 
-    /// Sends a step about the hold in a range.
+    /// Sends a step about the lock in a range.
     pub(super) fn send(&self, range: RangeId, action: Action, outbox: &mut Outbox<'_>) {
-        if let Some((party, _)) = self.asked.get(&range) {
-            outbox.send(*party, (self.id, self.name), action);
+        if let Some((participant, _)) = self.asked.get(&range) {
+            outbox.send(*participant, (self.id, self.name), action);
         }
     }
 
-    /// A range has refused the hold for now.
+    /// A range has refused the lock for now.
     pub(super) fn note_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         self.busy.insert(range);
         self.note_queued(range, outbox);
@@ -322,7 +323,7 @@ impl Holding {
         self.asked.entry(range).and_modify(|(_, granted)| _ = granted.get_or_insert((grant, now)));
     }
 
-    /// After a grant: whether it has got further than any attempt before. One that keeps failing at the same range must time out.
+    /// After a grant: whether the transaction has got further than any attempt before. One that keeps failing at the same range must time out.
     pub(super) fn note_progress(&mut self) -> bool {
         let before = self.grants_max.max(USUAL_GRANTS);
         self.grants_max = before.max(self.grants().count());
@@ -333,19 +334,19 @@ impl Holding {
         self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
     }
 
-    /// For each granted hold, the stamp behind which its keys have not changed.
+    /// For each granted lock, the stamp behind which its keys have not changed.
     pub(super) fn changed_at(&self) -> BTreeMap<RangeId, u64> {
         self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
 
-    /// The latest date of the leaders that have granted holds.
+    /// The latest date of the leaders that have granted locks.
     pub(super) fn date_ms(&self, now: Time) -> Option<u64> {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts an interval of waiting for this node's replica of a range. They must not keep others from the keys for long, so the holds are
-    /// given up after 2, 4, 8 ... intervals. If this node leads the range, they are given up after 8, 16 ... intervals.
-    /// An interval does not count if the wait has got further.
+    /// Counts an interval of waiting for this node's replica of a range. Locks must not keep others from the keys for long, so they are given up after
+    /// 2, 4, 8 ... intervals. If this node leads the range, they are given up after 8, 16 ... intervals. An interval does not count if the wait has got
+    /// further.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
@@ -362,7 +363,7 @@ impl Holding {
         gives_up
     }
 
-    /// Keeps the holds alive. False if one has ended with its term.
+    /// Keeps the locks alive. False if one has ended with its term.
     pub(super) fn renew(&mut self, outbox: &mut Outbox<'_>) -> bool {
         if let Some(range) = self.first_missing() {
             (self.is_slow, self.renewals) = (true, self.renewals + 1);
@@ -373,13 +374,13 @@ impl Holding {
         let busy = std::mem::take(&mut self.busy);
         for range in self.asked.keys() {
             let again = self.wanted.get(range).filter(|_| busy.contains(range));
-            self.send(*range, again.map_or(Action::Renew(()), |locks| self.hold(*range, locks)), outbox);
+            self.send(*range, again.map_or(Action::Renew(()), |locks| self.lock_step(*range, locks)), outbox);
         }
-        self.turn.iter().for_each(|(party, id)| outbox.send(*party, (*id, self.name), Action::Renew(())));
-        self.asked.values().all(|(party, _)| outbox.ranges.party(party.range) == Some(*party))
+        self.turn.iter().for_each(|(participant, id)| outbox.send(*participant, (*id, self.name), Action::Renew(())));
+        self.asked.values().all(|(participant, _)| outbox.ranges.participant(participant.range) == Some(*participant))
     }
 
-    /// A range has offered a key to a blocked client: this is its only hold now.
+    /// A range has offered a key to a blocked client: this is its only lock now.
     pub(super) fn keep_only(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], outbox);
@@ -387,30 +388,32 @@ impl Holding {
         (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
     }
 
-    /// The offered hold ends with this draft. If that may fail for another reason, the client keeps its turn until [`Holding::end_turn`].
-    pub(super) fn keep_turn(&mut self, draft: &Draft, outbox: &mut Outbox<'_>) {
+    /// The offered lock ends with this evaluation. If that may fail for another reason, the client keeps its turn until [`Locking::end_turn`].
+    pub(super) fn keep_turn(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
         if let Some(range) = self.offered.take()
-            && let (Some((party, _)), Some((locks, _))) = (self.asked.get(&range), draft.parts.get(&range))
+            && let (Some((participant, _)), Some((locks, _))) = (self.asked.get(&range), evaluation.parts.get(&range))
             && !locks.writes.is_empty()
-            && (draft.parts.len() > 1 || draft.staged.is_some())
+            && (evaluation.parts.len() > 1 || evaluation.staged.is_some())
         {
             mark!(TurnKept);
-            let (party, id) = *self.turn.insert((*party, outbox.next_id()));
-            outbox.send(party, (id, self.name), Action::KeepTurn(Box::new((&locks.writes).into())));
+            let (participant, id) = *self.turn.insert((*participant, outbox.next_id()));
+            outbox.send(participant, (id, self.name), Action::KeepTurn(Box::new((&locks.writes).into())));
         }
     }
 
     pub(super) fn end_turn(&mut self, outbox: &mut Outbox<'_>) {
-        if let Some((party, id)) = self.turn.take() {
-            outbox.send(party, (id, self.name), Action::Release(()));
+        if let Some((participant, id)) = self.turn.take() {
+            outbox.send(participant, (id, self.name), Action::Release(()));
         }
     }
 
-    /// Releases all holds, except in the ranges that get a step which ends theirs.
-    pub(super) fn release(&mut self, except: &[Party], outbox: &mut Outbox<'_>) {
+    /// Releases all locks, except in the ranges that get a step which ends theirs.
+    pub(super) fn release(&mut self, except: &[Participant], outbox: &mut Outbox<'_>) {
         (self.busy, self.offered, self.queued_in, self.stands_behind, self.renewals, self.stalls) = Default::default();
-        for (party, _) in std::mem::take(&mut self.asked).into_values().filter(|(party, _)| !except.contains(party)) {
-            outbox.send(party, (self.id, self.name), Action::Release(()));
+        for (participant, _) in
+            std::mem::take(&mut self.asked).into_values().filter(|(participant, _)| !except.contains(participant))
+        {
+            outbox.send(participant, (self.id, self.name), Action::Release(()));
         }
     }
 }

@@ -1,0 +1,237 @@
+//! [`UnreplicatedLocks`]: locks that exist only in a leader's memory. They let a transaction or a long write succeed after a conflict.
+//!
+//! An unreplicated lock may end at any time: validation does not rely on it unless it still exists. Coordinators wait for locks in the order of the
+//! ranges, and each range grants them in the order of arrival. So nobody starves. A coordinator that has asked ahead gives its later locks back while
+//! it is queued, so no circle of waits lasts.
+//!
+//! A lock that waits behind long work is *parked*: it keeps its place, but others may pass it until that work ends.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use dstore_raft::Time;
+use dstore_storage::layout::Stamp;
+use dstore_transaction::messages::{Id, Subject};
+use dstore_transaction::{LockBag, Locks};
+
+use super::locks::{Holder, LockOwner, LockTable};
+use crate::job::Token;
+
+/// More locks and waits than the clients of a cluster can ask for. Further ones are refused.
+const LOCKS_MAX: usize = 1 << 20;
+
+/// A lock is parked at most so often. Otherwise long transactions that overlap would starve it.
+const PARKINGS_MAX: u32 = 4;
+
+/// The state of an unreplicated lock.
+#[derive(Debug, Default)]
+pub(super) enum LockState {
+    /// The lock is about to be queued or granted.
+    #[default]
+    New,
+    /// The lock waits in the queue for these keys.
+    Queued(Locks),
+    /// The holder waits for data, as the blocked client with this token.
+    Blocked(Token),
+    /// The lock is granted. Its keys have not changed behind this stamp.
+    Granted(Stamp),
+    /// The lock keeps a woken client's turn: see [`LockOwner::Turn`].
+    Turn,
+}
+
+#[derive(Debug, Default)]
+struct UnreplicatedLock {
+    /// Unused for a long write, which gets no answers.
+    subject: Subject,
+    state: LockState,
+    renewed_at: Time,
+    /// Whether the lock was renewed after its grant.
+    is_lasting: bool,
+    /// The portions that were staged under the lock.
+    portions: u64,
+    is_for_batch: bool,
+    /// The holder's evaluation waits for the entries up to this stamp.
+    needs: Stamp,
+    /// The long work that the lock is parked behind.
+    parked_behind: Option<LockOwner>,
+    parkings: u32,
+}
+
+/// The unreplicated locks of one leader.
+#[derive(Debug, Default)]
+pub(super) struct UnreplicatedLocks {
+    all: BTreeMap<Holder, UnreplicatedLock>,
+    /// The queued locks in the order of arrival, and the keys of those that are not parked.
+    queue: VecDeque<Holder>,
+    queued: LockBag,
+}
+
+impl UnreplicatedLocks {
+    /// Whether a lock with this id can be added.
+    pub(super) fn accepts(&self, id: Id) -> bool {
+        self.all.len() < LOCKS_MAX && !self.all.contains_key(&id.into())
+    }
+
+    /// Adds the lock of a transaction. The caller then [sets](UnreplicatedLocks::set) its state.
+    pub(super) fn begin(&mut self, now: Time, subject: Subject, is_for_batch: bool) {
+        let lock = UnreplicatedLock { subject, renewed_at: now, is_for_batch, ..UnreplicatedLock::default() };
+        self.all.insert(subject.id.into(), lock);
+    }
+
+    /// Changes the state of a lock that is not queued, or adds the lock of a long write.
+    pub(super) fn set(&mut self, holder: Holder, state: LockState) {
+        if let LockState::Queued(locks) = &state {
+            mark!(HoldQueued);
+            self.queued.add(locks);
+            self.queue.push_back(holder);
+        }
+        self.all.entry(holder).or_default().state = state;
+    }
+
+    /// The subject of the answers about a transaction's lock, which must exist.
+    pub(super) fn subject(&self, id: Id) -> Subject {
+        self.all[&id.into()].subject
+    }
+
+    /// Whether a lock is for a batch.
+    pub(super) fn is_for_batch(&self, id: Id) -> bool {
+        self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
+    }
+
+    /// The evaluation of a granted lock needs the entries up to this stamp.
+    pub(super) fn set_needs(&mut self, id: Id, stamp: Stamp) {
+        self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
+    }
+
+    /// Whether a transaction may wait for an entry behind this stamp.
+    pub(super) fn need_more_than(&self, stamp: Stamp) -> bool {
+        self.all.values().any(|lock| match lock.state {
+            LockState::New | LockState::Blocked(_) => false,
+            LockState::Granted(_) => lock.needs > stamp,
+            LockState::Queued(_) | LockState::Turn => true,
+        })
+    }
+
+    /// The state of a lock.
+    pub(super) fn get(&self, holder: Holder) -> Option<&LockState> {
+        self.all.get(&holder).map(|lock| &lock.state)
+    }
+
+    /// Keeps a lock alive, because its coordinator still needs it.
+    pub(super) fn renew(&mut self, now: Time, id: Id) {
+        self.all
+            .entry(id.into())
+            .and_modify(|lock| (lock.renewed_at, lock.is_lasting) = (now, matches!(lock.state, LockState::Granted(_))));
+    }
+
+    /// Whether an evaluation that takes long has a lock.
+    pub(super) fn has_lasting(&self) -> bool {
+        self.all.values().any(|lock| lock.is_lasting)
+    }
+
+    /// The number of portions that were staged under a lock; 0 once it has ended.
+    pub(super) fn portions(&self, id: Id) -> u64 {
+        self.all.get(&id.into()).map_or(0, |lock| lock.portions)
+    }
+
+    /// Counts one more portion, and renews the lock.
+    pub(super) fn count_portion(&mut self, now: Time, id: Id) {
+        self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
+    }
+
+    /// Whether these locks would pass a queued request for their keys.
+    pub(super) fn are_awaited(&self, locks: &Locks) -> bool {
+        self.queued.conflicts_with(locks)
+    }
+
+    /// Whether one key of these locks is awaited by a queued request.
+    pub(super) fn await_key(&self, data_key: &[u8], locks: &Locks) -> bool {
+        self.queued.forbids(data_key, locks)
+    }
+
+    /// The long write or long transaction that these locks would wait for.
+    pub(super) fn long_owner(&self, locks: &Locks, table: &LockTable) -> Option<LockOwner> {
+        let is_long = |owner: &LockOwner| match owner {
+            LockOwner::Unreplicated(Holder::LongWrite(_)) => true,
+            LockOwner::Unreplicated(id) => self.all.get(id).is_some_and(|lock| lock.is_lasting && !lock.is_for_batch),
+            LockOwner::Prepared(_) | LockOwner::Turn(_) => false,
+        };
+        table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
+    }
+
+    /// Parks a queued lock, if it waits for long work.
+    pub(super) fn maybe_park(&mut self, id: Id, table: &mut LockTable) {
+        if let Some(UnreplicatedLock {
+            state: LockState::Queued(locks),
+            parked_behind: None,
+            parkings: ..PARKINGS_MAX,
+            ..
+        }) = self.all.get(&id.into())
+            && let owner @ Some(_) = self.long_owner(locks, table)
+        {
+            self.queued.remove(locks);
+            self.all
+                .entry(id.into())
+                .and_modify(|lock| (lock.parked_behind, lock.parkings) = (owner, lock.parkings + 1));
+            table.wake();
+        }
+    }
+
+    /// Ends the parking of the locks whose long work has ended, so that no other work may pass them.
+    fn unpark(&mut self, table: &LockTable) {
+        for id in &self.queue {
+            if let Some(UnreplicatedLock { state: LockState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
+                && parked_behind.take_if(|owner| table.of(*owner).is_none()).is_some()
+            {
+                self.queued.add(locks);
+            }
+        }
+    }
+
+    /// Ends a lock and releases its keys.
+    pub(super) fn end(&mut self, id: Holder, table: &mut LockTable) -> Option<LockState> {
+        let UnreplicatedLock { state, parked_behind, is_lasting, .. } = self.all.remove(&id)?;
+        table.release(if matches!(state, LockState::Turn) { LockOwner::Turn(id) } else { LockOwner::Unreplicated(id) });
+        if let LockState::Queued(locks) = &state {
+            if parked_behind.is_none() {
+                self.queued.remove(locks);
+            }
+            self.queue.retain(|queued| *queued != id);
+            table.wake();
+        } else if is_lasting {
+            self.unpark(table);
+        }
+        Some(state)
+    }
+
+    /// Takes the locks out of the queue whose turn it is. The caller grants them all.
+    pub(super) fn dequeue(&mut self, table: &LockTable) -> Vec<(Holder, Locks)> {
+        self.unpark(table);
+        let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
+        self.queue.retain(|id| {
+            let UnreplicatedLock { state: LockState::Queued(locks), parked_behind: None, .. } = &self.all[id] else {
+                return true;
+            };
+            let waits = ahead.conflicts_with(locks) || table.conflicts_with(locks);
+            ahead.add(locks);
+            if !waits {
+                self.queued.remove(locks);
+                ready.push((*id, locks.clone()));
+            }
+            waits
+        });
+        ready
+    }
+
+    /// The locks of transactions that were not renewed for so long.
+    pub(super) fn expired(&self, now: Time, timeout: Duration) -> Vec<Id> {
+        let silent = self.all.iter().filter(|(_, lock)| now.since(lock.renewed_at) > timeout);
+        let expired: Vec<Id> = silent
+            .filter_map(|(holder, _)| if let Holder::Transaction(id) = holder { Some(*id) } else { None })
+            .collect();
+        if !expired.is_empty() {
+            mark!(HoldExpired);
+        }
+        expired
+    }
+}
