@@ -4,13 +4,15 @@
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
+use std::process::Stdio;
+
 use dstore_e2e::dataset::Dataset;
 use dstore_e2e::recorder::Recorder;
-use dstore_e2e::{ask, call};
+use dstore_e2e::{ask, call, refused};
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{PATIENCE, SMALL, STEADY, until};
-use dstore_testkit::ranges::split;
+use dstore_testkit::process::{PATIENCE, SMALL, STEADY, run, run_to_end, until};
+use dstore_testkit::ranges::{self, split};
 use dstore_testkit::seed::seed;
 use dstore_testkit::spread::{self, Range, administer, is_even};
 
@@ -134,6 +136,26 @@ fn a_node_is_drained_before_it_is_removed() {
     administer(&cluster, 0, &["placement", "--pause"]);
     wait_all(&cluster, 0, "the others have all copies", |range| range.has_three_of(&ids[..3]));
     cluster.check();
+    data.verify(&mut client(&cluster, 0));
+}
+
+#[test]
+fn a_removal_is_cancelled_while_its_node_drains() {
+    let mut cluster = spread::start(plan("placement-cancel").nodes(4), CUTS);
+    let (data, ids, via) = (fill(&cluster, 40), spread::ids(&cluster), cluster.address(0));
+    let tool = |words: &[&str]| ranges::command(&[via], words);
+    let cancel = || tool(&["cancel", "--removal", &ids[3][..8]]);
+    refused(&run_to_end(&mut cancel(), b""), "is not being removed");
+    administer(&cluster, 0, &["placement", "--move-bytes-per-second", "64KiB"]);
+    let removal = tool(&["remove", &ids[3]]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    until("the node drains", || run(&mut tool(&["operations", "--json"]), b"").contains("removal").then_some(()));
+    assert!(run(&mut cancel(), b"").contains("is cancelled"));
+    refused(&removal.wait_with_output().unwrap(), "was cancelled");
+
+    administer(&cluster, 0, &["placement", "--move-bytes-per-second", "0"]);
+    data.verify(&mut client(&cluster, 3));
+    cluster.remove(0, 3, &ids[3]);
+    refused(&run_to_end(&mut cancel(), b""), "too late");
     data.verify(&mut client(&cluster, 0));
 }
 

@@ -5,9 +5,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_raft::NodeId;
 use dstore_storage::layout::{key, system};
 use dstore_storage::{LogIndex, RangeId, Reader};
-use dstore_wire::messages::Descriptor;
+use dstore_wire::messages::{Descriptor, NodeRecord};
+use dstore_wire::operations::DrainRecord;
 use dstore_wire::overview::Cut;
 use dstore_wire::placement::{Assignment, Policy};
 use dstore_wire::plan::Plan;
@@ -25,6 +27,8 @@ pub(crate) struct Descriptors {
     pub(crate) plan: Option<Plan>,
     /// None until the planner first runs.
     pub(crate) policy: Option<Policy>,
+    /// The date at which each node's drain began, unless it was cancelled. A node stays here after its removal.
+    pub(crate) drains: BTreeMap<NodeId, u64>,
 }
 
 impl Descriptors {
@@ -34,7 +38,11 @@ impl Descriptors {
         let ranges = all.into_iter().map(|descriptor| (RangeId(descriptor.range), descriptor)).collect();
         let policy = metadata::decode(data.get(&system::policy_key())?);
         let index = metadata::applied(data, dstore_range::SYSTEM_RANGE)?.position.index;
-        Ok(Descriptors { index, ranges, policy, plan: metadata::decode(data.get(&system::plan_key())?) })
+        let drains = BTreeMap::from_iter(metadata::scan(data, system::drains_span(), usize::MAX, |_, value| {
+            let drain = DrainRecord::decode(value).ok()?;
+            Some((NodeId(drain.node), drain.since_ms?))
+        })?);
+        Ok(Descriptors { index, ranges, policy, drains, plan: metadata::decode(data.get(&system::plan_key())?) })
     }
 
     /// A range's first data key; empty for the first range.
@@ -50,6 +58,11 @@ impl Descriptors {
 
     pub(crate) fn assignment(&self, id: RangeId) -> Option<&Assignment> {
         self.ranges.get(&id)?.assignment.as_ref()
+    }
+
+    /// Whether a node drains or was removed.
+    pub(crate) fn is_leaving(&self, record: &NodeRecord) -> bool {
+        record.is_removed() || self.drains.contains_key(&record.id())
     }
 
     /// Whether a range takes part in a plan.

@@ -1,7 +1,8 @@
 //! [`Asker`]: repeats a request to the cluster until it is done: for a node that wants to join, or an operator.
 //!
 //! It asks any node that it knows, follows redirections, and repeats the request while there is no answer. A refusal is
-//! not final, since its reason may go away; only that of a split or a merge is. A move or a change of the policy ends with any answer.
+//! not final, since its reason may go away; only that of a split, a merge or a cancellation is.
+//! A move or a change of the policy ends with any answer.
 
 use std::time::{Duration, Instant};
 
@@ -47,6 +48,8 @@ pub struct Asker {
     /// Whether the next request uses that connection again.
     stays: bool,
     next_at: Instant,
+    /// Whether the cluster has reported progress of a removal.
+    has_removal_begun: bool,
     /// The final answer.
     answer: Option<Administered>,
 }
@@ -66,6 +69,7 @@ impl Asker {
             connection: 0,
             stays: false,
             next_at: now,
+            has_removal_begun: false,
             answer: None,
         }
     }
@@ -78,6 +82,11 @@ impl Asker {
     /// Begins another request, after the final answer.
     pub fn go_on_with(&mut self, question: Administer) {
         (self.question, self.answer) = (question, None);
+    }
+
+    /// Whether the cluster has reported progress of a removal.
+    pub fn has_removal_begun(&self) -> bool {
+        self.has_removal_begun
     }
 
     /// The request.
@@ -158,8 +167,9 @@ impl Asker {
             self.stays = answer.error.is_empty() || !self.random.one_in(4);
             self.answer = Some(answer);
         } else if answer.pending {
+            self.has_removal_begun |= answer.node != 0;
             self.next_at = now + PENDING_AFTER;
-        } else if answer.error.is_empty() {
+        } else if answer.error.is_empty() || self.question.cancel.is_some() {
             self.answer = Some(answer);
         }
     }

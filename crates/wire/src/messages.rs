@@ -142,7 +142,7 @@ pub struct Administer {
     /// List the unfinished operations and the transactions in doubt.
     #[prost(message, optional, tag = "9")]
     pub operations: Option<crate::operations::ListOperations>,
-    /// Cancel a split, a merge or a move.
+    /// Cancel a split, a merge, a move or a removal.
     #[prost(message, optional, tag = "10")]
     pub cancel: Option<crate::operations::Cancel>,
     /// Recover the ranges that have lost their majority.
@@ -258,6 +258,9 @@ pub struct Remove {
     /// Whether the operator accepts fewer copies of the data. None from callers that cannot ask: a pod, or an older tool.
     #[prost(bool, optional, tag = "4")]
     pub accepts_fewer_copies: Option<bool>,
+    /// A random number, the same in each repetition. With 0 the removal is final at once: a repetition would undo its cancellation.
+    #[prost(fixed64, tag = "5")]
+    pub id: u64,
 }
 
 /// The address of a member.

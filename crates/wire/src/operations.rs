@@ -17,12 +17,35 @@ pub struct ListOperations {
     pub id: u64,
 }
 
-/// Cancels the split, the merge or the move of a range. Repeated until the answer is not `pending`.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+/// Cancels the split, the merge or the move of a range, or the removal of a node. Repeated until the answer is not `pending`.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Cancel {
-    /// The range.
+    /// The range, unless a node is named.
     #[prost(uint64, tag = "1")]
     pub range: u64,
+    /// The node that is to stay.
+    #[prost(message, optional, tag = "2")]
+    pub node: Option<NodeNames>,
+    /// With a node: a random number, the same in each repetition.
+    #[prost(fixed64, tag = "3")]
+    pub id: u64,
+}
+
+/// The system range's record about the reversible part of a node's removal. It needs feature level 11.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct DrainRecord {
+    /// The node's id.
+    #[prost(fixed64, tag = "1")]
+    pub node: u64,
+    /// When the drain began, in milliseconds since the Unix epoch; none after a cancellation.
+    #[prost(uint64, optional, tag = "2")]
+    pub since_ms: Option<u64>,
+    /// The ids of the latest requests for this drain.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub requests: Vec<u64>,
+    /// The ids of the latest cancellations, and of the requests that they have ended. Repeating one of them changes nothing.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub ended: Vec<u64>,
 }
 
 /// Declares nodes lost, and recovers the ranges that have no majority without them. Repeated until the answer is not `pending`.

@@ -73,7 +73,10 @@ fn describe_change(request: &Administer) -> Option<String> {
             let node = if wanted.node == 0 { wanted.names.join(" ") } else { format!("{:016x}", wanted.node) };
             format!("REMOVE {node}{}", if wanted.force { ", forced" } else { "" })
         }
-        Administer { cancel: Some(wanted), .. } => format!("CANCEL range {}", wanted.range),
+        Administer { cancel: Some(wanted), .. } => match &wanted.node {
+            Some(node) => format!("CANCEL node {}", node.names.join(" ")),
+            None => format!("CANCEL range {}", wanted.range),
+        },
         Administer { recover: Some(wanted), .. } if wanted.is_confirmed => {
             let nodes = Vec::from_iter(wanted.nodes.iter().filter_map(|node| node.names.first().cloned()));
             format!("RECOVER without {}, may give up the ranges {:?}", nodes.join(" "), wanted.give_up)

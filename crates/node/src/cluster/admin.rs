@@ -5,20 +5,14 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, metadata_span};
 use dstore_rpc::NodeId;
+use dstore_storage::RangeId;
 use dstore_storage::layout::{key, system};
-use dstore_storage::{LogIndex, RangeId};
 use dstore_wire::Now;
-use dstore_wire::messages::{
-    Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, NodeRecord, Remove,
-};
+use dstore_wire::messages::{Administer, Administered, Check, HandOver, Invite, Join, MemberAddress, NodeRecord};
 
 use super::Controller;
 use super::invitations::{self, Invitations};
-use super::member_changes::{MemberChanges, Target};
 use super::membership::{Membership, Registry};
-use super::operations::obstacle_to_removal;
-use super::placement::awaited_ranges;
-use super::rebalancer::core_voters;
 use crate::cluster::store::Store;
 use crate::host::Host;
 use crate::output::Outbox;
@@ -88,14 +82,14 @@ impl Controller {
             Administer { join: Some(wanted), .. } => {
                 join(now, from, wanted, self.level, &self.membership, host, ranges)
             }
-            Administer { remove: Some(wanted), .. } => remove(now, wanted, self, ranges, out),
+            Administer { remove: Some(wanted), .. } => self.remove(now, wanted, ranges, out),
             Administer { check: Some(wanted), .. } => check(now, wanted, ranges),
             Administer { invite: Some(wanted), .. } => invite(now, wanted, &self.invitations, ranges),
             Administer { reshape: Some(wanted), .. } => super::plans::administer(now, wanted, self, ranges),
             Administer { relocate: Some(wanted), .. } => self.relocate(now, wanted, ranges),
             Administer { policy: Some(wanted), .. } => self.change_policy(now, wanted, ranges),
             Administer { operations: Some(wanted), .. } => self.list_operations(now, *wanted, ranges, out),
-            Administer { cancel: Some(wanted), .. } => self.cancel(now, *wanted, ranges),
+            Administer { cancel: Some(wanted), .. } => self.cancel(now, wanted, ranges),
             Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
             _ => refuse("this version does not know what is asked"),
         };
@@ -247,60 +241,6 @@ fn validate_join(record: &NodeRecord, cluster_level: u32, registry: &Registry) -
     }
 }
 
-fn remove(now: Now, wanted: &Remove, controller: &mut Controller, ranges: &mut impl Store, out: &mut Outbox) -> Answer {
-    require_served(SYSTEM_RANGE, ranges)?;
-    let status = &ranges.raft_status(SYSTEM_RANGE).ok_or(Failure::NotServed(SYSTEM_RANGE))?;
-    let node = controller.registry().find(NodeId(wanted.node), &wanted.names).map_err(Failure::Refused)?;
-    let (record, members) = (applied_record(node, ranges)?, addresses(controller.registry()));
-    if record.is_none() && !ranges.has_member(SYSTEM_RANGE, node) {
-        return refuse(format!("there is no node {node:016x} in this cluster"));
-    }
-    if record.as_ref().is_some_and(NodeRecord::is_removed) {
-        let all = awaited_ranges(node, ranges);
-        let held =
-            ranges.reports().iter().filter(|it| it.report.has(node) && !ranges.is_everywhere(RangeId(it.report.range)));
-        let bytes_left = held.map(|reported| reported.report.bytes).sum();
-        let progress = match controller.membership.ranges_to_leave(node, all.iter().copied(), ranges, out)? {
-            0 => done(format!("node {node:016x} is removed")),
-            left => pending(format!("node {node:016x} leaves, {left} of {} ranges to go", all.len())),
-        };
-        // A pod or an older tool would take an error for a refusal.
-        let is_waiting = progress.pending && wanted.accepts_fewer_copies.is_some();
-        if let Some(range) =
-            obstacle_to_removal(node, ranges).filter(|range| is_waiting && ranges.is_long_stalled(*range))
-        {
-            return refuse(format!(
-                "node {node:016x} cannot leave range {range}, which has no leader; the removal goes on when that range is back, \
-                 or after `dstore cluster recover`"
-            ));
-        }
-        let wants_note = !progress.pending && wanted.accepts_fewer_copies.is_some();
-        let note = if wants_note { controller.shortage_of_nodes(ranges)? } else { String::new() };
-        return Ok(Administered { members, node: node.0, bytes_left, note, ..progress });
-    }
-    // Any learner that follows the log counts: it has time to catch up.
-    let target = &Target { voters_max: core_voters(ranges), ..Target::default() };
-    let changes = MemberChanges { now: now.mono, status, target, caught_up_at: LogIndex(0) };
-    if let Some(why) = changes.objection_to_removing(node).filter(|_| !wanted.force) {
-        mark!(RemovalRefused);
-        return refuse(why);
-    }
-    if !wanted.force {
-        controller.check_removal(now, node, ranges)?;
-    }
-    if let Some(loss) = controller.loss_by_removal(now, node, ranges)? {
-        if wanted.accepts_fewer_copies == Some(false) {
-            return refuse(format!("without node {node:016x}, {loss}: let another node join first, or say --yes"));
-        }
-        tracing::warn!("node {node:016x} is being removed: {loss}");
-    }
-    let known = record.or_else(|| controller.registry().get(node).cloned()).unwrap_or_default();
-    let removed = NodeRecord { node: node.0, removed_at_ms: now.wall_ms().max(1), ..known };
-    store_record(now, &removed, ranges)?;
-    tracing::info!(target: "audit", event = "node removed", what = format!("{node:016x}"));
-    Ok(Administered { members, node: node.0, ..pending(format!("node {node:016x} leaves")) })
-}
-
 /// Writes an invitation down. Without a token, withdraws all that were not used.
 fn invite(now: Now, wanted: &Invite, invitations: &Invitations, ranges: &mut impl Store) -> Answer {
     require_served(SYSTEM_RANGE, ranges)?;
@@ -356,17 +296,17 @@ fn key_behind(end: &Bytes) -> Option<Bytes> {
     key::is_users(end).then(|| end.clone())
 }
 
-fn addresses(registry: &Registry) -> Vec<MemberAddress> {
+pub(super) fn addresses(registry: &Registry) -> Vec<MemberAddress> {
     let address = |record: &NodeRecord| MemberAddress { node: record.node, peer_address: record.peer_address.clone() };
     registry.members().map(address).collect()
 }
 
-fn applied_record(node: NodeId, ranges: &impl Store) -> Result<Option<NodeRecord>, NodeError> {
+pub(super) fn applied_record(node: NodeId, ranges: &impl Store) -> Result<Option<NodeRecord>, NodeError> {
     Ok(metadata::decode(ranges.data().get(&system::node_key(node.0))?))
 }
 
 /// Writes a node's record, unless the same write is already in progress.
-fn store_record(now: Now, record: &NodeRecord, ranges: &mut impl Store) -> Result<(), NodeError> {
+pub(super) fn store_record(now: Now, record: &NodeRecord, ranges: &mut impl Store) -> Result<(), NodeError> {
     let key = system::node_key(record.node);
     let logged: Option<NodeRecord> = metadata::decode(ranges.read_system(&key)?);
     if logged.is_none_or(|logged| record.is_removed() && !logged.is_removed()) {

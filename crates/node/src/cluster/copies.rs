@@ -2,16 +2,15 @@
 
 use dstore_raft::NodeId;
 use dstore_range::SYSTEM_RANGE;
-use dstore_storage::layout::system;
 use dstore_wire::Now;
 use dstore_wire::messages::NodeRecord;
 use dstore_wire::placement::Policy;
 
 use super::admin::{Failure, require_served};
 use super::rebalancer::policy;
+use super::removals::{is_removal_logged, logged_drain};
 use super::{Controller, SILENT_AFTER};
 use crate::cluster::store::Store;
-use crate::metadata;
 
 /// The copies that each range gets on some nodes.
 #[derive(Clone, Copy)]
@@ -47,6 +46,12 @@ impl Copies {
 }
 
 impl Controller {
+    /// Whether a node is this one, or is connected and was heard lately.
+    pub(super) fn is_up(&self, now: Now, node: NodeId) -> bool {
+        node == self.registry().own().id()
+            || (self.connected.contains(&node) && self.gossip.last_heard(now.mono, node).0 < SILENT_AFTER)
+    }
+
     /// The copies that the removal of a node costs, in words. A node that is down is no copy: it is removed in order to be replaced.
     pub(super) fn loss_by_removal(
         &self,
@@ -54,12 +59,8 @@ impl Controller {
         node: NodeId,
         ranges: &impl Store,
     ) -> Result<Option<String>, Failure> {
-        let is_up = |node: NodeId| {
-            node == NodeId(self.registry().own().node)
-                || (self.connected.contains(&node) && self.gossip.last_heard(now.mono, node).0 < SILENT_AFTER)
-        };
         let (mut nodes, policy) = (self.staying(ranges)?, policy(ranges));
-        nodes.retain(|record| is_up(record.id()));
+        nodes.retain(|record| self.is_up(now, record.id()));
         let before = Copies::of(&policy, &nodes);
         nodes.retain(|record| record.node != node.0);
         // Without any other node, the removal is refused for that reason.
@@ -83,13 +84,12 @@ impl Controller {
         Ok(format!("note: the data has only {voting} of {replicas} voting copies{risk}: let a node join"))
     }
 
-    /// The members, without those whose removal is logged but not applied yet. Two removals at once must not count on each other's node.
-    fn staying(&self, ranges: &impl Store) -> Result<Vec<&NodeRecord>, Failure> {
+    /// The members, without those whose drain or removal is logged. Two removals at once must not count on each other's node.
+    pub(super) fn staying(&self, ranges: &impl Store) -> Result<Vec<&NodeRecord>, Failure> {
         require_served(SYSTEM_RANGE, ranges)?;
         let mut staying = Vec::new();
         for record in self.registry().members() {
-            let logged: Option<NodeRecord> = metadata::decode(ranges.read_system(&system::node_key(record.node))?);
-            if !logged.as_ref().unwrap_or(record).is_removed() {
+            if !is_removal_logged(record.id(), ranges)? && logged_drain(record.id(), ranges)?.since_ms.is_none() {
                 staying.push(record);
             }
         }

@@ -20,6 +20,7 @@ mod placement;
 pub(crate) mod plans;
 mod rebalancer;
 mod recovery;
+mod removals;
 pub(crate) mod rollback;
 pub(crate) mod snapshots;
 pub(crate) mod store;
@@ -278,6 +279,7 @@ impl Controller {
     /// The periodic work, once a second.
     pub(crate) fn tick(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
         self.enforce_deadlines(now, ranges);
+        self.finish_drains(now, ranges)?;
 
         self.count_unknown_coordinators(now, ranges);
         self.membership.store_lost(now, ranges)?;

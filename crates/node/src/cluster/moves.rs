@@ -74,7 +74,7 @@ impl Controller {
             (false, false) => return refuse(format!("node {from:016x} has no replica of range {range}")),
             (true, true) => return refuse(format!("node {to:016x} has a replica of range {range} already")),
             (true, false) if !ranges.descriptors().is_reshaping(range) => {
-                self.check_target(now, to, bytes_left)?;
+                self.check_target(now, to, bytes_left, ranges)?;
                 let is_far = self.registry().get(to).is_some_and(|record| policy(ranges).is_far(&record.place));
                 if is_far != assignment.learners.contains(&from.0) {
                     return refuse("a copy cannot move into or out of far_place");
@@ -119,7 +119,7 @@ impl Controller {
         [left, right].into_iter().try_for_each(|range| self.timers.check_move(range, ranges))?;
         let bytes_left = at_right.bytes;
         for node in wanted.voters.iter().chain(&wanted.learners) {
-            self.check_target(now, NodeId(*node), if at_right.has(NodeId(*node)) { 0 } else { bytes_left })?;
+            self.check_target(now, NodeId(*node), if at_right.has(NodeId(*node)) { 0 } else { bytes_left }, ranges)?;
         }
         if !is_assigned && is_settled(ranges) {
             let wanted = Assignment { reason: Reason::Merge.into(), since_ms: now.wall_ms(), ..wanted.clone() };
@@ -157,10 +157,11 @@ impl Controller {
     }
 
     /// Refuses a node that cannot take a replica of this size.
-    fn check_target(&self, now: Now, node: NodeId, bytes: u64) -> Result<(), Failure> {
-        let why = match self.registry().get(node).map(|record| self.node_state(now.mono, record)) {
+    fn check_target(&self, now: Now, node: NodeId, bytes: u64, ranges: &impl Store) -> Result<(), Failure> {
+        let why = match self.registry().get(node).map(|record| self.node_state(now.mono, record, ranges)) {
             None => "is not in this cluster",
-            Some(state) if state.is_leaving => "was removed",
+            Some(_) if self.registry().is_removed(node) => "was removed",
+            Some(state) if state.is_leaving => "is being removed",
             Some(state) if state.silent_ms > SILENT_AFTER.as_millis() as u64 => "does not answer",
             Some(state) if state.is_full || state.free_bytes.is_some_and(|free| free / 2 < bytes) => {
                 "has no room on its disk"

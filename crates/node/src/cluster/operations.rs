@@ -100,10 +100,14 @@ impl Controller {
         }
     }
 
-    /// Cancels what a range is doing, on the leader of the system range.
-    pub(super) fn cancel(&mut self, now: Now, wanted: Cancel, ranges: &mut impl Store) -> Answer {
+    /// Cancels what a range is doing, or the removal of a node, on the leader of the system range.
+    pub(super) fn cancel(&mut self, now: Now, wanted: &Cancel, ranges: &mut impl Store) -> Answer {
         let range = RangeId(wanted.range);
         require_served(SYSTEM_RANGE, ranges)?;
+        if let Some(named) = &wanted.node {
+            let node = self.registry().find(NodeId(0), &named.names).map_err(Failure::Refused)?;
+            return self.cancel_removal(now, node, wanted.id, ranges);
+        }
         if !is_settled(ranges) {
             return Ok(pending(""));
         }
@@ -157,6 +161,11 @@ impl Controller {
             report.voters.iter().chain(&report.learners).find(|node| self.registry().is_removed(NodeId(**node)))
         {
             return refuse(format!("range {range} must leave node {node:016x}, whose removal cannot be taken back"));
+        }
+        if let Some(node) = ranges.descriptors().drains.keys().find(|node| report.has(**node)) {
+            return refuse(format!(
+                "range {range} must leave a node that drains: dstore cluster cancel --removal {node:016x}"
+            ));
         }
         let mut learners = Vec::from_iter(report.learners.iter().copied().filter(|it| !assignment.voters.contains(it)));
         // Of two far copies, the source stays.
@@ -220,14 +229,16 @@ impl Controller {
                 ..Operation::default()
             }));
         }
-        for record in
-            self.registry().all().filter(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, NodeId(it.node)))
+        for record in self
+            .registry()
+            .all()
+            .filter(|it| descriptors.is_leaving(it) && ranges.has_member(SYSTEM_RANGE, NodeId(it.node)))
         {
             all.push(Operation {
                 kind: "removal".to_owned(),
                 ranges: held_by(record.id(), ranges).map(|range| range.0).collect(),
                 nodes: vec![record.node],
-                age_s: age_s(record.removed_at_ms),
+                age_s: age_s(descriptors.drains.get(&record.id()).copied().unwrap_or(record.removed_at_ms)),
                 waits_for: obstacle_to_removal(record.id(), ranges).map(|range| range.0),
                 ..Operation::default()
             });

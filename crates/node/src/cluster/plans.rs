@@ -173,9 +173,11 @@ pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool 
             && obstacle_to_removal(node, ranges).is_some()
             && held_by(node, ranges).all(|range| ranges.is_stalled(range))
     };
-    registry
-        .all()
-        .any(|it| it.is_removed() && ranges.has_member(SYSTEM_RANGE, NodeId(it.node)) && !is_stuck(NodeId(it.node)))
+    registry.all().any(|it| {
+        ranges.descriptors().is_leaving(it)
+            && ranges.has_member(SYSTEM_RANGE, NodeId(it.node))
+            && !is_stuck(NodeId(it.node))
+    })
 }
 
 /// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.

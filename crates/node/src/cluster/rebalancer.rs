@@ -103,7 +103,7 @@ impl Controller {
         Cluster {
             now_ms: now.wall_ms(),
             policy,
-            nodes: nodes.map(|record| (record.id(), self.node_state(now.mono, record))).collect(),
+            nodes: nodes.map(|record| (record.id(), self.node_state(now.mono, record, ranges))).collect(),
             cache_bytes: ranges.limits().cache_bytes_max as u64,
             core,
             core_voters: core_voters(ranges).max(voting),
@@ -113,7 +113,7 @@ impl Controller {
         }
     }
 
-    pub(super) fn node_state(&self, now: Time, record: &NodeRecord) -> NodeState {
+    pub(super) fn node_state(&self, now: Time, record: &NodeRecord, ranges: &impl Store) -> NodeState {
         let (node, disks, is_own) = (record.id(), self.health.disks(), record.node == self.registry().own().node);
         let (silence, free_bytes) = self.gossip.last_heard(now, node);
         // A node that has joined but not announced itself has no place yet.
@@ -121,7 +121,7 @@ impl Controller {
         NodeState {
             place: record.place.clone(),
             silent_ms: if is_own { 0 } else { silence.as_millis() as u64 },
-            is_leaving: record.is_removed(),
+            is_leaving: ranges.descriptors().is_leaving(record),
             takes_leadership: self.health.takes_leadership(now, (!is_own).then_some(node)),
             is_full: Space::Ample < if is_own { disks.space() } else { disks.peer_space(now, node) },
             free_bytes: if is_announced { free_bytes } else { Some(0) },

@@ -262,7 +262,8 @@ pub(super) fn leave_cluster(
     log: &dyn Log,
 ) -> Result<(Vec<WriteOp>, Vec<LogOp>), EngineError> {
     // The members of the old cluster know the pass.
-    let mut ops = vec![delete(system::nodes_span()), WriteOp::Delete { key: system::pass_key() }];
+    let mut ops =
+        vec![delete(system::nodes_span()), delete(system::drains_span()), WriteOp::Delete { key: system::pass_key() }];
     let mut gone = BTreeSet::from_iter(metadata::ranges_with_records(data)?.into_iter().chain(log.ranges()));
     let (alone, mut log_ops) = (Configuration::new([NodeId(node)], []), Vec::new());
     for &Kept { range, last, ref shape } in kept {

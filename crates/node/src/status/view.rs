@@ -262,7 +262,7 @@ impl<E: Engine> NodeView<'_, E> {
             version: record.version.clone(),
             part,
             is_receiving_snapshot: sending.any(|(range, to)| range != SYSTEM_RANGE && to == id && is_behind(range)),
-            is_leaving: record.is_removed(),
+            is_leaving: self.ranges.descriptors().is_leaving(record),
         }
     }
 

@@ -32,6 +32,7 @@ mod passwords;
 mod placement;
 mod range_operations;
 mod recovery;
+mod removals;
 mod scripts;
 mod settings;
 mod stale_users;

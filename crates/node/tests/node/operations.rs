@@ -58,11 +58,11 @@ fn bring_back(cluster: &mut Cluster) {
     assert_eq!(list(cluster).operations, []);
 }
 
-fn cancel(cluster: &mut Cluster, range: u64) -> String {
-    cluster.have(&Administer { cancel: Some(Cancel { range }), ..Administer::default() }).error
+pub(crate) fn cancel(cluster: &mut Cluster, range: u64) -> String {
+    cluster.have(&Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() }).error
 }
 
-fn ask_once(cluster: &mut Cluster, request: &Administer) -> Administered {
+pub(crate) fn ask_once(cluster: &mut Cluster, request: &Administer) -> Administered {
     cluster.administer(cluster.leader(SYSTEM_RANGE).unwrap(), request)
 }
 

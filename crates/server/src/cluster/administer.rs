@@ -157,8 +157,9 @@ impl Operator {
             link.learn_members();
         }
         let (force, accepts_fewer_copies) = (consent == Consent::Force, Some(consent != Consent::Nothing));
+        let id = random::nonzero_u64()?;
         let request = |node, names| Administer {
-            remove: Some(Remove { node, force, names, accepts_fewer_copies }),
+            remove: Some(Remove { node, force, names, accepts_fewer_copies, id }),
             ..Administer::default()
         };
         let (mut last, mut drain, began) = (String::new(), Drain::default(), Instant::now());
@@ -222,8 +223,19 @@ impl Operator {
     ///
     /// No node answers, the system range has no leader, or there is nothing to cancel.
     pub fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
-        let request = Administer { cancel: Some(Cancel { range }), ..Administer::default() };
+        let request = Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() };
         done(&self.until_done(request, |_, _| Ok(()))?)
+    }
+
+    /// Cancels the removal of a node that still drains. Returns a description of the result.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, the system range has no leader, the node is not being removed, or its removal is final.
+    pub fn cancel_removal(&mut self, node: &NodeName) -> anyhow::Result<String> {
+        let node = Some(NodeNames { names: node.texts() });
+        let cancel = Some(Cancel { node, id: random::nonzero_u64()?, ..Cancel::default() });
+        done(&self.until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
     }
 
     /// Recovers the ranges that have no majority without the `lost` nodes. Unless it `is_confirmed`, it only returns what it would do.

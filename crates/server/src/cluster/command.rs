@@ -59,7 +59,8 @@ pub enum ClusterCommand {
             Moves its replicas to other nodes first, and shows the time left. A node that runs then stops by itself, with exit code 4. Its data \
             directory never starts again: to come back, the machine joins with a new one. The removal goes on by itself if \
             this command is interrupted. It is refused if the data would have fewer copies, unless --yes is given; and \
-            while one of its ranges would have no majority without it, unless --force is given.",
+            while one of its ranges would have no majority without it, unless --force is given. While the node drains, \
+            `dstore cluster cancel --removal` cancels the removal.",
         after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
             dstore cluster remove 4be1 --connect 10.0.0.1:6379"
     )]
@@ -123,7 +124,7 @@ pub enum ClusterCommand {
     #[command(after_help = "Example:\n  dstore cluster operations --connect 10.0.0.1:6379")]
     Operations(ShowOperations),
 
-    /// Cancel the split, merge or move of a range
+    /// Cancel the split, merge or move of a range, or the removal of a node
     #[command(after_help = "Exit codes:\n  0  done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExample:\n  \
             dstore cluster cancel 7 --connect 10.0.0.1:6379")]
     Cancel(CancelOperation),
@@ -285,8 +286,12 @@ pub struct ShowOperations {
 #[derive(Args)]
 pub struct CancelOperation {
     /// The range's id, as shown by `dstore cluster operations`
-    #[arg(value_name = "RANGE")]
-    range: u64,
+    #[arg(value_name = "RANGE", required_unless_present = "removal")]
+    range: Option<u64>,
+
+    /// Cancel the removal of this node: its id or the start of its id, or one of its addresses
+    #[arg(long, value_name = "NODE", conflicts_with = "range")]
+    removal: Option<NodeName>,
 
     #[command(flatten)]
     access: Access,
@@ -390,7 +395,10 @@ impl ClusterCommand {
                 let all = access.operator()?.operations()?;
                 if json { format!("{:#}", operations::json(&all)) } else { operations::text(&all) }
             }
-            ClusterCommand::Cancel(CancelOperation { range, access }) => access.operator()?.cancel(range)?,
+            ClusterCommand::Cancel(CancelOperation { range, removal, access }) => match removal {
+                Some(node) => access.operator()?.cancel_removal(&node)?,
+                None => access.operator()?.cancel(range.unwrap_or_default())?,
+            },
             ClusterCommand::Recover(recover) => recover.run()?,
             ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
                 let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;

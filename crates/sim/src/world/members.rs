@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use dstore_node::{Administer, HandOver, METADATA_RANGE, Remove, SYSTEM_RANGE, USER_RANGE};
+use dstore_node::{Administer, Cancel, HandOver, METADATA_RANGE, NodeNames, Remove, SYSTEM_RANGE, USER_RANGE};
 
 use super::World;
 use super::event::{Ending, Event};
@@ -25,7 +25,7 @@ const MEMBERS_MAX: usize = 6;
 #[derive(Debug, Default)]
 pub(super) struct Operator {
     pub(super) errand: Option<Errand>,
-    /// All nodes that were ever to be removed.
+    /// All nodes that were ever to be removed, unless the cluster has confirmed a cancellation.
     pub(super) doomed: BTreeSet<MachineId>,
     /// Machines with a lost disk that were replaced by another.
     pub(super) replaced: BTreeSet<MachineId>,
@@ -35,6 +35,10 @@ pub(super) struct Operator {
 pub(super) enum Errand {
     /// Remove a node; if its disk was lost, also replace it.
     Remove(MachineId),
+    /// Remove a node, and cancel that once it has begun.
+    RemoveByMistake(MachineId),
+    /// Cancel a removal. If that is refused, complete it.
+    CancelRemoval(MachineId),
     /// Transfer leadership, until this time at the latest.
     HandOver(Moment),
     /// A disk is damaged and its node must be replaced; nothing else begins before that.
@@ -89,7 +93,11 @@ impl World {
             Fault::Remove(machine) => {
                 if self.members().len() > 1 && self.members().contains(machine) && self.operator.errand.is_none() {
                     self.count(Kind::Remove);
-                    self.remove(*machine);
+                    let may_drain = self.settings.is_sharded() && !self.nemesis.one_in(4);
+                    self.remove(*machine, if may_drain { self.now } else { 0 });
+                    if may_drain && self.nemesis.one_in(3) {
+                        self.operator.errand = Some(Errand::RemoveByMistake(*machine));
+                    }
                 }
             }
             Fault::Wipe(machine) => {
@@ -141,10 +149,19 @@ impl World {
         self.flush_later(number);
     }
 
-    fn remove(&mut self, machine: MachineId) {
+    fn cancel_removal(&mut self, machine: MachineId) {
+        self.errand_is_over();
+        self.operator.errand = Some(Errand::CancelRemoval(machine));
+        let node = Some(NodeNames { names: vec![format!("{:016x}", node_of(machine).0)] });
+        let cancel = Cancel { node, id: self.now, ..Cancel::default() };
+        self.operate(Administer { cancel: Some(cancel), ..Administer::default() });
+    }
+
+    /// Asks for a removal. With the `id` 0, it is final at once.
+    fn remove(&mut self, machine: MachineId, id: u64) {
         self.operator.doomed.insert(machine);
         self.operator.errand = Some(Errand::Remove(machine));
-        let remove = Remove { node: node_of(machine).0, ..Remove::default() };
+        let remove = Remove { node: node_of(machine).0, id, ..Remove::default() };
         self.operate(Administer { remove: Some(remove), ..Administer::default() });
     }
 
@@ -159,7 +176,7 @@ impl World {
             return self.start(number);
         }
         self.network.set_name(&self.machines[number].address, None);
-        self.remove(number);
+        self.remove(number, 0);
         if self.nemesis.one_in(3) {
             // Too early: it is refused if the address still belongs to the lost node.
             self.replace(number);
@@ -265,6 +282,11 @@ impl World {
         if asker.answer().is_some() {
             return self.answered(number);
         }
+        if let Some(Errand::RemoveByMistake(machine)) = self.operator.errand
+            && asker.has_removal_begun()
+        {
+            return self.cancel_removal(machine);
+        }
         if let Some(Errand::HandOver(until)) = self.operator.errand
             && number == self.operators_machine()
             && self.now >= until
@@ -284,11 +306,17 @@ impl World {
         }
         if number == self.operators_machine() {
             let errand = self.operator.errand;
+            let answer = self.machines[number].asker.as_ref().and_then(|asker| asker.answer());
+            let is_refused = answer.is_some_and(|answer| !answer.error.is_empty());
             self.errand_is_over();
-            if let Some(Errand::Remove(gone)) = errand
-                && self.machines[gone].membership == Membership::Lost
-            {
-                self.replace(gone);
+            match errand {
+                Some(Errand::Remove(gone)) if self.machines[gone].membership == Membership::Lost => self.replace(gone),
+                Some(Errand::CancelRemoval(machine)) if is_refused => self.remove(machine, 0),
+                Some(Errand::CancelRemoval(machine)) => {
+                    self.operator.doomed.remove(&machine);
+                    self.tell_places();
+                }
+                _ => {}
             }
             return;
         }

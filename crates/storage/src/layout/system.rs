@@ -8,6 +8,7 @@
 //! table 0x05 | first 8 bytes of its token (u64)     an invitation (the node's format)
 //! table 0x06 | 0 (u64)                              the latest split or merge (the node's format)
 //! table 0x07 | 0 (u64)                              the policy of placement (the node's format)
+//! table 0x08 | node id (u64)                        the drain of a node (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -24,6 +25,7 @@ const TABLE_LEVEL: u8 = 0x04;
 const TABLE_INVITATION: u8 = 0x05;
 const TABLE_PLAN: u8 = 0x06;
 const TABLE_POLICY: u8 = 0x07;
+const TABLE_DRAIN: u8 = 0x08;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -97,6 +99,16 @@ pub fn invitation_key(id: u64) -> Bytes {
 /// The key span of all invitations.
 pub fn invitations_span() -> Range<[u8; 2]> {
     [tag::SYSTEM, TABLE_INVITATION]..[tag::SYSTEM, TABLE_INVITATION + 1]
+}
+
+/// The key of the record about a node's drain.
+pub fn drain_key(node: u64) -> Bytes {
+    key(TABLE_DRAIN, node)
+}
+
+/// The key span of all records about drains.
+pub fn drains_span() -> Range<[u8; 2]> {
+    [tag::SYSTEM, TABLE_DRAIN]..[tag::SYSTEM, TABLE_DRAIN + 1]
 }
 
 #[cfg(test)]
