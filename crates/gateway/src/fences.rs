@@ -17,48 +17,12 @@ use dstore_kv::Events;
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group};
 use dstore_wire::channels::{ACK_TIMEOUT, FENCE_OPEN, Fence};
-use dstore_wire::{LaneId, SessionLane, Work, planted, publishes};
+use dstore_wire::{LaneId, SessionLane, planted, publishes};
 
 use crate::env::Env;
 use crate::output::Outbox;
 use crate::pubsub::PubSub;
 use crate::session::{Blocked, Multi, Session, Sessions};
-
-/// The paths on which a connection's messages may still travel.
-#[derive(Debug, Default)]
-pub(crate) struct MessagePaths {
-    /// What it has done since its last fence.
-    published: bool,
-    read: bool,
-    wrote: bool,
-    /// A script, or a MULTI whose messages the leader sends.
-    published_by_leader: bool,
-    /// The number of that fence, and how many nodes have not opened it.
-    fence: u64,
-    senders: usize,
-}
-
-impl MessagePaths {
-    /// The paths of a connection that has just asked so many nodes for the fence with this number.
-    pub(crate) fn behind_fence(fence: u64, senders: usize) -> MessagePaths {
-        MessagePaths { fence, senders, ..MessagePaths::default() }
-    }
-
-    /// The gateway sends a message for the connection.
-    pub(crate) fn note_publish(&mut self) {
-        self.published = true;
-    }
-
-    #[inline]
-    pub(crate) fn note_work(&mut self, work: &Work) {
-        if work.writes() {
-            self.wrote = true;
-            self.published_by_leader |= work.has_own_messages();
-        } else {
-            self.read = true;
-        }
-    }
-}
 
 /// The fences behind this node's messages.
 #[derive(Debug, Default)]

@@ -14,9 +14,9 @@ use super::Gateway;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, script_user};
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
-use crate::fences::MessagePaths;
+
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::session::{Blocked, Expects, Session};
+use crate::session::{Blocked, Expects, MessagePaths, Session};
 
 /// Maximum keys that one command may change, since no other client is served meanwhile.
 const CHANGED_KEYS_MAX: usize = 50_000;

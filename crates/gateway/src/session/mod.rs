@@ -9,6 +9,7 @@
 //! the first.
 
 mod library;
+mod paths;
 mod table;
 mod transaction;
 mod wait;
@@ -24,10 +25,10 @@ use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
 pub(crate) use self::library::Library;
+pub(crate) use self::paths::MessagePaths;
 pub(crate) use self::table::Sessions;
 pub(crate) use self::transaction::{Multi, MultiState, Step};
 pub(crate) use self::wait::Wait;
-use crate::fences::MessagePaths;
 use crate::output::{Outbox, Output};
 use crate::reply::{OrError, SYNTAX, fail};
 

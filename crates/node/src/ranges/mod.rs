@@ -40,6 +40,7 @@ use self::stalls::Leaderless;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
 use crate::group_commit::GroupCommit;
+#[cfg(feature = "planted")]
 use crate::metadata::USER_RANGE;
 use crate::range_reports::RangeReports;
 use crate::single_range::KeySpace;
