@@ -13,7 +13,7 @@ use dstore_transaction::messages::{Id, WireChange};
 
 use super::ownership::{Barrier, Ownership, Prepared};
 
-/// See the [module](self).
+/// The prepared parts of a range whose outcome a reader knows, so that it need not wait for their Finish.
 #[derive(Clone, Debug, Default)]
 pub struct Decided {
     /// Each with whether it is committed.

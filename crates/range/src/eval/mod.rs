@@ -338,7 +338,7 @@ impl Versions<'_> {
     }
 }
 
-/// The result of a command or block with this reply: see [`Evaluator::block`].
+/// The result of a command or block with this reply: see `Evaluator::block`.
 #[inline]
 pub fn done_of(work: &Work, reply: Reply) -> Done {
     match reply {

@@ -35,7 +35,7 @@ const PORTION_BYTES_MAX: usize = 4 << 20;
 /// The same for a portion of spilled records.
 const SPILLED_PORTION_BYTES_MAX: usize = 1 << 20;
 
-/// See the [module](self).
+/// The memory of long work. Large new values go to a scratch file when they exceed it.
 pub struct WorkMemory {
     claim: Claim,
     file: BlockFile,
