@@ -149,6 +149,13 @@ pub(crate) fn unsettled(members: &[&Machine]) -> Option<String> {
     gap(&all).or_else(|| catalog.undescribed(&all))
 }
 
+/// Whether no plan is open, and a range was moved for a merge. The planner leaves such a range and its neighbours alone for a minute.
+pub(crate) fn has_merge_pin(member: &Machine) -> bool {
+    let catalog = Catalog::read(member);
+    catalog.plan.iter().all(|plan| plan.open().next().is_none())
+        && catalog.assignments().iter().any(|(_, it)| it.reason() == Reason::Merge)
+}
+
 /// Whether every replica and every assignment has three voters or more, all among these members. Then one disk can be lost, also during a move.
 pub(crate) fn is_redundant(members: &[&Machine]) -> bool {
     let ids = ids(members);

@@ -437,10 +437,10 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
     // Each step runs only if the previous one succeeded.
     let _ = reach(world, RECOVERY_MAX, World::clients_are_done, "clients do not succeed")
         && reach(world, MEMBERS_MAX, World::members_are_settled, "members do not become what they should be")
-        && reach(world, RESHAPES_MAX, World::ranges_are_settled, "splits, merges and moves do not end")
+        && settle_ranges(world, "splits, merges and moves do not end")
         && {
             world.reshape_once_more();
-            reach(world, RESHAPES_MAX, World::ranges_are_settled, "a last split and merge do not succeed")
+            settle_ranges(world, "a last split and merge do not succeed")
         }
         && {
             // Operations of clients that have left take effect now or never.
@@ -517,6 +517,21 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
 /// Continues until `done`. False, with a failure recorded, if that takes longer than `bound` or an error occurred.
 fn reach(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
     world.wait(world.now + bound, done);
+    has_reached(world, bound, done, otherwise)
+}
+
+/// [`reach`] for splits, merges and moves. The minute for which the planner pins the neighbours of a merge does not count.
+fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
+    let (began, mut bound) = (world.now, RESHAPES_MAX);
+    world.wait(began + bound, World::ranges_are_settled);
+    if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
+        bound += 60 * SECOND;
+        world.wait(began + bound, World::ranges_are_settled);
+    }
+    has_reached(world, bound, World::ranges_are_settled, otherwise)
+}
+
+fn has_reached(world: &mut World, bound: Moment, done: fn(&World) -> bool, otherwise: &str) -> bool {
     if world.has_failed() {
         return false;
     }

@@ -131,7 +131,13 @@ impl World {
         self.unfinished_reshape().is_none()
     }
 
-    /// Describes the first thing that is not.
+    /// Whether the operator waits for nothing, and the planner may be putting off a move beside a merge.
+    pub fn awaits_merge_pin(&self) -> bool {
+        self.reshapes.as_ref().is_none_or(|it| it.asked.is_none() && it.owed.is_empty())
+            && crate::placement::has_merge_pin(self.written_members()[0])
+    }
+
+    /// Describes the first split, merge or move that is not complete.
     pub(super) fn unfinished_reshape(&self) -> Option<String> {
         if let Some(asked) = self.reshapes.as_ref().and_then(|it| it.asked.as_ref().or(it.owed.front())) {
             return Some(format!("the operator waits for {asked:?}"));
