@@ -385,6 +385,8 @@ impl LongWrite {
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
+            // Transactions were in its way, so it becomes one itself.
+            TRIES_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
             LOCKS_ALL_FROM.. => KeySet::everything(),
             _ => locks.reads,
