@@ -361,8 +361,9 @@ impl LongWrite {
         let Validation { is_unchanged, was_locked } =
             concurrency.validate(Holder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
-            // The commit takes no locks, so it obeys those of others as a plain command does.
-            !outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes))
+            // The commit takes no locks, so it obeys those of others as a plain command does. But its own lock was granted past a woken client's turn.
+            let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes));
+            (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
         } else {
             concurrency.may_lock(locks, was_locked)
@@ -385,7 +386,7 @@ impl LongWrite {
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
-            // Transactions were in its way, so it becomes one itself.
+            // Each attempt has written other keys, which transactions had read. So it becomes a transaction itself.
             TRIES_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
             LOCKS_ALL_FROM.. => KeySet::everything(),
