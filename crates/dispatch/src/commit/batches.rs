@@ -97,6 +97,15 @@ impl Batches {
         self.gathered.entry(kind).or_default().push_back(seat);
     }
 
+    /// Adds a guest to the line of its home, unless it belongs to a lower one. Under locks, two homes would take turns without any conflict, so
+    /// the guest's node would never learn of the lower home.
+    pub(super) fn admit(&mut self, now: Time, home: RangeId, seat: Seat, outbox: &mut Outbox<'_>) {
+        match self.line(LineId::Home(home)).lower_home(now, home, &seat, outbox) {
+            Some(cause) => self.send_home(now, seat, cause, outbox),
+            None => self.line_up(LineId::Home(home), seat, outbox),
+        }
+    }
+
     /// Adds a request to the line of a range.
     pub(super) fn line_up(&mut self, id: LineId, seat: Seat, outbox: &mut Outbox<'_>) {
         match self.line(id) {

@@ -102,6 +102,25 @@ impl Line {
         is_repeated
     }
 
+    /// A key that a guest names and that keeps causing conflicts, with its range, if that is lower than this home.
+    pub(super) fn lower_home(
+        &self,
+        now: Time,
+        home: RangeId,
+        seat: &Seat,
+        outbox: &Outbox<'_>,
+    ) -> Option<(RangeId, Bytes)> {
+        let batch = &seat.member.request.batch;
+        if self.contended.is_empty() || batch.taker().is_some() {
+            return None;
+        }
+        let contended = batch.data_keys().filter_map(|key| self.contended.get_key_value(&key[..]));
+        contended
+            .filter(|(_, (until, is_repeated))| *is_repeated && now < *until)
+            .filter_map(|(key, _)| Some((outbox.ranges.owner_of(key).filter(|range| *range < home)?, key.clone())))
+            .min()
+    }
+
     /// Later batches no longer lock this key.
     pub(super) fn forget(&mut self, data_key: &Bytes) {
         self.contended.remove(data_key);

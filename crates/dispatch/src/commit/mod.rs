@@ -29,7 +29,7 @@ use self::batches::Batches;
 use self::blocked::BlockedGuests;
 use self::clients::{ActiveTransaction, Seat};
 use self::context::{Context, Shared};
-use self::line::LineId;
+
 pub(crate) use self::outbox::Output;
 use self::scatter::{Scatter, Scattered};
 use crate::cache::RangeCache;
@@ -109,7 +109,7 @@ impl Coordinator {
         self.shared.counts.guests += 1;
         let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
         let seat = Seat { rests_until, ..Seat::new(guest, now + self.shared.request_timeout) };
-        self.batches.line_up(LineId::Home(home), seat, &mut self.shared.outbox(ranges));
+        self.batches.admit(now, home, seat, &mut self.shared.outbox(ranges));
     }
 
     /// Begins the batches of the requests so far; false if there are none. The later in a turn, the more requests share one.
