@@ -77,6 +77,8 @@ pub(crate) struct Cluster {
     pub(crate) loses_answers: bool,
     /// Hears what nodes say to each other.
     pub(crate) babble: Babble,
+    /// The messages, calls and answers that nodes have sent.
+    pub(crate) messages: u64,
     /// Those of the nodes that start from now on.
     pub(crate) limits: NodeLimits,
     cuts: Vec<Bytes>,
@@ -113,6 +115,7 @@ impl Cluster {
             withheld: Vec::new(),
             loses_answers: false,
             babble: Babble::new(1),
+            messages: 0,
             limits,
             cuts: cuts
                 .iter()
@@ -349,6 +352,7 @@ impl Cluster {
     }
 
     fn carry_out(&mut self, id: u64, output: Output) {
+        self.messages += u64::from(matches!(output, Output::Send { .. } | Output::Call { .. } | Output::Answer { .. }));
         let now = self.now_at(id);
         match output {
             Output::Reply { reply, version, .. } => self.machine(id).replies.push(text_of(&reply, version)),

@@ -23,6 +23,7 @@ mod batches;
 mod blocked;
 mod commands;
 mod contention;
+mod counts;
 mod crosswise;
 mod failures;
 mod fetches;
