@@ -73,6 +73,7 @@ pub use cluster::rollback::{History, has_passed, next_incarnation, start_count};
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
+pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, METADATA_RANGE, MemoryScratch,
     NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level, departed_at,

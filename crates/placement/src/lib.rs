@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use dstore_ids::NodeId;
 pub use members::move_ms_max;
 pub use reshape::CROSSING_MIN;
+pub use round::MERGE_PIN_MS;
 use round::Round;
 pub use state::{Cluster, NodeState, RangeState, Step};
 

@@ -36,7 +36,7 @@ const FREE_BYTES_MIN: u64 = 64 << 20;
 /// An optional move counts as so much larger. That keeps its target above the default `free_bytes_floor`.
 const SPARE_BYTES_MIN: u64 = 128 << 20;
 /// For so long, balance leaves a range alone that was moved for a merge, and its neighbours.
-pub(crate) const MERGE_PIN_MS: u64 = 60_000;
+pub const MERGE_PIN_MS: u64 = 60_000;
 
 /// A node, and what is assigned to it.
 #[derive(Default)]

@@ -65,7 +65,7 @@ pub use format::level::{
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};
 pub use format::spans::{METADATA_RANGE, SYSTEM_RANGE, UNSHARDED, backup_spans_of, metadata_span, spans_of};
-pub use format::transaction_record::is_prepared;
+pub use format::transaction_record::{id_of as transaction_of, is_prepared, key as transaction_key};
 pub use job::{Job, ReadDone, Reading};
 pub use leader::check::CheckStatus;
 pub use leader::eviction::{NEAR_SHARE, WAIT_MAX as EVICTION_WAIT_MAX, may_grow};

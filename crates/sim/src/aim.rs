@@ -71,9 +71,16 @@ impl Bug {
     pub(crate) fn trouble(self) -> Option<Trouble> {
         match self {
             Bug::Core(CoreBug::KeepHoldsWhileQueued) => Some(Trouble::LongWork),
-            Bug::Core(CoreBug::NeverRevoke | CoreBug::NeverForgetLeader) => Some(Trouble::Mute),
+            Bug::Core(CoreBug::NeverRevoke | CoreBug::NeverForgetLeader | CoreBug::AwaitLibraryFinish) => {
+                Some(Trouble::Mute)
+            }
             _ => None,
         }
+    }
+
+    /// Whether its outage must strike the metadata range.
+    pub(crate) fn needs_lost_library(self) -> bool {
+        self == Bug::Core(CoreBug::AwaitLibraryFinish)
     }
 
     /// Whether it shows only if rights are revoked.

@@ -53,6 +53,8 @@ pub(crate) struct Outage {
     pub(crate) begins_silently: bool,
     pub(crate) nodes: usize,
     pub(crate) has_wardens: bool,
+    /// An outage of the library waits until its leader has applied so many more entries. So it strikes between the steps of a change.
+    pub(crate) after_entries: u64,
 }
 
 impl Outage {
@@ -68,6 +70,7 @@ impl Outage {
             nodes: *random.pick(&[5, 5, 5, 6]),
             has_wardens: random.one_in(3),
             begins_silently: random.one_in(2),
+            after_entries: random.below(5),
         }
     }
 

@@ -260,7 +260,12 @@ fn draw_outage(options: &Options) -> Option<Outage> {
     let drawn = Outage::draw(&mut Random::new(!options.seed.rotate_left(29)));
     #[cfg(feature = "planted")]
     if let Some(bug) = options.planted {
-        return bug.trouble().map(|trouble| Outage { trouble, restart: None, ..drawn });
+        return bug.trouble().map(|trouble| Outage {
+            trouble,
+            restart: None,
+            hits_library: drawn.hits_library || bug.needs_lost_library(),
+            ..drawn
+        });
     }
     let Narrow { cuts, churn, moves, outage, .. } = options.narrow;
     // No other choice depends on the remainder by 41.
@@ -525,7 +530,7 @@ fn settle_ranges(world: &mut World, otherwise: &str) -> bool {
     let (began, mut bound) = (world.now, RESHAPES_MAX);
     world.wait(began + bound, World::ranges_are_settled);
     if world.now >= began + bound && !world.has_failed() && world.awaits_merge_pin() {
-        bound += 60 * SECOND;
+        bound += dstore_node::MERGE_PIN_MS * MILLI;
         world.wait(began + bound, World::ranges_are_settled);
     }
     has_reached(world, bound, World::ranges_are_settled, otherwise)

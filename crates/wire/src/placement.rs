@@ -291,7 +291,7 @@ pub struct NodeReport {
 }
 
 /// The applied state of a node's replica of the library.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LibraryReport {
     /// The term of its last entry.
     #[prost(uint64, tag = "1")]
@@ -305,6 +305,9 @@ pub struct LibraryReport {
     /// The highest version in the node's ranges, in its log of the library, or in the library of a peer that it hears.
     #[prost(uint64, tag = "4")]
     pub latest_version: u64,
+    /// The key of the transaction record that has `version`, if that change is committed but only prepared in the replica.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub unfinished: Bytes,
 }
 
 /// The applied state of a range, as its leader tells it.

@@ -240,6 +240,8 @@ planted_bugs! {
     KeepHoldsWhileQueued,
     /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.
     NeverRevoke,
+    /// A node uses a committed change of the library only after its Finish in the metadata range.
+    AwaitLibraryFinish,
     /// Recovery commits a transaction without confirming its parts.
     CommitUnconfirmed,
     /// A leader lets a part be revoked that recovery has confirmed.

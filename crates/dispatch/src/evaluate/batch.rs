@@ -103,6 +103,7 @@ impl Sources {
             ..self.assumptions().clone()
         };
         let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
+        self.share_named_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
         self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
         if !guests.is_empty() {
             let Some(home) = members.home.and_then(|home| self.place_of(home)) else {

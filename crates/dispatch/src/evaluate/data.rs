@@ -172,7 +172,7 @@ impl View for AllData<'_> {
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        if self.sources.are_plain || span.is_empty() || !key::is_users(span.start) {
+        if self.sources.are_plain || span.is_empty() || self.sources.owner(span.start).is_none() {
             return self.local.scan(span, direction, visit);
         }
         let mut sources = self.within(&span).iter();

@@ -22,7 +22,7 @@ pub(crate) struct Source {
     /// Empty for a local replica, whose ownership has it.
     span: Range<Bytes>,
     location: Location,
-    /// For a batch and a local replica: the prepared parts that it need not wait for.
+    /// For a local replica: the prepared parts that the evaluation need not wait for.
     decided: Decided,
 }
 

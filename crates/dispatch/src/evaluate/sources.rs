@@ -20,7 +20,7 @@ use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
-use dstore_wire::{Batch, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
+use dstore_wire::{Batch, Command, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
 use prost::Message as _;
 
 use super::data::AllData;
@@ -86,7 +86,8 @@ impl Sources {
                 && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
             {
                 let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
-                all.push(Source::local(range, ownership.clone(), applied, decided.unwrap_or_default()));
+                let decided = view.unfinished_library.clone().or(decided).unwrap_or_default();
+                all.push(Source::local(range, ownership.clone(), applied, decided));
                 if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
                     waiters = super::waiters::of_batch(local, ownership.span(), &members.all, coordinator);
                 }
@@ -253,6 +254,7 @@ impl Sources {
             shares[home].1.guests.extend(guest_of(member, &evaluation.done));
         }
         self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
+        self.share_named_key(first.work.commands().iter(), &mut shares);
         evaluation.staged =
             assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
         Ok(self.with_parts(evaluation, shares, &assumptions, all.is_needed(), all_data))
@@ -359,6 +361,23 @@ impl Sources {
             }
         }
         Some(shares)
+    }
+
+    /// Some leader must confirm the version of the library. For scripts that use none of the keys that they name, this is the leader of
+    /// the first one. Otherwise they would need the metadata range.
+    pub(super) fn share_named_key<'a>(
+        &self,
+        commands: impl Iterator<Item = &'a Command>,
+        shares: &mut [(Locks, Part)],
+    ) {
+        if let Some(((_, of_metadata), of_users)) = shares.split_last_mut()
+            && of_metadata.changes.is_empty()
+            && of_users.iter().all(|(locks, _)| *locks == Locks::default())
+            && let Some(key) =
+                commands.filter(|it| it.spec.group == Group::Scripting).flat_map(Command::data_keys).next()
+        {
+            of_users[self.owner(&key).expect(HAVE_ALL_KEYS)].0.reads.add_record(&key);
+        }
     }
 
     /// Adds the watched keys of each source. None if no range owns one.

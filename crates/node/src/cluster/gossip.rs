@@ -132,8 +132,13 @@ fn system_index(ranges: &impl Store) -> LogIndex {
 fn send(report: &NodeReport, peers: &[NodeId], out: &mut Outbox) {
     if report.ranges.len() > 1 && report.encoded_len() > MESSAGE_BYTES_MAX {
         let halves = report.ranges.chunks(report.ranges.len().div_ceil(2));
-        return halves
-            .for_each(|half| send(&NodeReport { ranges: half.to_vec(), is_complete: false, ..*report }, peers, out));
+        return halves.for_each(|half| {
+            send(
+                &NodeReport { ranges: half.to_vec(), is_complete: false, library: report.library.clone(), ..*report },
+                peers,
+                out,
+            )
+        });
     }
     let body = NODE_REPORT.encode(report);
     out.extend(peers.iter().map(|to| Output::Send { to: *to, method: NODE_REPORT.number, body: body.clone() }));

@@ -70,6 +70,9 @@ impl<E: Engine> Node<E> {
         let hears_majority = libraries::hears_majority(now.mono, &self.ranges);
         self.gateway.dispatcher.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
         self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
+        if let Err(error) = libraries::use_unfinished_change(now, &mut self.ranges) {
+            self.process.fail(error);
+        }
         libraries::tick(now, &mut self.ranges);
     }
 

@@ -6,12 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{METADATA_RANGE, NodeError, Range, RangeCommand};
+use dstore_range::{METADATA_RANGE, NodeError, Range, RangeCommand, transaction_key, transaction_of};
 use dstore_storage::layout::local;
-use dstore_storage::{Engine, LogIndex, Term, WriteOp};
-use dstore_wire::Now;
+use dstore_storage::{Engine, LogIndex, Reader, Term, WriteOp};
+use dstore_transaction::messages::{Id, Record};
 use dstore_wire::placement::LibraryReport;
+use dstore_wire::{Now, planted};
+use prost::Message as _;
 
 use super::Ranges;
 use crate::cluster::store::Store;
@@ -32,6 +35,8 @@ pub(super) struct Libraries {
     logged: u64,
     /// A version that this node lacks, and since when.
     lacked: Option<(u64, Time)>,
+    /// The version and the record key of the last change that this node has used before its Finish.
+    unfinished: (u64, Bytes),
 }
 
 /// Reads the log of the library at a start. A version in it is committed as a transaction, even if its entry is not.
@@ -50,7 +55,12 @@ pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     Ok(())
 }
 
+/// The version that this node uses.
 fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
+    stored_version(ranges).max(ranges.libraries.unfinished.0)
+}
+
+fn stored_version(ranges: &Ranges<impl Engine>) -> u64 {
     ranges.status(METADATA_RANGE).map_or(0, |replica| replica.library_version)
 }
 
@@ -64,15 +74,18 @@ pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<Libr
         .map(|replica| replica.status().library_version)
         .chain(of_peers)
         .fold(ranges.libraries.logged, u64::max);
-    Some(LibraryReport { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version })
+    let (version, key) = &ranges.libraries.unfinished;
+    let unfinished = if stored_version(ranges) < *version { key.clone() } else { Bytes::new() };
+    Some(LibraryReport { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version, unfinished })
 }
 
 /// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
 pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut Ranges<impl Engine>) {
+    let entry = EntryId::new(Term(report.term), LogIndex(report.index));
     ranges.libraries.told.insert(from, (now.mono, report));
     let latest = heard(now.mono, ranges).map(|(_, report)| report.latest_version).max();
     ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
-    let entry = EntryId::new(Term(report.term), LogIndex(report.index));
+
     let leaderless = ranges.get(METADATA_RANGE).filter(|it| it.leader().is_none() && it.has_data());
     if let Some(library) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
         // The entry is applied elsewhere. So it is committed, and so are the earlier entries of its term.
@@ -82,10 +95,10 @@ pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut R
 }
 
 /// The members of the library that were heard lately.
-fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, LibraryReport)> {
+fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, &LibraryReport)> {
     let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
     let recent = ranges.libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
-    recent.filter(|(node, _)| ranges.has_member(METADATA_RANGE, **node)).map(|(node, (_, report))| (*node, *report))
+    recent.filter(|(node, _)| ranges.has_member(METADATA_RANGE, **node)).map(|(node, (_, report))| (*node, report))
 }
 
 fn member_count(ranges: &Ranges<impl Engine>) -> usize {
@@ -106,6 +119,58 @@ pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
 /// Whether this node has lacked a version for a while. It cannot run commands then.
 pub(super) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
     ranges.libraries.lacked.is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
+}
+
+/// Uses a committed change whose Finish has not reached this node's replica. The metadata range may have lost its quorum after its vote, while all
+/// other ranges have finished the change and now demand its version.
+pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
+    let own = own_version(ranges);
+    let Some(replica) = ranges.get(METADATA_RANGE).filter(|it| it.has_data() && !it.is_being_replaced()) else {
+        return Ok(());
+    };
+    if own >= ranges.resources().pool.latest_library() {
+        return Ok(());
+    }
+    let new_change = |key: &[u8], value: &[u8]| {
+        let (id, record) = (transaction_of(key)?, Record::decode(value).ok()?);
+        (record.part.assumptions.changes_library && own < record.part.assumptions.stamp).then_some((id, record))
+    };
+    let mut logged = None;
+    metadata::visit_logged(&*ranges.resources().log, METADATA_RANGE, replica.applied().position.index, |at, entry| {
+        for op in entry.ops {
+            if let WriteOp::Put { key, value } = op
+                && let Some((id, Record { is_confirmed: false, .. })) = new_change(&key, &value)
+            {
+                logged = Some((at, id));
+            }
+        }
+    })?;
+    if let Some((entry, id)) = logged
+        && is_committed(now.mono, id, ranges)?
+    {
+        // A part is prepared in only one entry, and the vote has waited for its commit.
+        ranges.send(now, METADATA_RANGE, RangeCommand::LearnCommit(entry));
+    }
+    for (id, Record { part, .. }) in
+        metadata::scan(ranges.engine(), local::transaction_span(METADATA_RANGE), usize::MAX, new_change)?
+    {
+        if is_committed(now.mono, id, ranges)? && !planted!(ranges, AwaitLibraryFinish) {
+            ranges.libraries.unfinished = (part.assumptions.stamp, transaction_key(METADATA_RANGE, id));
+            ranges.send(now, METADATA_RANGE, RangeCommand::UseLibraryChange(id, part.into()));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a peer or a replica on this node knows that a change is committed. Finished parts keep their records until all are finished.
+fn is_committed(now: Time, id: Id, ranges: &Ranges<impl Engine>) -> Result<bool, NodeError> {
+    for replica in ranges.user_ranges() {
+        let stored = ranges.engine().get(&transaction_key(replica.id(), id))?;
+        if stored.is_some_and(|stored| Record::decode(stored).is_ok_and(|record| record.is_committed)) {
+            return Ok(true);
+        }
+    }
+    Ok(heard(now, ranges).any(|(_, report)| transaction_of(&report.unfinished) == Some(id)))
 }
 
 /// Once a second: a node that lags hands its ranges to voters that do not.

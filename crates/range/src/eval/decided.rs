@@ -1,15 +1,16 @@
-//! [`Decided`]: the prepared parts of batches whose outcome is known, although their Finish is not applied yet.
+//! [`Decided`]: the prepared parts whose outcome is known, although their Finish is not applied yet.
 //!
 //! An outcome is a fact from the last vote on. So a reader that knows it need not wait for another commit: it reads the changes of a
 //! committed part from its record, and passes the locks of an aborted one.
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{Bounds, Layer, View, ViewError, Visitor, scan_through};
 use dstore_storage::Direction;
-use dstore_transaction::messages::{Id, WireChange};
+use dstore_transaction::messages::{Id, Part, WireChange};
 
 use super::ownership::{Barrier, Ownership, Prepared};
 
@@ -37,6 +38,13 @@ impl Decided {
     pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> Decided {
         let of_batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
         Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
+    }
+
+    /// One committed part that is not of a batch.
+    pub(crate) fn of_committed(id: Id, part: Part) -> Decided {
+        let by_key = BTreeMap::from_iter(part.changes.into_iter().map(|change| (change.key.clone(), change)));
+        let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
+        Decided { parts: vec![(id, Arc::new(prepared), true)] }
     }
 
     /// Whether no outcome is known.

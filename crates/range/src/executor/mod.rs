@@ -173,9 +173,11 @@ impl Executor {
             .map(drop)
     }
 
-    fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), ViewError> {
+    fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
+        let (stored, unfinished) = (stored_library_version(replica)?, self.pool.unfinished_library().clone());
+        let changes = if stored < unfinished.version { unfinished.changes } else { Decided::default() };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
-        state.shared = Shared::read(&state.shared, &replica.state().view(IoMode::Blocking))?;
+        state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
         state.shared.tuning.apply(&mut limits.commands);
         // Evaluations run with the metadata range's settings. They may run often, and the leaders record the keys of their parts.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
@@ -192,8 +194,7 @@ impl Executor {
     /// takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
-            let stored = replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?;
-            self.library_version = library_version(stored.as_deref());
+            self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version);
             self.read_shared(replica)?;
         }
         self.set_full_by(|pool| pool.size.get());
@@ -376,4 +377,9 @@ impl Executor {
 /// The period that load is counted in now.
 pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
     (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
+}
+
+/// The version that the node's replica of the metadata range has applied.
+fn stored_library_version(replica: &Replica<impl Engine>) -> Result<u64, NodeError> {
+    Ok(library_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
 }

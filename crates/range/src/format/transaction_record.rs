@@ -9,13 +9,14 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Participant, Record};
 use prost::Message as _;
 
-pub(crate) fn key(range: RangeId, id: Id) -> Bytes {
+/// The key of a transaction's record in a range.
+pub fn key(range: RangeId, id: Id) -> Bytes {
     local::transaction_key(range, [id.node.0, id.incarnation.0, id.number])
 }
 
 /// The transaction whose record has this key.
 #[inline]
-pub(crate) fn id_of(key: &[u8]) -> Option<Id> {
+pub fn id_of(key: &[u8]) -> Option<Id> {
     local::decode_transaction(key).map(|[node, incarnation, number]| Id {
         node: NodeId(node),
         incarnation: Incarnation(incarnation),

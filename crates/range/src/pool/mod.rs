@@ -18,6 +18,7 @@ use dstore_wire::{NodeLimits, ReplyBudget};
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
 use self::removals::Removals;
+use crate::eval::decided::Decided;
 use crate::scratch::{MemoryScratch, Scratch};
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
@@ -37,12 +38,21 @@ pub struct NodePool {
     pub uses: Arc<UseTable>,
     removals: Arc<Mutex<Removals>>,
     latest_library: Arc<AtomicU64>,
+    unfinished_library: Arc<Mutex<UnfinishedLibrary>>,
     /// Makes temporary files.
     pub scratch: Arc<dyn Scratch>,
     /// The work that is left for this turn of the loop.
     pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
+}
+
+/// A change of the library that is committed, although this node's replica of the metadata range has only prepared it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct UnfinishedLibrary {
+    /// The version after the change. The change counts only while the stored version is lower.
+    pub(crate) version: u64,
+    pub(crate) changes: Decided,
 }
 
 impl NodePool {
@@ -58,6 +68,7 @@ impl NodePool {
             uses: Arc::default(),
             removals: Arc::default(),
             latest_library: Arc::default(),
+            unfinished_library: Arc::default(),
             scratch: Arc::new(MemoryScratch { file_bytes_max: 0 }),
             key_turnover: Arc::default(),
         }
@@ -82,6 +93,10 @@ impl NodePool {
     /// Sets that version.
     pub fn set_latest_library(&self, version: u64) {
         self.latest_library.store(version, Relaxed);
+    }
+
+    pub(crate) fn unfinished_library(&self) -> MutexGuard<'_, UnfinishedLibrary> {
+        self.unfinished_library.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dstore_kv::{Growth, Limits, Quota};
 use dstore_raft::{EntryId, NodeId};
 use dstore_storage::{Engine, LogIndex, Position, WriteOp};
+use dstore_transaction::messages::{Id, Part};
 use dstore_wire::eviction::Uses;
 use dstore_wire::messages::Sum;
 use dstore_wire::placement::Policy;
@@ -14,7 +15,9 @@ use dstore_wire::{Now, Origin};
 
 use super::Range;
 use crate::error::NodeError;
+use crate::eval::decided::Decided;
 use crate::format::shape::Shape;
+use crate::pool::UnfinishedLibrary;
 use crate::replica::RangeCounts;
 use crate::replica::date::Verdict;
 use crate::replica::leases::Leases;
@@ -75,6 +78,8 @@ pub enum RangeCommand {
     PeerLost(NodeId),
     /// Another range's log proves that this entry is committed.
     LearnCommit(EntryId),
+    /// The metadata range: this prepared change of the library is committed, so the node may use it before its Finish.
+    UseLibraryChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
     /// The engine was flushed.
@@ -156,6 +161,12 @@ impl<E: Engine> Range<E> {
             C::DropLease => self.replica.drop_lease(),
             C::PeerLost(peer) => self.peer_lost(now.mono, peer),
             C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
+            C::UseLibraryChange(id, part) => {
+                let version = part.assumptions.stamp;
+                *self.executor.pool().unfinished_library() =
+                    UnfinishedLibrary { version, changes: Decided::of_committed(id, *part) };
+                self.executor.load_library(version, &self.replica)?;
+            }
             C::ReleaseLog(index) => needs_turn = self.replica.note_unneeded(now.mono, index),
             C::Flushed { persisted, is_archived } => self.replica.handle_flushed(now.mono, persisted, is_archived),
             C::SetVerdict(verdict) => {

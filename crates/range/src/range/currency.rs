@@ -29,9 +29,11 @@ impl<E: Engine> Range<E> {
     /// Whether a replica of the metadata range has every change of users that this range has taken part in. Such a change is a transaction over all
     /// ranges, so each of them knows the latest one, unless it is sealed, has one in doubt, or was down.
     pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
-        let both = self.replica.state().ownership().zip(library.replica.state().ownership());
-        both.is_some_and(|(own, library)| {
-            !own.is_library_locked() && !own.shape().is_sealed() && own.library_version() <= library.library_version()
+        self.replica.state().ownership().is_some_and(|own| {
+            !own.is_library_locked()
+                && !own.shape().is_sealed()
+                && library.span().is_some()
+                && library.executor.has_library(own.library_version())
         })
     }
 }

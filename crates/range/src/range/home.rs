@@ -14,6 +14,7 @@ use crate::eval::decided::Decided;
 
 use crate::eval::Settings;
 use crate::eval::ownership::Ownership;
+use crate::format::spans::METADATA_RANGE;
 use crate::replica::applied::Applied;
 use crate::scheduler::Task;
 
@@ -29,6 +30,8 @@ pub struct AppliedView<'a, E> {
     pub settings: &'a Arc<Settings>,
     /// The version of the library that these settings come from.
     pub library_version: u64,
+    /// For the metadata range: the changes of that version, while they are only prepared here.
+    pub unfinished_library: Option<Decided>,
     /// The replica's date.
     pub date_ms: u64,
     /// The bug that the simulator has planted.
@@ -40,12 +43,15 @@ impl<E: Engine> Range<E> {
     /// The applied state; none while the replica has no span, or a snapshot replaces its data.
     pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
         let state = self.replica.state();
+        let ownership = state.ownership().filter(|_| !self.replica.is_being_replaced())?;
+        let is_ahead = self.id() == METADATA_RANGE && ownership.library_version() < self.executor.library_version();
         Some(AppliedView {
             engine: state.engine(),
-            ownership: state.ownership().filter(|_| !self.replica.is_being_replaced())?,
+            ownership,
             applied: state.applied(),
             settings: self.executor.settings(),
             library_version: self.executor.library_version(),
+            unfinished_library: is_ahead.then(|| self.executor.pool().unfinished_library().changes.clone()),
             date_ms: self.replica.date_ms(now),
             #[cfg(feature = "planted")]
             planted: self.replica.planted,

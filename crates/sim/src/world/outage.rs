@@ -41,6 +41,9 @@ impl World {
             self.push(SURVEY_INTERVAL, Event::Aimed(Kind::Join, Fault::Join, 0));
         }
         self.survey_until(outage.begins.min(until), &Damage::default());
+        if outage.hits_library && !outage.trouble.is_slowness() {
+            self.await_library_entries(outage.after_entries);
+        }
         self.recorder.availability.began = self.now;
         let mut damage = self.begin_outage(outage);
         self.trace.note(self.now, format_args!("{outage:?} begins: {damage:?}"));
@@ -96,6 +99,16 @@ impl World {
             self.strike(fault, until);
         }
         damage
+    }
+
+    /// Runs until some node has applied so many more entries of the metadata range, but for less than a second.
+    fn await_library_entries(&mut self, count: u64) {
+        let last = |world: &World| {
+            let cores = world.machines.iter().filter_map(|machine| machine.process.as_ref()).map(Process::core);
+            cores.filter_map(|core| core.applied(METADATA_RANGE)).map(|at| at.position.index.0).max().unwrap_or(0)
+        };
+        let goal = last(self) + count;
+        self.run(self.temper.faults_until.min(self.now + 3 * SURVEY_INTERVAL), |world| last(world) >= goal);
     }
 
     /// Sends the other clients away from the slow node, and runs until a job evaluates its transaction again. Only that evaluation has locks.

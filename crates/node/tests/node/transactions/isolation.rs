@@ -8,6 +8,7 @@ scenarios! {
     work_on_all_keys_holds_nothing_while_it_waits_for_a_long_transaction: KeepHoldsWhileQueued;
     a_pipeline_frees_its_healthy_keys_when_one_of_its_ranges_falls_silent: NeverRevoke;
     a_node_without_a_vote_in_the_library_notices_its_loss: NeverForgetLeader;
+    ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish: AwaitLibraryFinish;
 }
 
 const TEN_SECONDS: u64 = 1000;
@@ -85,6 +86,49 @@ fn a_node_without_a_vote_in_the_library_notices_its_loss(cluster: &mut Cluster) 
         for work in ["EVAL redis.call('incr','a') 1 a", "CONFIG SET maxmemory 1gb"] {
             assert_eq!(kinds(cluster, node, &format!("{work}; SET a 1")), "-NOQUORUM +OK", "{work} at node {node}");
         }
+    }
+}
+
+/// Node 3 sends a change of the library. The metadata range votes, and loses its quorum before the Finish.
+fn lose_library_after_vote(cluster: &mut Cluster, change: &str) {
+    cluster.withholds = |_, _, method, body| {
+        let finishes = |step: &Step| matches!(step.action, Some(Action::Finish(true)));
+        method == TRANSACT && Envelope::decode(body).is_ok_and(|envelope| envelope.steps.iter().any(finishes))
+    };
+    let client = cluster.connect(3);
+    change.split("; ").for_each(|line| cluster.send(3, client, line));
+    cluster.until("it is committed", |cluster| !cluster.withheld.is_empty());
+    silence_library(cluster);
+    cluster.pass(TEN_SECONDS);
+    cluster.take_replies(3);
+}
+
+fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish(cluster: &mut Cluster) {
+    run(cluster, 1, &format!("ACL SETUSER app on >old +@all ~*; FUNCTION LOAD {LOAD}"));
+    lose_library_after_vote(cluster, "ACL SETUSER app resetpass >new");
+    cluster.restart(2, "two:1", false);
+    cluster.back(2);
+    cluster.pass(TEN_SECONDS);
+    for node in 1..=3 {
+        let lines = "AUTH app old; AUTH app new; SET a 1; MSET a 1 z 1; FCALL f 1 z";
+        begin(cluster, node, lines);
+        let all = replies(cluster, node, 5);
+        assert!(all[0].starts_with("-WRONGPASS") && all[1..] == ["+OK", "+OK", "+OK", ":1"], "{all:?} at {node}");
+    }
+    heal(cluster);
+    assert_nothing_is_left(cluster);
+    assert_eq!(run(cluster, 2, "ACL DELUSER app"), ":1");
+    assert!(run(cluster, 3, "AUTH app new").starts_with("-WRONGPASS"));
+}
+
+#[test]
+fn a_replaced_function_runs_if_the_library_is_lost_before_its_finish() {
+    let cluster = &mut cut_cluster();
+    run(cluster, 1, &format!("FUNCTION LOAD {LOAD}"));
+    lose_library_after_vote(cluster, &format!("FUNCTION LOAD REPLACE {}", LOAD.replace("(1)", "(2)")));
+    for node in 1..=3 {
+        assert_eq!(at_once(cluster, node, "FCALL f 1 z"), [":2"]);
+        assert_eq!(at_once(cluster, node, "FCALL f 2 a z"), [":2"]);
     }
 }
 
