@@ -220,6 +220,13 @@ test-redis: test-packages build
 test-grammar: test-packages build
 	DSTORE_SEED=$(SEED_OF_TESTS) DIFFERENTIAL=$(or $(REQUESTS),1000000) cargo test $(CARGO_FLAGS) -p dstore-e2e --test e2e -- --nocapture differential::grammar
 
+# JSON and search, compared with Redis's modules. It needs root. ARGS: see --help.
+DSTORE := $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)
+.PHONY: test-oracle
+test-oracle: $(if $(PROGRAM),,build)
+	@scripts/need python3 python3-venv
+	python3 tests/oracle/compare.py --dstore $(DSTORE) $(ARGS)
+
 # UNITS names some of its units, such as "type/list sort".
 SUITE_SOURCE := $(CARGO_TARGET_DIR)/redis-source
 test-redis-suite: test-packages build
