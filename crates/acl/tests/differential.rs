@@ -33,14 +33,15 @@ const WORDS: [&str; 18] = [
 
 /// The commands that Redis has too.
 fn commands() -> Vec<&'static CommandSpec> {
-    let others = ["kv.", "sentinel", "commandlog", "delifeq", "client|capa", "client|maint", "script|show"];
+    let others =
+        ["kv.", "sentinel", "commandlog", "delifeq", "client|capa", "client|maint", "script|show", "json.", "ft."];
     CommandSpec::all().iter().filter(|spec| !others.iter().any(|start| spec.full_name.starts_with(start))).collect()
 }
 
 fn rule(random: &mut Random, commands: &[&CommandSpec]) -> String {
     let sign = random.pick(&["+", "-"]).to_owned();
     let command = commands[random.below(commands.len() as u64) as usize].full_name;
-    let categories: Vec<&str> = Categories::all_names().collect();
+    let categories: Vec<&str> = Categories::all_names().filter(|name| !["json", "search"].contains(name)).collect();
     match random.below(16) {
         0..=4 => sign + "@" + random.pick(&categories),
         5..=7 => sign + command,

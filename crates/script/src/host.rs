@@ -7,7 +7,7 @@ use std::ptr::NonNull;
 
 use bytes::Bytes;
 use dstore_lua::End;
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
 
 /// Ends the script at once, whatever errors it tries to catch. The host knows the reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +33,9 @@ pub trait Host {
     /// # Errors
     /// If the script must end.
     fn call(&mut self, args: Vec<Bytes>) -> Result<Reply, Halt>;
+
+    /// The script has called `redis.setresp`.
+    fn set_protocol(&mut self, _: ProtocolVersion) {}
 
     /// Whether the script's caller may run a command with these arguments. `None` if there is no such command.
     fn may_call(&self, args: &[Bytes]) -> Option<bool> {

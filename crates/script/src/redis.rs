@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_lua::{Argument, End, Shortcut, Slot, shortcut};
 use dstore_rdb::{Decimal, ScoreText};
-use dstore_resp::{CommandSpec, Reply};
+use dstore_resp::{CommandSpec, ProtocolVersion, Reply};
 use mlua::{Lua, MultiValue, Value};
 
 use crate::header::{BAD_NAME, Flags, is_name};
@@ -147,11 +147,13 @@ pub(crate) fn give(natives: &Natives<'_>) -> mlua::Result<()> {
     natives.add("log", |lua, _, args| log(lua, args))?;
     natives.add("setresp", |lua, state, args| {
         let [version] = args else { return Err("redis.setresp() requires one argument.".into()) };
-        match number(lua, Some(version)).map(f64::trunc) {
-            Some(2.0) => state.resp3.set(false),
-            Some(3.0) => state.resp3.set(true),
+        let protocol = match number(lua, Some(version)).map(f64::trunc) {
+            Some(2.0) => ProtocolVersion::Resp2,
+            Some(3.0) => ProtocolVersion::Resp3,
             _ => return Err("RESP version must be 2 or 3.".into()),
-        }
+        };
+        state.resp3.set(protocol == ProtocolVersion::Resp3);
+        with_host(|host| host.set_protocol(protocol));
         Ok(MultiValue::new())
     })?;
     natives.add("acl_check_cmd", |lua, state, args| {

@@ -17,7 +17,9 @@ pub struct Command {
     pub args: Vec<Bytes>,
     /// The database that it applies to.
     pub db: u8,
-    /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
+    /// The protocol of its reply, which is that of its [`Item`].
+    pub version: ProtocolVersion,
+    /// The user whose rights a search, a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<Bytes>,
     /// Set for EVAL, FCALL and their variants.
     pub caller: Option<Arc<Caller>>,
@@ -124,6 +126,12 @@ impl Done {
 }
 
 impl Command {
+    /// A command with all rights that replies in RESP2.
+    #[inline]
+    pub fn new(spec: &'static CommandSpec, args: Vec<Bytes>, db: u8) -> Command {
+        Command { spec, args, db, version: ProtocolVersion::Resp2, user: None, caller: None }
+    }
+
     #[inline]
     fn writes(&self) -> bool {
         self.spec.writes()

@@ -222,6 +222,7 @@ fn to_wire(item: &Item) -> WireItem {
 
 fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option<Item> {
     let is_block = wire.kind == BLOCK;
+    let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
     let command = |wire: WireCommand| {
         let spec = (!wire.args.is_empty()).then(|| resolve(&wire.args).ok()).flatten()?;
         // Other commands run on the client's own node.
@@ -232,7 +233,14 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
             ),
             false => None,
         };
-        is_for_range.then_some(Command { spec, args: wire.args, db: database(wire.db)?, user: wire.user, caller })
+        is_for_range.then_some(Command {
+            spec,
+            args: wire.args,
+            db: database(wire.db)?,
+            version,
+            user: wire.user,
+            caller,
+        })
     };
     let work = match wire.kind {
         ONE => Work::One(command(wire.commands.into_iter().next()?)?),
@@ -250,7 +258,7 @@ fn from_wire(wire: WireItem, arrived: Time, subscribers: &Subscribers) -> Option
         }
         _ => return None,
     };
-    let version = if wire.resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
+
     let tracks = *[Tracks::Nothing, Tracks::AllWrites, Tracks::WritesOfOthers].get(wire.tracks as usize)?;
     Some(Item { work, version, no_touch: wire.no_touch, tracks, has_waited: wire.has_waited, arrived })
 }
@@ -396,7 +404,7 @@ mod tests {
 
     fn command(line: &str) -> Command {
         let args: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        Command { spec: resolve(&args).unwrap(), args, db: 3, user: Some(Bytes::from_static(b"ann")), caller: None }
+        Command { user: Some(Bytes::from_static(b"ann")), ..Command::new(resolve(&args).unwrap(), args, 3) }
     }
 
     #[test]

@@ -346,8 +346,7 @@ fn names_all_keys(work: &Work) -> bool {
 fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
     let Work::One(command) = &item.work else { return None };
     let args = dstore_kv::last_ids_wanted(command.spec, &command.args)?;
-    let question =
-        Command { spec: CommandSpec::of(CommandId::KvLastId), args, db: command.db, user: None, caller: None };
+    let question = Command::new(CommandSpec::of(CommandId::KvLastId), args, command.db);
     Some(Box::new(Item { work: std::mem::replace(&mut item.work, Work::One(question)), ..*item }))
 }
 
@@ -365,7 +364,7 @@ pub(super) mod tests {
 
     pub(crate) fn item(line: &'static str) -> Item {
         let args: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
-        let command = Command { spec: dstore_resp::resolve(&args).unwrap(), args, db: 0, user: None, caller: None };
+        let command = Command::new(dstore_resp::resolve(&args).unwrap(), args, 0);
         Item {
             work: Work::One(command),
             version: Default::default(),

@@ -60,7 +60,7 @@ fn hash_rule(password: &[u8]) -> Bytes {
 fn kv_user(words: impl IntoIterator<Item = Bytes>) -> Command {
     let spec = CommandSpec::of(CommandId::KvUser);
     let name = Bytes::from_static(spec.full_name.as_bytes());
-    Command { spec, args: std::iter::once(name).chain(words).collect(), db: 0, user: None, caller: None }
+    Command::new(spec, std::iter::once(name).chain(words).collect(), 0)
 }
 
 /// The two parts of KV.USER's reply: what the client is told, and how often users were changed. An error has no second part.

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use dstore_acl::{PasswordHash, User, Users, categories, dry_run, password};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Time};
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
+use dstore_resp::{Categories, CommandFlags, CommandId, CommandSpec, Group, Reply, help, wrong_subcommand};
 use dstore_rpc::{Entropy, Status};
 use dstore_wire::channels::{HEARD, Heard};
 use dstore_wire::{Now, SessionId};
@@ -403,7 +403,8 @@ pub(crate) fn may_be_guessing(session: &Session, command: CommandId, args: &[Byt
     brings_password(command, args) && !(session.is_authenticated() && session.user().is_unrestricted())
 }
 
-/// For a script: the user whose rights its commands need.
-pub(crate) fn script_user(session: &Session, spec: &CommandSpec) -> Option<Bytes> {
-    (spec.group == Group::Scripting && !session.user().is_unrestricted()).then(|| session.user().name().clone())
+/// The user whose rights a range must check: for the commands of a script, or for the documents of a search.
+pub(crate) fn restricted_user(session: &Session, spec: &CommandSpec) -> Option<Bytes> {
+    let is_checked = || spec.group == Group::Scripting || spec.own_categories.has(Categories::SEARCH);
+    (!session.user().is_unrestricted() && is_checked()).then(|| session.user().name().clone())
 }

@@ -93,13 +93,7 @@ fn for_older_nodes(auth: &Auth, stored: Vec<(String, Bytes)>) -> OrError<Command
         None => {
             let spec = CommandSpec::of(CommandId::KvSetting);
             let pairs = stored.into_iter().flat_map(|(name, value)| [name.into(), value]);
-            Ok(Command {
-                spec,
-                args: std::iter::once(spec.full_name.into()).chain(pairs).collect(),
-                db: 0,
-                user: None,
-                caller: None,
-            })
+            Ok(Command::new(spec, std::iter::once(spec.full_name.into()).chain(pairs).collect(), 0))
         }
     }
 }

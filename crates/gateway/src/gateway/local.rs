@@ -12,7 +12,7 @@ use dstore_wire::{Command, SessionId, Work, publishes};
 use prost::Message as _;
 
 use super::Gateway;
-use crate::auth::{USERS_QUESTION, audit, script_user, text_of, user_change};
+use crate::auth::{USERS_QUESTION, audit, restricted_user, text_of, user_change};
 use crate::commands::client_query::{ANSWER_WITHIN, is_for_all_nodes};
 use crate::commands::server::BackupAnswer;
 use crate::commands::topology::Topology;
@@ -369,13 +369,14 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return Ok(None) };
         let (multi, transaction, watches) = session.transaction.exec()?;
         let (mut db, is_first) = (session.client.db, session.replies_owed() == 0);
+        let version = session.client.resp;
         let leader_publishes = multi.any(publishes) && leader_publishes_for(env, &multi);
         let queued = multi.into_commands();
         self.stats.count_commands(queued.len());
         let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
         for (spec, args) in queued {
-            let user = self.sessions.get(id).and_then(|session| script_user(session, spec));
-            let command = Command { spec, args, db, user, caller: self.caller(id, spec) };
+            let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));
+            let command = Command { spec, args, db, version, user, caller: self.caller(id, spec) };
             if let Some(denied) = self.recheck(env.now, id, &command, true) {
                 steps.push(Step::Refused(denied.reply_in_exec()));
                 continue;

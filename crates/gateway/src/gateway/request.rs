@@ -11,7 +11,7 @@ use dstore_wire::channels::ACK_TIMEOUT;
 use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of};
 
 use super::Gateway;
-use crate::auth::{Gate, Refusal, may_be_guessing, redacted, script_user};
+use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 
@@ -86,7 +86,8 @@ impl Gateway {
             };
             return self.answer(id, reply);
         }
-        let mut command = Command { spec, args, db: session.client.db, user: script_user(session, spec), caller: None };
+        let (db, version) = (session.client.db, session.client.resp);
+        let mut command = Command { spec, args, db, version, user: restricted_user(session, spec), caller: None };
         if !spec.is_evaluated() || script_kill::is_kill(spec.id) {
             if matches!(
                 spec.parent.unwrap_or(spec.id),

@@ -80,7 +80,7 @@ impl Gateway {
             Some(spec)
                 if spec.arity_allows(args.len()) && !spec.is_evaluated() && !spec.flags.has(CommandFlags::NOSCRIPT) =>
             {
-                self.run_here(env, id, &Command { spec, args: args.to_vec(), db: 0, user: None, caller: None })
+                self.run_here(env, id, &Command::new(spec, args.to_vec(), 0))
             }
             _ => fail(WRONG_OUTCOME),
         }

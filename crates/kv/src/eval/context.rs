@@ -107,6 +107,8 @@ pub struct Features {
     pub has_quotas: bool,
     /// The setting `order-by-key`.
     pub has_default_order: bool,
+    /// JSON and search.
+    pub has_documents: bool,
 }
 
 impl Features {
@@ -117,6 +119,7 @@ impl Features {
             0 => true,
             8 => self.has_redis_8,
             9 => self.has_quotas,
+            12 => self.has_documents,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -134,6 +137,7 @@ impl Default for Features {
             has_redis_8: true,
             has_quotas: true,
             has_default_order: true,
+            has_documents: true,
         }
     }
 }

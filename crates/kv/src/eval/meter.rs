@@ -6,12 +6,13 @@
 //!
 //! Its owner may also limit the memory of replies, changes and messages: [`Meter::with_memory`].
 //!
-//! It also carries the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
+//! It also carries the protocol of the reply, the caller of a script, and what scripts have called, which its owner takes when the evaluation has succeeded.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use dstore_call::{Caller, ScriptCalls};
+use dstore_resp::ProtocolVersion;
 
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
@@ -60,6 +61,7 @@ pub struct Meter<'a> {
     script_calls: RefCell<Option<Box<ScriptCalls>>>,
     /// The caller of the next script.
     caller: Cell<Option<Arc<Caller>>>,
+    protocol: Cell<ProtocolVersion>,
     shown_version: Cell<u64>,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
@@ -87,6 +89,7 @@ impl<'a> Meter<'a> {
             memory: &|_: usize| true,
             script_calls: RefCell::default(),
             caller: Cell::new(None),
+            protocol: Cell::default(),
             shown_version: Cell::new(0),
             miss_bytes: Cell::new(0),
         }
@@ -179,6 +182,17 @@ impl<'a> Meter<'a> {
         }
     }
 
+    /// Sets the protocol that the next commands reply in.
+    #[inline]
+    pub fn set_protocol(&self, protocol: ProtocolVersion) {
+        self.protocol.set(protocol);
+    }
+
+    /// The protocol of the reply. Some commands of JSON and search give other values in RESP3, and not only another encoding.
+    pub fn protocol(&self) -> ProtocolVersion {
+        self.protocol.get()
+    }
+
     /// Names the caller of the next script.
     pub fn set_caller(&self, caller: Option<Arc<Caller>>) {
         self.caller.set(caller);
@@ -187,6 +201,7 @@ impl<'a> Meter<'a> {
     /// A script begins to run. Returns its caller.
     pub(crate) fn begin_script(&self) -> Option<Arc<Caller>> {
         self.note_script(|_| ());
+        self.set_protocol(ProtocolVersion::Resp2);
         self.caller.take()
     }
 

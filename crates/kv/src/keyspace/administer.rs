@@ -105,6 +105,7 @@ fn is_new_rule(word: &str, features: &Features) -> bool {
         CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| !features.has_commands_of(spec.level()))
     };
     (name == "@array" && !features.has_redis_8)
+        || (matches!(name, "@json" | "@search") && !features.has_documents)
         || (!KNOWN_BY_NAME.contains(&command) && (is_new(name) || is_new(command)))
 }
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use dstore_acl::User;
 use dstore_call::{Caller, Message, ScriptOptions, Subscribed};
-use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, Reply, absent, answer_command, help};
+use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
 use crate::eval::block::Block;
@@ -240,6 +240,10 @@ fn lacks_right(user: &User, spec: &CommandSpec, args: &[Bytes], db: u8) -> Optio
 }
 
 impl Host for ScriptHost<'_, '_> {
+    fn set_protocol(&mut self, protocol: ProtocolVersion) {
+        self.evaluation.context.meter.set_protocol(protocol);
+    }
+
     fn call(&mut self, args: Vec<Bytes>) -> Result<Reply, Halt> {
         let bytes: usize = args.iter().map(Bytes::len).sum();
         self.spend(CALL_BYTES + bytes as u64)?;

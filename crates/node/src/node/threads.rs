@@ -39,7 +39,7 @@ impl<E: Engine> ThreadReader<E> {
             }
             _ => return Err(args),
         };
-        let command = Command { spec, args, db: permit.db(), user: None, caller: None };
+        let command = Command::new(spec, args, permit.db());
         match self.data.read(now, &command) {
             Some((reply, sampled_by)) if self.gate.confirm(now, permit, &command, &reply) => {
                 Ok((reply, sampled_by.map(|range| SampledRead(Box::new((range, command))))))

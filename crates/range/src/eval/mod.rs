@@ -138,6 +138,7 @@ impl<'a> Evaluator<'a> {
         if command.caller.is_some() {
             self.meter.set_caller(command.caller.clone());
         }
+        self.meter.set_protocol(command.version);
         self.context(command.db, mode, command.user.as_ref())
     }
 

@@ -361,7 +361,7 @@ impl Executor {
         let Some(name) = command.spec.keys(&command.args).next() else { return };
         let Some((db, name)) = self.hot_keys.count(now.mono, (command.db, name)) else { return };
         let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
-        let usage = Command { spec: CommandSpec::of(CommandId::MemoryUsage), args, db, user: None, caller: None };
+        let usage = Command::new(CommandSpec::of(CommandId::MemoryUsage), args, db);
         let (state, io) = (replica.state(), IoMode::NonBlocking);
         let engine = &OverlayView { io, ..OverlayView::frozen(replica.id(), state.engine().inner()) };
         let (view, mode) = (Estimate { view: &state.view(io), engine }, Mode::Read { applied: state.applied().stamp });

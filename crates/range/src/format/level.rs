@@ -12,6 +12,7 @@
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
+//! level 12   JSON documents; definitions of indexes
 //! ```
 
 use bytes::Bytes;
@@ -20,7 +21,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 11;
+pub const LEVEL: u32 = 12;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -58,6 +59,9 @@ pub const HOMES: u32 = 10;
 /// The level that adds the ways to go on without a range that has lost its quorum.
 pub const ISOLATION: u32 = 11;
 
+/// The level that adds JSON and search.
+pub const DOCUMENTS: u32 = 12;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -69,6 +73,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_redis_8: level >= REDIS_8,
         has_quotas: level >= QUOTAS,
         has_default_order: level >= HOMES,
+        has_documents: level >= DOCUMENTS,
     }
 }
 

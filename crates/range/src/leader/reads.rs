@@ -48,8 +48,9 @@ struct Expiring<'a> {
 fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
-    let command = Some(Command { spec, args, db, user: None, caller: None }).filter(Command::names_all_keys)?;
     let version = if is_resp3 { ProtocolVersion::Resp3 } else { ProtocolVersion::Resp2 };
+    let command = Some(Command { version, ..Command::new(spec, args, db) }).filter(Command::names_all_keys)?;
+
     let item = Item {
         work: Work::One(command),
         version,

@@ -129,8 +129,7 @@ impl Leader {
             return Ok(false);
         };
         let args = vec![Bytes::from_static(b"LLEN"), args[1].clone()];
-        let len =
-            Work::One(Command { spec: CommandSpec::of(CommandId::LLen), args, db: *db, user: None, caller: None });
+        let len = Work::One(Command::new(CommandSpec::of(CommandId::LLen), args, *db));
         // The command has just read this key, so it is in memory.
         let tried = self.try_work(&len, task, IoMode::Blocking, context)?;
         Ok(matches!(tried, Tried::Done(Done::Reply(Reply::Integer(_)), _)))

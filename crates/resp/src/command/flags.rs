@@ -140,6 +140,10 @@ bit_set! {
         TRANSACTION = "@transaction",
         /// Works on scripts and functions.
         SCRIPTING = "@scripting",
+        /// Works on JSON documents.
+        JSON = "@json",
+        /// Works on indexes.
+        SEARCH = "@search",
     }
 }
 

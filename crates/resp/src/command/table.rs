@@ -73,6 +73,12 @@ impl CommandSpec {
         self.traits.has(Traits::REMOVES)
     }
 
+    /// The module that has this command in Redis 8, if the server itself does not.
+    pub fn module(&self) -> Option<&'static str> {
+        let modules = [(Categories::JSON, "ReJSON"), (Categories::SEARCH, "search")];
+        modules.into_iter().find(|(category, _)| self.own_categories.has(*category)).map(|(_, name)| name)
+    }
+
     /// Whether it iterates over many keys.
     pub fn walks(&self) -> bool {
         self.traits.has(Traits::WALKS)
