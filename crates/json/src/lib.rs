@@ -13,18 +13,23 @@
 //! recurse, so no value may be deeper than [`DEPTH_MAX`]. A path also works on a document that is read in parts: see [`Node`].
 
 mod budget;
+mod compact;
 mod error;
 mod node;
 mod number;
 mod parse;
 mod path;
+mod precision;
 mod print;
+pub mod split;
 mod value;
 
 pub use budget::{Budget, Stopped, Unlimited};
+pub use compact::Compact;
 pub use error::Error;
 pub use node::{Node, Step};
 pub use number::Number;
 pub use path::{FILTER_DEPTH_MAX, PATH_BYTES_MAX, PATTERN_BYTES_MAX, Path};
+pub use precision::Precision;
 pub use print::{Format, print_string};
 pub use value::{DEPTH_MAX, Object, Type, Value};

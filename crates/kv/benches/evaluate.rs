@@ -16,7 +16,8 @@ use dstore_kv::{
 };
 use dstore_resp::{CommandSpec, resolve};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Chunked, Head, Stamp, chunk, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Chunked, Stamp, chunk, key, local};
 
 const RANGE: RangeId = RangeId(1);
 const KEYS: usize = 100_000;

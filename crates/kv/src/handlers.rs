@@ -4,7 +4,7 @@ use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::eval::evaluation::Handler;
 use crate::keyspace;
-use crate::types::{bits, geo, hash, hyperloglog, list, set, stream, string, zset};
+use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, zset};
 
 /// The implementation of a command, if it can be evaluated.
 pub(crate) fn handler(id: CommandId) -> Option<Handler> {
@@ -22,6 +22,7 @@ static HANDLERS: [Option<Handler>; COMMAND_COUNT] = {
             geo::handlers::handler(id),
             hash::handlers::handler(id),
             hyperloglog::handlers::handler(id),
+            json::handlers::handler(id),
             list::handlers::handler(id),
             set::handlers::handler(id),
             stream::handlers::handler(id),

@@ -8,7 +8,8 @@ use dstore_kv::{
     Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, View, ViewError, Visitor, evaluate, settle,
 };
 use dstore_resp::{Reply, resolve};
-use dstore_storage::layout::{Head, Stamp};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Head;
 use dstore_storage::{RangeId, WriteOp};
 use dstore_testkit::allocations::{Counting, allocations};
 

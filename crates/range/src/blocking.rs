@@ -3,8 +3,8 @@
 //! A client may wait at a leader, within a batch, or at a coordinator. All three ask this module, which has no state.
 
 use dstore_resp::{CommandId, Group, Reply};
+use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::key::KeyBuf;
-use dstore_storage::layout::{Head, Kind};
 use dstore_wire::{Batch, Command, Done, Work};
 
 /// Why a client keeps waiting after an evaluation.

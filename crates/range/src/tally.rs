@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_kv::{DatabaseSet, PerDatabase, View, ViewError, has_size, size_of_record};
-use dstore_storage::layout::{Head, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 use dstore_wire::DATABASES;
 

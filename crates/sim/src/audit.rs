@@ -17,7 +17,8 @@ use bytes::Bytes;
 use dstore_kv::PerDatabase;
 use dstore_node::{Phase, Shape};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Generation, Head, chunk, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Generation, chunk, key, local};
 
 use crate::replica::Replica;
 

@@ -18,7 +18,8 @@ use bytes::Bytes;
 use dstore_call::Message;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Head, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::key;
 
 use crate::eval::change::{Change, Changes, Databases};
 use crate::eval::context::{Context, Mode, Outcome};

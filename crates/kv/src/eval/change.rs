@@ -11,7 +11,8 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_storage::layout::{Head, Stamp, chunk, collection, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, chunk, collection, key, local};
 use dstore_storage::{Direction, RangeId, WriteOp};
 use smallvec::SmallVec;
 

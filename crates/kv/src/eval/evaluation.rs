@@ -6,7 +6,8 @@ use std::cell::Cell;
 use bytes::Bytes;
 use dstore_call::Message;
 use dstore_resp::{CommandSpec, Reply};
-use dstore_storage::layout::{Chunked, Head, Kind, chunk, key};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::{Chunked, chunk, key};
 
 use crate::eval::change::{Change, Changes};
 use crate::eval::context::{Context, Mode, Outcome};

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_resp::{CommandId, glob_matches};
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
@@ -45,7 +45,8 @@ impl<'a> ScanOptions<'a> {
                         .ok_or_else(|| Stop::error(errors::SYNTAX))?;
                 }
                 b"TYPE" if id == CommandId::Scan => {
-                    let known = Kind::ALL.into_iter().find(|kind| value.eq_ignore_ascii_case(kind.name().as_bytes()));
+                    let known =
+                        Kind::ALL.iter().copied().find(|kind| value.eq_ignore_ascii_case(kind.name().as_bytes()));
                     options.kind = Some(known);
                 }
                 _ => return Err(Stop::error(errors::SYNTAX)),

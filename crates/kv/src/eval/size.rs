@@ -1,6 +1,7 @@
 //! The size of the data, as `maxmemory` counts it: the sum of the sizes of its records.
 
-use dstore_storage::layout::{Head, chunk, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{chunk, key};
 
 /// A generous estimate of a record's overhead besides key and value: lengths, blocks of the engine.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 64;

@@ -8,7 +8,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Chunked, Head, Stamp, chunk, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Chunked, Stamp, chunk, key};
 
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::stop::Stop;

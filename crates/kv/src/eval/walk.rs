@@ -4,7 +4,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Head, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::key;
 
 use crate::eval::copies::Copies;
 use crate::eval::error::ViewError;

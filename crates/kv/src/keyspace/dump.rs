@@ -10,16 +10,17 @@ use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::{
     Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
-    ValueWriter, dump_string, seal_payload,
+    ValueWriter, dump_json, dump_string, is_json, json_text, seal_payload,
 };
 use dstore_resp::Reply;
-use dstore_storage::layout;
+use dstore_storage::layout::head;
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 use crate::types::hash::Hash;
+use crate::types::json;
 use crate::types::list::List;
 use crate::types::list::ends::End;
 use crate::types::set::Set;
@@ -30,6 +31,7 @@ use crate::types::zset::place::END;
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_FORMAT: &str = "ERR Bad data format";
+const BINARY_JSON: &str = "ERR DUMP payload holds JSON in a binary encoding; copy it with JSON.GET and JSON.SET";
 const OTHER_TYPE: &str = "ERR DUMP payload holds a module's value, which is not kept here";
 
 /// `DUMP key`
@@ -37,12 +39,13 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let key = &command.args[1];
     let Some(record) = evaluation.read(key)? else { return Ok(Reply::Null) };
     let payload = match record.head.kind {
-        layout::Kind::String => dump_string(&record.into_value(evaluation.view)?),
-        layout::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
+        head::Kind::String => dump_string(&record.into_value(evaluation.view)?),
+        head::Kind::Json => dump_json(&json::text(evaluation, &record)?),
+        head::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
             Some(payload) => payload,
             None => return Ok(Reply::Null),
         },
-        layout::Kind::List => {
+        head::Kind::List => {
             let list = List::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::List, list.len()))?;
             list.each(0, false, &mut |item| {
@@ -51,7 +54,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
             })?;
             out.finish()
         }
-        layout::Kind::Set => {
+        head::Kind::Set => {
             let set = Set::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::Set, set.len()))?;
             set.each(&mut |member| {
@@ -60,7 +63,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
             })?;
             out.finish()
         }
-        layout::Kind::SortedSet => {
+        head::Kind::SortedSet => {
             let set = SortedSet::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::SortedSet, set.len()))?;
             set.each((&[], END), true, (0, u64::MAX), &mut |member, score| {
@@ -68,7 +71,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
             })?;
             out.finish()
         }
-        layout::Kind::Stream => {
+        head::Kind::Stream => {
             let stream = Stream::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::Stream, stream.dumped_nodes()?))?;
             stream.each_part(&mut |part| out.push(Element::Stream(part)))?;
@@ -162,15 +165,19 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
         return Err(Stop::error("ERR Invalid TTL value, must be >= 0"));
     }
     let payload = PayloadReader::new(&command.args[3], evaluation.context.limits.value_bytes_max).map_err(refuse)?;
+    let put = |evaluation: &mut Evaluation<'_>, slot, expires_at_ms| match is_json(&command.args[3]) {
+        true => put_json(evaluation, slot, &command.args[3], expires_at_ms),
+        false => put(evaluation, slot, payload, expires_at_ms),
+    };
     if ttl == 0 {
-        put(evaluation, slot, payload, None)?;
+        put(evaluation, slot, None)?;
         return Ok(Reply::OK);
     }
     let now_ms = evaluation.time_ms();
     // In Redis a TTL that overflows wraps around and is therefore in the past.
     let deadline_ms = if options.absolute { ttl } else { ttl.checked_add_unsigned(now_ms).unwrap_or(0) };
     match u64::try_from(deadline_ms) {
-        Ok(deadline_ms) if deadline_ms > now_ms => put(evaluation, slot, payload, Some(deadline_ms))?,
+        Ok(deadline_ms) if deadline_ms > now_ms => put(evaluation, slot, Some(deadline_ms))?,
         _ if slot.live().is_some() => evaluation.remove(&slot),
         _ => {}
     }
@@ -242,6 +249,19 @@ fn put(
         Kind::Stream => put_stream(evaluation, slot, payload, expires_at_ms),
         Kind::Module => Err(Stop::error(OTHER_TYPE)),
     }
+}
+
+fn put_json(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    payload: &[u8],
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    if !evaluation.context.state.features.has_documents {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
+    let text = json_text(payload, evaluation.context.limits.value_bytes_max).map_err(refuse)?;
+    json::restore(evaluation, slot, &text.ok_or_else(|| Stop::error(BINARY_JSON))?, expires_at_ms)
 }
 
 fn put_hash(

@@ -15,7 +15,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::feed::{self, Feed, What};
-use dstore_storage::layout::{Head, Kind, Stamp, key};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Direction, WriteOp};
 
 use crate::eval::change::Change;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Group};
-use dstore_storage::layout::{Head, Stamp, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::change::Change;
 use crate::eval::evaluation::Command;
@@ -202,7 +203,7 @@ impl<'a> Changed<'a> {
             self.tell_replaced(happened);
         }
         // The last element was removed, and with it the key.
-        if self.record.is_none() && self.was_there && kind != b'g' {
+        if self.record.is_none() && self.was_there && !matches!(kind, b'g' | b'd') {
             self.push(b'g', "del", happened);
         }
     }
@@ -250,6 +251,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         Group::Hash => b'h',
         Group::SortedSet | Group::Geo => b'z',
         Group::Stream => b't',
+        _ if spec.module().is_some() => b'd',
         _ => b'g',
     };
     // If these commands leave no key, it was deleted instead.
@@ -266,6 +268,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::GetEx => return Some((b'g', "expire")),
         CommandId::PExpire | CommandId::ExpireAt | CommandId::PExpireAt => "expire",
         CommandId::Copy => "copy_to",
+        CommandId::JsonForget => "json.del",
         CommandId::RestoreAsking => "restore",
         CommandId::Sort => return Some((b'l', "sortstore")),
         CommandId::LPushX => "lpush",

@@ -4,7 +4,8 @@
 use std::ops::ControlFlow;
 
 use dstore_resp::{CommandId, Reply, help};
-use dstore_storage::layout::{Kind, Stamp, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::errors::{NOT_AN_INTEGER, SYNTAX};
 use crate::eval::evaluation::{Command, Evaluation};
@@ -16,6 +17,7 @@ use crate::eval::value::Record;
 use crate::types::collection::members;
 use crate::types::collection::records::Records;
 use crate::types::hash::Hash;
+use crate::types::json;
 use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
@@ -58,7 +60,7 @@ pub(crate) fn encoding(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
 fn collection_encoding(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<&'static str, Stop> {
     let limits = evaluation.context.limits;
     Ok(match kind {
-        Kind::String => "raw",
+        Kind::String | Kind::Json => "raw",
         Kind::Hash => Hash::open(evaluation, key)?.encoding(),
         Kind::Set => Set::open(evaluation, key)?.encoding(),
         Kind::SortedSet => SortedSet::open(evaluation, key)?.encoding(),
@@ -127,6 +129,7 @@ fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], sample
     // The number of members, and of records per member.
     let (members, records_each) = match record.head.kind {
         Kind::String => return Ok(0),
+        Kind::Json => return json::part_bytes(evaluation, record),
         Kind::Stream => return Stream::open(evaluation, key)?.bytes(samples),
         Kind::List => return Ok(List::open(evaluation, key)?.bytes() as u64),
         Kind::Hash => (Hash::open(evaluation, key)?.len(), 1),

@@ -8,7 +8,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Kind, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::key;
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Slot};

@@ -5,7 +5,8 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Kind, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::key;
 
 use crate::eval::copies::Copies;
 use crate::eval::errors;

@@ -6,7 +6,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::Direction;
-use dstore_storage::layout::{Kind, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::key;
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
@@ -290,6 +291,6 @@ fn each_element(
             SortedSet::open(evaluation, key)?
                 .each((&[], END), false, (0, u64::MAX), &mut |member, _| visit(Bytes::copy_from_slice(member)))
         }
-        Kind::String | Kind::Hash | Kind::Stream => Err(Stop::error(errors::WRONG_TYPE)),
+        Kind::String | Kind::Hash | Kind::Stream | Kind::Json => Err(Stop::error(errors::WRONG_TYPE)),
     }
 }

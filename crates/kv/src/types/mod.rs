@@ -5,6 +5,7 @@ pub(crate) mod collection;
 pub(crate) mod geo;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;
+pub(crate) mod json;
 pub(crate) mod list;
 pub(crate) mod set;
 pub(crate) mod stream;

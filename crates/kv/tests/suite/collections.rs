@@ -4,7 +4,8 @@ use std::collections::VecDeque;
 
 use dstore_kv::sweep;
 use dstore_resp::Reply;
-use dstore_storage::layout::{Kind, Stamp};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Kind;
 use dstore_testkit::requests::Random;
 
 use crate::support::{Store, owner, words};

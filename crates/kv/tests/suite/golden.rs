@@ -20,7 +20,8 @@ use bytes::Bytes;
 use dstore_kv::{key_count, next_deadline, sweep, version_of};
 use dstore_resp::{CommandId, Reply, resolve};
 use dstore_storage::WriteOp;
-use dstore_storage::layout::{Generation, Head, Stamp, chunk, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Generation, Stamp, chunk, key, local};
 
 use crate::support::{RANGE, Store, owner};
 

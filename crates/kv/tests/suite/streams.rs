@@ -9,7 +9,8 @@ use dstore_kv::{
 };
 use dstore_rdb::{Dialect, Element, Packing, Shape, StreamId, StreamPart, ValueWriter, seal_payload};
 use dstore_resp::{Reply, resolve};
-use dstore_storage::layout::{Generation, Kind, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::{Generation, key};
 
 use crate::support::{Data, Store, words};
 

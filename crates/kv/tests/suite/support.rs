@@ -9,7 +9,8 @@ use dstore_kv::{
     key_count, settle,
 };
 use dstore_resp::{CommandSpec, Group, Reply, resolve};
-use dstore_storage::layout::{Chunked, Generation, Head, Stamp, chunk, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Chunked, Generation, Stamp, chunk, key, local};
 use dstore_storage::{RangeId, WriteOp};
 
 pub(crate) const RANGE: RangeId = RangeId(1);

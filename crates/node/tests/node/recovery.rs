@@ -155,7 +155,7 @@ fn an_uncommitted_merge_is_dropped_if_the_right_range_has_gone_on() {
     let opened = Shape { generation: plan, phase: None, ..shape_in(&ready).unwrap() };
     let put = |key, value| WriteOp::Put { key, value };
     let stamp = Entry::decode(&logs[&USER_RANGE][at].payload).unwrap().stamp;
-    let value = dstore_storage::layout::Head::string(stamp.as_u64(), None).encode(b"kept");
+    let value = dstore_storage::layout::head::Head::string(stamp.as_u64(), None).encode(b"kept");
     let ops = vec![put(key::encode(0, b"i"), value), put(local::span_key(right), opened.encode())];
     let payload = Entry { stamp, last_stamp: stamp, ops }.encode();
     logs.get_mut(&right).unwrap().push(storage::Entry { index: ready.index.next(), payload, ..ready });

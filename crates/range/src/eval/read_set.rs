@@ -8,7 +8,8 @@ use std::ops::Range;
 use bytes::Bytes;
 use dstore_cache::{Cached, EngineWrites};
 use dstore_kv::{Meter, Need, View, ViewError, Visitor};
-use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::KeySet;
 

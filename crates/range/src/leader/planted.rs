@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_storage::layout::{Head, Kind, Stamp, chunk, collection, key, local};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::{Stamp, chunk, collection, key, local};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_wire::{Batch, Planted, Work};
 

@@ -13,7 +13,8 @@
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
 use dstore_resp::Reply;
-use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::KeySet;
 use dstore_transaction::messages::{Assumptions, Id, Part, Participant, Portion, QuotaState, Verdict, Why, WireChange};

@@ -4,7 +4,8 @@
 
 use bytes::Bytes;
 use dstore_kv::{Change, Feeds};
-use dstore_storage::layout::{Head, Stamp};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Head;
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::messages::{Part, WireChange};
 use dstore_wire::Now;

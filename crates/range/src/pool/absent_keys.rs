@@ -18,7 +18,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use dstore_storage::Term;
-use dstore_storage::layout::{Head, Stamp};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Head;
 
 use super::KeyTable;
 use crate::pool::creations::Creations;

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use dstore_raft::{Body, Configuration, EntryId, EntryKind, Message, SnapshotMeta};
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Head, Stamp, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::snapshot::{Install, Spans};
 
 use super::applied::Applied;

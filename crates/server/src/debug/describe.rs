@@ -6,7 +6,8 @@ use dstore_node::offline::{Content, NodeInfo};
 use dstore_node::{Applied, METADATA_RANGE, Phase, SYSTEM_RANGE, Shape};
 use dstore_raft::Configuration;
 use dstore_storage::date::time;
-use dstore_storage::layout::{Generation, Head, Stamp, chunk, collection, key, local, system};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Generation, Stamp, chunk, collection, key, local, system};
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
 /// Bytes shown of a value unless the whole is requested.

@@ -14,8 +14,9 @@ use dstore_kv::{
 use dstore_node::DATABASES;
 use dstore_rdb::{Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
 use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::{self, Table};
-use dstore_storage::layout::{Head, Stamp, key};
+use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, Reader};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanCount;

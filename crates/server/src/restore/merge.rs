@@ -13,7 +13,8 @@ use dstore_backup::{Manifest, RangeBackup, Store, in_parallel};
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
 use dstore_node::{Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
-use dstore_storage::layout::{Head, Stamp, key, local, tag};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key, local, tag};
 use dstore_storage::snapshot::Spans;
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
@@ -383,7 +384,7 @@ mod tests {
         }
         let name = |name: &str| Bytes::copy_from_slice(&key::encode(0, name.as_bytes()));
         let set = |key, head: Head| Change::Key { key: name(key), record: Some(head.encode(b"")), was: None };
-        let staged = Head { generation: Some(7), ..Head::of(dstore_storage::layout::Kind::Set, 7, None) };
+        let staged = Head { generation: Some(7), ..Head::of(dstore_storage::layout::head::Kind::Set, 7, None) };
         let orphan = local::expiry_key(CHILD, 3, &staged.sub_records().unwrap().prefix(&name("s")));
         assert_eq!(after(&mut merged, CHILD, vec![WriteOp::Put { key: orphan, value: Bytes::new() }]), "s");
         for (range, change, indexed) in [

@@ -6,9 +6,9 @@
 //! ```
 //!
 //! The head of a plain string has ten bytes. An optional field is present if its flag is set. A string in chunks has no
-//! value here: its value is in the sub-records of its generation (see [`chunk`](super::chunk)). A small collection is
+//! value here: its value is in the sub-records of its generation (see [`chunk`]). A small collection is
 //! stored completely behind its head. A large one has a generation, and type-specific fields behind the head (see
-//! [`collection`](super::collection)).
+//! [`collection`]).
 
 use bytes::{Buf, Bytes};
 use smallvec::SmallVec;
@@ -18,6 +18,8 @@ use super::{chunk, collection};
 use crate::join::join;
 
 /// The type of a key's value.
+///
+/// Later versions add variants at the end, so a `match` outside of this project needs a catch-all arm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
@@ -33,11 +35,14 @@ pub enum Kind {
     SortedSet = 0x05,
     /// Entries ordered by id, with consumer groups.
     Stream = 0x06,
+    /// A JSON document.
+    Json = 0x07,
 }
 
 impl Kind {
-    /// Every type.
-    pub const ALL: [Kind; 6] = [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+    /// Every type, in the order of their numbers.
+    pub const ALL: &[Kind] =
+        &[Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Json];
 
     /// The name `TYPE` answers.
     pub fn name(self) -> &'static str {
@@ -48,6 +53,7 @@ impl Kind {
             Kind::Set => "set",
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
+            Kind::Json => "ReJSON-RL",
         }
     }
 }
@@ -187,7 +193,7 @@ impl Head {
     pub fn decode(record: &[u8]) -> Result<Head, HeadError> {
         let truncated = |needed| HeadError::Truncated { len: record.len(), needed };
         let (&[kind, flags], mut rest) = record.split_first_chunk::<2>().ok_or(truncated(FIXED_BYTES))?;
-        let kind = Kind::ALL.into_iter().find(|known| *known as u8 == kind).ok_or(HeadError::UnknownKind(kind))?;
+        let kind = *Kind::ALL.get(usize::from(kind).wrapping_sub(1)).ok_or(HeadError::UnknownKind(kind))?;
         if flags & !(FLAG_EXPIRES | FLAG_GENERATION | FLAG_CHUNKED | FLAG_MEMBERS_EXPIRE) != 0 {
             return Err(HeadError::UnknownFlags(flags));
         }
@@ -223,7 +229,7 @@ impl Head {
     pub fn sub_records(&self) -> Option<Generation> {
         match self.kind {
             Kind::String => self.chunked.and(self.generation).map(chunk::generation),
-            Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet | Kind::Stream => {
+            Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::Json => {
                 self.generation.map(collection::generation)
             }
         }
@@ -323,7 +329,7 @@ mod tests {
 
     #[test]
     fn collections_have_their_own_kinds_and_sub_records() {
-        for (kind, byte) in Kind::ALL.into_iter().zip(1..) {
+        for (kind, byte) in Kind::ALL.iter().copied().zip(1..) {
             let small = Head { kind, ..Head::string(7, None) };
             let record = small.encode(b"all of it");
             assert_eq!((record[0], Head::decode(&record)), (byte, Ok(small)));

@@ -6,7 +6,7 @@
 //! ```text
 //! 0x01 | range id (u64 BE) | field ...                        range-local           [`local`]
 //! 0x02 | table | id                                            system                [`system`]
-//! 0x03 | db (u8) | escaped user key | 0x00 0x01 | sub ...     user data             [`key`], [`Head`], [`Generation`]
+//! 0x03 | db (u8) | escaped user key | 0x00 0x01 | sub ...     user data             [`key`], [`head`], [`Generation`]
 //! 0x04 | ...                                                  transactions, reserved
 //! 0x05 | table | name                                         scripts and functions [`library`]
 //! 0x06 | ...                                                  change feed           [`feed`]
@@ -24,17 +24,20 @@ pub mod chunk;
 pub mod collection;
 pub mod feed;
 mod generation;
-mod head;
+pub mod head;
 pub mod key;
 pub mod library;
 pub mod local;
+mod released;
 mod stamp;
 pub mod system;
 pub mod tag;
 
 pub use generation::{Form, Generation};
-pub use head::{Chunked, Head, HeadError, Kind};
+pub use head::{Chunked, HeadError};
 pub use key::{KeyBuf, KeyError, UserKey};
+#[allow(deprecated, reason = "released programs use them")]
+pub use released::{Head, Kind};
 pub use stamp::Stamp;
 
 pub use dstore_ids::RangeId;

@@ -7,7 +7,8 @@ pub mod read;
 
 use bytes::Bytes;
 use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
-use dstore_storage::layout::{Head, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::key;
 
 use self::batch::{Guest, Reserved, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
@@ -346,7 +347,7 @@ pub struct Wait {
     /// The data keys that it waits for.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub keys: Vec<Bytes>,
-    /// The [`Kind`](dstore_storage::layout::Kind) that such a key must have; 0 if any change will do.
+    /// The [`Kind`](dstore_storage::layout::head::Kind) that such a key must have; 0 if any change will do.
     #[prost(uint32, tag = "3")]
     pub kind: u32,
     /// How long it has waited. This keeps its place among the blocked clients.

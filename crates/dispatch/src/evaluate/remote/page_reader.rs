@@ -5,7 +5,8 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
-use dstore_storage::layout::{Head, Kind, key};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::key;
 use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Stub, Value};
 
 use crate::evaluate::misses::record_bytes;

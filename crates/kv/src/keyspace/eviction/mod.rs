@@ -8,7 +8,8 @@ pub(crate) mod ranking;
 pub(crate) mod survey;
 
 use dstore_resp::Reply;
-use dstore_storage::layout::{Kind, key};
+use dstore_storage::layout::head::Kind;
+use dstore_storage::layout::key;
 
 use self::ranking::{Ranked, Ranking};
 use self::survey::Candidate;

@@ -3,7 +3,8 @@
 //! A score changes only when its key is used or written, not as time passes. So scores from different moments and different
 //! nodes can be compared.
 
-use dstore_storage::layout::{Head, Stamp};
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Head;
 
 use crate::eval::cursors::scramble;
 use crate::eval::key_use::{KeyHash, UseRecorder, use_of};

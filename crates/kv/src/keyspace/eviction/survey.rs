@@ -9,7 +9,8 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
-use dstore_storage::layout::{Head, key, local};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{key, local};
 
 use super::ranking::{Ranked, Ranking};
 use crate::eval::change::Owner;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use super::bit_offset;
 use crate::eval::errors;

@@ -14,8 +14,9 @@ use std::ops::{Bound, ControlFlow};
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec};
 use dstore_storage::Direction;
+use dstore_storage::layout::collection;
+use dstore_storage::layout::head::Head;
 use dstore_storage::layout::key::{self, KeyBuf};
-use dstore_storage::layout::{Head, collection};
 use siphasher::sip::SipHasher13;
 
 use super::records::{Records, Table};

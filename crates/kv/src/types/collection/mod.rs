@@ -31,7 +31,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_rdb::{Listpack, ListpackBuf};
-use dstore_storage::layout::Head;
+use dstore_storage::layout::head::Head;
 
 use self::records::{Records, Table};
 use crate::eval::evaluation::{Evaluation, Slot};

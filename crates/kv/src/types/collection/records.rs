@@ -41,7 +41,7 @@ pub(crate) enum Table {
     Order = 2,
     /// Element counts of the parts of an ordered table: see [`counts`](super::counts).
     Counts = 3,
-    /// The nodes of a list or a stream.
+    /// The nodes of a list or a stream, or the parts of a JSON document.
     Nodes = 4,
     /// Fields of a hash, ordered by deadline.
     Deadlines = 5,

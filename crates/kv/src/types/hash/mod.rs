@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Buf, Bytes};
 use dstore_rdb::{Entry, Position};
-use dstore_storage::layout::{Head, Kind};
+use dstore_storage::layout::head::{Head, Kind};
 
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;

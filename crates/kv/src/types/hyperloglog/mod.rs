@@ -16,7 +16,7 @@ pub(crate) mod handlers;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::stop::Stop;

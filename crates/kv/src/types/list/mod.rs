@@ -23,7 +23,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::Listpack;
-use dstore_storage::layout::{Head, Kind};
+use dstore_storage::layout::head::{Head, Kind};
 
 use self::ends::{End, Visit, take, walk};
 use self::nodes::Large;

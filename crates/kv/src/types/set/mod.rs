@@ -14,7 +14,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::{Intset, IntsetBuf, Listpack};
-use dstore_storage::layout::{Head, Kind};
+use dstore_storage::layout::head::{Head, Kind};
 
 use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;

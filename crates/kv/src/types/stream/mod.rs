@@ -38,7 +38,7 @@ mod trim;
 
 use bytes::Bytes;
 use dstore_rdb::{StreamId, StreamNode, StreamNodeBuf};
-use dstore_storage::layout::{Head, Kind};
+use dstore_storage::layout::head::{Head, Kind};
 
 use self::groups::{Consumer, Group};
 use self::ids::MIN;

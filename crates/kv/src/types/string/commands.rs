@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::{Head, Kind, key};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::key;
 
 use crate::eval::deadline::TimeForm;
 use crate::eval::error::ViewError;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::eval::evaluation::{Command, Evaluation, Slot};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use crate::eval::deadline::TimeForm;
 use crate::eval::errors;

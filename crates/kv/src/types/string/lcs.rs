@@ -6,7 +6,7 @@
 
 use bytes::Bytes;
 use dstore_resp::Reply;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};

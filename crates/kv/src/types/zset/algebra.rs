@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::Kind;
+use dstore_storage::layout::head::Kind;
 
 use super::bounds::parse_score;
 use super::place::{END, short_place};

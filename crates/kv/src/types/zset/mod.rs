@@ -22,7 +22,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_rdb::{Entry, Listpack, ListpackBuf, ScoreText};
-use dstore_storage::layout::{Head, Kind};
+use dstore_storage::layout::head::{Head, Kind};
 
 use self::page::{Large, Visit};
 use self::place::{END, ordered, place};

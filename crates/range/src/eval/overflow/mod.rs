@@ -17,7 +17,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use dstore_kv::{CHANGE_OVERHEAD_BYTES, Change, Changes, Direction, Memory, Overflow, ViewError, Visitor};
-use dstore_storage::layout::{Generation, Head, Stamp, key};
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Generation, Stamp, key};
 use dstore_transaction::StagedPortion;
 use dstore_transaction::messages::WireChange;
 use dstore_wire::{Claim, NodeLimits};

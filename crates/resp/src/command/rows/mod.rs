@@ -29,4 +29,5 @@ groups! {
     streams,
     redis_8,
     hot_keys,
+    json,
 }

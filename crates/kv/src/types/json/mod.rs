@@ -1,0 +1,58 @@
+//! JSON documents. A small one is its compact text behind the head; a large one is a tree of records.
+//!
+//! A command opens a [`Document`], which reads records only as a path reaches them. It changes items in memory, and stores them at its end.
+//!
+//! - [`work`]: the limits on the time and memory of one command;
+//! - [`stored`]: items, pages and their records;
+//! - [`document`]: the value of a key, and the places in it that a path selects;
+//! - [`commands`]: arguments and replies.
+
+mod commands;
+mod document;
+mod errors;
+pub(crate) mod handlers;
+mod stored;
+mod work;
+
+use bytes::Bytes;
+use dstore_json::Value;
+
+use self::document::{Document, Input};
+use self::work::Work;
+use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::stop::Stop;
+use crate::eval::value::Record;
+
+/// The whole document of a record.
+#[allow(dead_code, reason = "for search")]
+pub(crate) fn load(evaluation: &Evaluation<'_>, record: &Record) -> Result<Value, Stop> {
+    let work = Work::new(evaluation);
+    let (root, parts) = stored::open(&work, record.data_key(), record)?;
+    parts.parse(&root.text(&parts)?)
+}
+
+/// The compact text of a record's document.
+pub(crate) fn text(evaluation: &Evaluation<'_>, record: &Record) -> Result<Bytes, Stop> {
+    let work = Work::new(evaluation);
+    let (root, parts) = stored::open(&work, record.data_key(), record)?;
+    root.text(&parts)
+}
+
+/// The size of a document's sub-records.
+pub(crate) fn part_bytes(evaluation: &Evaluation<'_>, record: &Record) -> Result<u64, Stop> {
+    Ok(stored::open(&Work::new(evaluation), record.data_key(), record)?.1.size())
+}
+
+/// Stores the document with this text in a slot, whatever that holds.
+pub(crate) fn restore(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    text: &[u8],
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    let work = Work::new(evaluation);
+    let input = Input::parse(text, None, &work).map_err(|error| work.stop_with("ERR Bad data format: ", error))?;
+    let mut document = Document::empty(&work, slot, expires_at_ms);
+    document.replace(&[], &input)?;
+    document.store(evaluation)
+}
