@@ -1,0 +1,98 @@
+//! [`Arguments`]: reads the options of a command, with Redis's texts for what is wrong.
+
+use bytes::Bytes;
+
+use crate::error::Error;
+use crate::numbers::{parse_float, parse_integer};
+
+/// What is wrong with the value of an option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Bad {
+    Missing,
+    Type,
+    Bounds,
+    Unknown,
+}
+
+impl Bad {
+    /// The error for the option with this name.
+    pub(crate) fn of(self, option: &str) -> Error {
+        let reason = match self {
+            Bad::Missing => "Expected an argument, but none provided",
+            Bad::Type => "Could not convert argument to expected type",
+            Bad::Bounds => "Value is outside acceptable bounds",
+            Bad::Unknown => "Unknown argument",
+        };
+        Error::Refused(format!("Bad arguments for {option}: {reason}"))
+    }
+}
+
+/// The arguments that are not yet read.
+#[derive(Clone, Debug)]
+pub(crate) struct Arguments<'a> {
+    rest: &'a [Bytes],
+}
+
+impl<'a> Iterator for Arguments<'a> {
+    type Item = &'a Bytes;
+
+    fn next(&mut self) -> Option<&'a Bytes> {
+        self.rest.split_off_first()
+    }
+}
+
+impl<'a> Arguments<'a> {
+    pub(crate) fn new(args: &'a [Bytes]) -> Arguments<'a> {
+        Arguments { rest: args }
+    }
+
+    pub(crate) fn peek(&self) -> Option<&'a Bytes> {
+        self.rest.first()
+    }
+
+    pub(crate) fn rest(&self) -> &'a [Bytes] {
+        self.rest
+    }
+
+    /// Takes the next argument if it is this word, in any case.
+    pub(crate) fn accept(&mut self, word: &str) -> bool {
+        self.peek().is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes())) && self.next().is_some()
+    }
+
+    pub(crate) fn value(&mut self) -> Result<&'a Bytes, Bad> {
+        self.next().ok_or(Bad::Missing)
+    }
+
+    pub(crate) fn integer(&mut self) -> Result<i64, Bad> {
+        parse_integer(self.value()?).ok_or(Bad::Type)
+    }
+
+    pub(crate) fn unsigned(&mut self) -> Result<usize, Bad> {
+        usize::try_from(self.integer()?).map_err(|_| Bad::Bounds)
+    }
+
+    pub(crate) fn positive(&mut self) -> Result<usize, Bad> {
+        Some(self.unsigned()?).filter(|&number| number > 0).ok_or(Bad::Bounds)
+    }
+
+    pub(crate) fn float(&mut self) -> Result<f64, Bad> {
+        parse_float(self.value()?).ok_or(Bad::Type)
+    }
+
+    /// Reads a count, and that many arguments.
+    pub(crate) fn counted(&mut self) -> Result<&'a [Bytes], Bad> {
+        let count = self.unsigned()?;
+        self.rest.split_off(..count).ok_or(Bad::Missing)
+    }
+
+    /// Reads the name of one of the choices, in any case.
+    pub(crate) fn choice<T: Copy>(&mut self, choices: &[T], name: fn(T) -> &'static str) -> Result<T, Bad> {
+        let word = self.value()?;
+        choices.iter().copied().find(|&choice| word.eq_ignore_ascii_case(name(choice).as_bytes())).ok_or(Bad::Unknown)
+    }
+}
+
+/// An argument in upper case, to match it with keywords. Empty if it is too long for a keyword.
+pub(crate) fn keyword(word: &[u8]) -> String {
+    str::from_utf8(if word.len() <= 32 { word } else { b"" }).unwrap_or_default().to_ascii_uppercase()
+}

@@ -1,0 +1,76 @@
+//! [`Best`]: the first rows of an order, without keeping the others.
+
+use std::cmp::Ordering;
+use std::collections::BinaryHeap;
+
+use crate::documents::Budget;
+use crate::error::Error;
+
+/// The rows with the lowest ranks so far.
+pub(crate) struct Best<R, T> {
+    /// The worst row is on top.
+    heap: BinaryHeap<Ranked<R, T>>,
+    rows_max: usize,
+}
+
+struct Ranked<R, T> {
+    rank: R,
+    row: T,
+    held_bytes: usize,
+}
+
+impl<R: Ord, T> Best<R, T> {
+    pub(crate) fn new(rows_max: usize) -> Best<R, T> {
+        Best { heap: BinaryHeap::new(), rows_max }
+    }
+
+    /// Adds a row if it is among the best. `bytes` is the memory that the rank and the row point to.
+    pub(crate) fn offer(&mut self, rank: R, row: T, bytes: usize, budget: &dyn Budget) -> Result<(), Error> {
+        budget.spend(50 + bytes / 8)?;
+        if self.heap.len() == self.rows_max {
+            if self.heap.peek().is_none_or(|worst| worst.rank <= rank) {
+                return Ok(());
+            }
+            budget.release(self.heap.pop().map_or(0, |worst| worst.held_bytes));
+        }
+        // This pays for the row's share of the final sorting too.
+        budget.spend((40 + bytes / 16) * (self.heap.len() + 2).ilog2() as usize)?;
+        let held_bytes = bytes + 2 * size_of::<Ranked<R, T>>();
+        budget.hold(held_bytes)?;
+        self.heap.push(Ranked { rank, row, held_bytes });
+        Ok(())
+    }
+
+    pub(crate) fn into_sorted(self) -> impl Iterator<Item = (R, T)> {
+        self.heap.into_sorted_vec().into_iter().map(|ranked| (ranked.rank, ranked.row))
+    }
+}
+
+impl<R: Ord, T> Ord for Ranked<R, T> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.rank.cmp(&other.rank)
+    }
+}
+
+impl<R: Ord, T> PartialOrd for Ranked<R, T> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<R: Ord, T> PartialEq for Ranked<R, T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.rank == other.rank
+    }
+}
+
+impl<R: Ord, T> Eq for Ranked<R, T> {}
+
+/// An integer that sorts as the number does. Both zeros are equal, and NaN is last.
+pub(crate) fn rank_of(number: f64) -> u64 {
+    match number {
+        0.0.. => number.to_bits() | 1 << 63,
+        ..0.0 => !number.to_bits(),
+        _ => u64::MAX,
+    }
+}

@@ -1,0 +1,35 @@
+//! [`Error`]: why a command has no answer.
+
+use std::borrow::Cow;
+
+/// An error repeats at most this much of an argument.
+const EXCERPT_BYTES_MAX: usize = 256;
+
+/// Why a command has no answer.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    /// The request is invalid. This is the whole text of the reply: as in Redis, most have no code.
+    #[error("{0}")]
+    Refused(String),
+    /// The budget or the source of documents has ended the work, and knows why.
+    #[error("the work was stopped")]
+    Stopped,
+}
+
+impl From<dstore_json::Error> for Error {
+    fn from(error: dstore_json::Error) -> Error {
+        match error {
+            dstore_json::Error::Invalid(text) => Error::Refused(text),
+            dstore_json::Error::Stopped => Error::Stopped,
+        }
+    }
+}
+
+pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, Error> {
+    Err(Error::Refused(text.into()))
+}
+
+/// The start of a client's bytes, for the text of an error.
+pub(crate) fn excerpt(bytes: &[u8]) -> Cow<'_, str> {
+    String::from_utf8_lossy(&bytes[..bytes.len().min(EXCERPT_BYTES_MAX)])
+}

@@ -1,0 +1,182 @@
+//! FT.EXPLAIN and FT.EXPLAINCLI: a parsed query in Redis's notation.
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use crate::documents::{Budget, Documents};
+use crate::error::{Error, excerpt};
+use crate::geo::{Circle, Point};
+use crate::index::Index;
+use crate::numbers::general;
+use crate::query::{Condition, Interval, Node, Probe, Proximity, Query, VectorClause};
+use crate::schema::FieldMask;
+use crate::search::Request;
+use crate::text::{Pattern, PatternKind};
+
+/// FT.EXPLAIN. It reads no documents.
+///
+/// # Errors
+///
+/// As FT.SEARCH.
+pub fn explain(
+    index: &Index,
+    args: &[Bytes],
+    _protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    Ok(Reply::Bulk(lines(index, args, documents)?.join("\n").into()))
+}
+
+/// FT.EXPLAINCLI: the lines of FT.EXPLAIN.
+///
+/// # Errors
+///
+/// As FT.SEARCH.
+pub fn explain_cli(
+    index: &Index,
+    args: &[Bytes],
+    _protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    Ok(Reply::Array(lines(index, args, documents)?.into_iter().map(|line| Reply::Status(line.into())).collect()))
+}
+
+fn lines(index: &Index, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<String>, Error> {
+    let (_, query) = Request::parse(index, args, budget)?;
+    let mut printer = Printer { index, query: &query, budget, lines: Vec::new() };
+    match query
+        .nearest
+        .as_ref()
+        .map(|knn| format!("{{K={} nearest vectors to {}}}", knn.count, printer.vector(&knn.clause)))
+    {
+        None => printer.node(&query.root, 0)?,
+        Some(knn) if matches!(query.root.condition, Condition::Everything) => {
+            printer.line(0, &format!("VECTOR {knn}"))?
+        }
+        Some(knn) => {
+            printer.line(0, "VECTOR {")?;
+            printer.node(&query.root, 1)?;
+            printer.line(0, &format!("}} => {knn}"))?;
+        }
+    }
+    printer.line(0, "")?;
+    Ok(printer.lines)
+}
+
+struct Printer<'a> {
+    index: &'a Index,
+    query: &'a Query,
+    budget: &'a dyn Budget,
+    lines: Vec<String>,
+}
+
+impl Printer<'_> {
+    fn line(&mut self, depth: usize, text: &str) -> Result<(), Error> {
+        let line = "  ".repeat(depth) + text;
+        self.budget.spend(300 + line.len() + self.index.schema.fields.len())?;
+        self.budget.hold(2 * (size_of::<Reply>() + line.len()))?;
+        self.lines.push(line);
+        Ok(())
+    }
+
+    fn node(&mut self, node: &Node, depth: usize) -> Result<(), Error> {
+        self.line(depth, &self.heading(node))?;
+        for child in node.children() {
+            self.node(child, depth + 1)?;
+        }
+        let mut is_block = !node.children().is_empty();
+        if let Condition::Probe(probe) = node.condition
+            && let Probe { tag_field, patterns, .. } = &self.query.probes[probe]
+            && (tag_field.is_some() || patterns.len() > 1)
+        {
+            is_block = true;
+            for (at, pattern) in patterns.iter().enumerate() {
+                let note = if at > 0 && tag_field.is_none() { "(expanded)" } else { "" };
+                self.line(depth + 1, &format!("{}{}{note}", self.fields(node.fields), show_pattern(pattern)))?;
+            }
+        }
+        if is_block {
+            self.line(depth, "}")?;
+        }
+        if let Some(last) = self.lines.last_mut() {
+            last.push_str(&attributes(node));
+        }
+        Ok(())
+    }
+
+    /// The first line of a node.
+    fn heading(&self, node: &Node) -> String {
+        let name = |field: &usize| excerpt(&self.index.schema.fields[*field].name);
+        let text = match &node.condition {
+            Condition::Everything => "<WILDCARD>",
+            Condition::Nothing => "<empty>",
+            Condition::And(_, Proximity { is_phrase: true, .. }) => "EXACT {",
+            Condition::And(..) => "INTERSECT {",
+            Condition::Or(_) => "UNION {",
+            Condition::Not(_) => "NOT{",
+            Condition::Optional(_) => "OPTIONAL{",
+            Condition::Missing { field } => &format!("ISMISSING{{{}}}", name(field)),
+            Condition::Probe(probe) => match &self.query.probes[*probe] {
+                Probe { tag_field: Some(field), .. } => &format!("TAG:@{} {{", name(field)),
+                Probe { patterns, .. } if patterns.len() == 1 => &show_pattern(&patterns[0]),
+                Probe { .. } => "UNION {",
+            },
+            Condition::Numeric { field, interval: Interval { low, high } } => {
+                let [after, before] = [low, high].map(|bound| if bound.inclusive { "<=" } else { "<" });
+                return format!("NUMERIC {{{:.6} {after} @{} {before} {:.6}}}", low.number, name(field), high.number);
+            }
+            Condition::Geo { field, circle } => {
+                let Circle { centre: Point { longitude, latitude }, radius, unit, .. } = **circle;
+                return format!("GEO {}:{{{longitude:.6},{latitude:.6} --> {radius:.6} {unit}}}", name(field));
+            }
+            Condition::Near { clause, radius } => &format!(
+                "VECTOR {{Vectors that are within {} distance radius from {}}}",
+                general(*radius, 6),
+                self.vector(clause)
+            ),
+        };
+        self.fields(node.fields) + text
+    }
+
+    fn fields(&self, mask: FieldMask) -> String {
+        let fields = self.index.schema.fields.iter().filter(|field| field.mask & mask != 0);
+        match mask {
+            FieldMask::MAX => String::new(),
+            0 => "@NULL:".into(),
+            _ => format!("@{}:", Vec::from_iter(fields.map(|field| excerpt(&field.name))).join("|")),
+        }
+    }
+
+    fn vector(&self, clause: &VectorClause) -> String {
+        let (parameter, field) = (excerpt(&clause.parameter), excerpt(&self.index.schema.fields[clause.field].name));
+        let yields =
+            clause.yields.map(|name| format!(", yields distance as `{}`", excerpt(&self.query.distance_names()[name])));
+        format!("`${parameter}` in vector index associated with field @{field}{}", yields.unwrap_or_default())
+    }
+}
+
+fn show_pattern(pattern: &Pattern) -> String {
+    let text = excerpt(&pattern.text);
+    match pattern.kind {
+        PatternKind::Exact if text.is_empty() => "\"\"".into(),
+        PatternKind::Exact => text.into(),
+        PatternKind::Prefix => format!("PREFIX{{{text}*}}"),
+        PatternKind::Suffix => format!("SUFFIX{{*{text}}}"),
+        PatternKind::Infix => format!("INFIX{{*{text}*}}"),
+        PatternKind::Wildcard => format!("WILDCARD{{{text}}}"),
+        PatternKind::Fuzzy(_) => format!("FUZZY{{{text}}}"),
+    }
+}
+
+fn attributes(node: &Node) -> String {
+    let Proximity { slop, in_order, .. } =
+        if let Condition::And(_, proximity) = node.condition { proximity } else { Proximity::default() };
+    let in_order = in_order == Some(true);
+    let parts = [
+        (node.weight != 1.0).then(|| format!(" $weight: {};", general(node.weight, 6))),
+        slop.map(|slop| format!(" $slop: {slop};")),
+        (in_order || slop.is_some()).then(|| format!(" $inorder: {in_order};")),
+    ];
+    let list: String = parts.into_iter().flatten().collect();
+    if list.is_empty() { list } else { format!(" => {{{list} }}") }
+}

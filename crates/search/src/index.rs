@@ -1,0 +1,311 @@
+//! [`Index`]: what FT.CREATE, FT.ALTER and FT.SYNUPDATE define.
+//!
+//! The stored form is the commands that recreate the index. So a later version must accept all that this version accepts.
+//!
+//! ```text
+//! index    = 01 command+
+//! command  = count:u32 argument{count}      the name of the index is the second argument
+//! argument = length:u32 byte{length}        numbers are big-endian
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::{Buf, BufMut, Bytes};
+use dstore_resp::Reply;
+
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::Filter;
+use crate::numbers::parse_float;
+use crate::schema::{Locator, Schema, Source};
+use crate::text::{Language, StopWords, folded};
+
+/// The most bytes of an index's stored form, with its synonyms. Definitions are parsed without a budget.
+pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
+/// The names of an index and of a group of synonyms are repeated in commands and terms, so they must be short.
+const NAME_BYTES_MAX: usize = 1024;
+const FORMAT: u8 = 1;
+
+/// The definition of an index.
+#[derive(Clone, Debug)]
+pub struct Index {
+    name: Bytes,
+    /// FT.CREATE, and each FT.ALTER since.
+    history: Vec<Vec<Bytes>>,
+    pub(crate) schema: Schema,
+    pub(crate) options: IndexOptions,
+    /// The groups of each word.
+    synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
+}
+
+/// The options of FT.CREATE before SCHEMA.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct IndexOptions {
+    source: Source,
+    prefixes: Vec<Bytes>,
+    /// With its text.
+    pub(crate) filter: Option<(Bytes, Filter)>,
+    pub(crate) language: Language,
+    pub(crate) language_field: Option<Locator>,
+    pub(crate) score: f32,
+    pub(crate) score_field: Option<Locator>,
+    pub(crate) payload_field: Option<Locator>,
+    pub(crate) stop_words: StopWords,
+    pub(crate) no_frequencies: bool,
+    pub(crate) no_fields: bool,
+    pub(crate) no_offsets: bool,
+    pub(crate) no_highlights: bool,
+    pub(crate) max_text_fields: bool,
+}
+
+impl IndexOptions {
+    /// Reads the options, and the word SCHEMA.
+    fn parse(args: &mut Arguments<'_>) -> Result<IndexOptions, Error> {
+        let mut options = IndexOptions { score: 1.0, ..IndexOptions::default() };
+        let (mut language_field, mut score_field, mut payload_field) = (None, None, None);
+        while !args.accept("SCHEMA") {
+            let Some(word) = args.next() else { return refuse("No schema found") };
+            let option = keyword(word);
+            let invalid = |bad: Bad| bad.of(&option);
+            let mut value = || args.value().map_err(invalid);
+            match option.as_str() {
+                "ON" => match value()? {
+                    source if keyword(source) == "HASH" => options.source = Source::Hash,
+                    source if keyword(source) == "JSON" => options.source = Source::Json,
+                    source => return refuse(format!("Invalid rule type: {}", excerpt(source))),
+                },
+                "PREFIX" => options.prefixes = args.counted().map_err(invalid)?.to_vec(),
+                "FILTER" => {
+                    let text = value()?;
+                    options.filter = Some((text.clone(), Filter::parse(text)?));
+                }
+                "LANGUAGE" => options.language = Language::parse(value()?, "Invalid language")?,
+                "SCORE" => match parse_float(value()?) {
+                    Some(score @ 0.0..=1.0) => options.score = score as f32,
+                    _ => return refuse("Invalid score"),
+                },
+                "LANGUAGE_FIELD" => language_field = Some(value()?),
+                "SCORE_FIELD" => score_field = Some(value()?),
+                "PAYLOAD_FIELD" => payload_field = Some(value()?),
+                "STOPWORDS" => {
+                    let words = args.counted().map_err(invalid)?;
+                    options.stop_words = StopWords::Custom(words.iter().cloned().map(folded).collect());
+                }
+                "NOFREQS" => options.no_frequencies = true,
+                "NOFIELDS" => options.no_fields = true,
+                "NOOFFSETS" => options.no_offsets = true,
+                "NOHL" => options.no_highlights = true,
+                "MAXTEXTFIELDS" => options.max_text_fields = true,
+                // These three say how Redis builds its index.
+                "SKIPINITIALSCAN" | "ASYNC" => {}
+                "INDEXALL" => _ = args.choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
+                "TEMPORARY" => {
+                    return refuse("TEMPORARY is not supported: let the documents expire, and drop the index");
+                }
+                _ => return refuse(format!("Unknown argument `{}`", excerpt(word))),
+            }
+        }
+        let locate = |identifier| Locator::new(options.source, identifier);
+        options.language_field = language_field.map(locate);
+        options.score_field = score_field.map(locate);
+        options.payload_field = payload_field.map(locate);
+        options.no_highlights |= options.no_offsets;
+        if options.prefixes.is_empty() {
+            options.prefixes.push(Bytes::new());
+        }
+        Ok(options)
+    }
+
+    /// Whether a field of a hash has the document's language, score or payload. Replies leave these out.
+    pub(crate) fn hides(&self, name: &[u8]) -> bool {
+        [&self.language_field, &self.score_field, &self.payload_field]
+            .into_iter()
+            .flatten()
+            .any(|field| field.identifier == name)
+    }
+}
+
+impl Index {
+    /// FT.CREATE.
+    ///
+    /// # Errors
+    ///
+    /// If the definition is invalid, or beyond a limit.
+    pub fn create(name: &[u8], args: &[Bytes]) -> Result<Index, Error> {
+        check_name(name)?;
+        let command = own_command("FT.CREATE", name, args)?;
+        let mut args = Arguments::new(&command[2..]);
+        let options = IndexOptions::parse(&mut args)?;
+        if args.peek().is_none() {
+            return refuse("Fields arguments are missing");
+        }
+        let mut schema = Schema::default();
+        schema.source = options.source;
+        schema.add_fields(&mut args)?;
+        Ok(Index { name: command[1].clone(), history: vec![command], schema, options, synonyms: BTreeMap::new() })
+    }
+
+    /// FT.ALTER.
+    ///
+    /// # Errors
+    ///
+    /// As [`Index::create`]. The index is then unchanged.
+    pub fn alter(&mut self, args: &[Bytes]) -> Result<(), Error> {
+        self.change(Index::add_fields, args)
+    }
+
+    /// FT.SYNUPDATE.
+    ///
+    /// # Errors
+    ///
+    /// As [`Index::alter`].
+    pub fn update_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
+        self.change(Index::add_synonyms, args)
+    }
+
+    fn change(&mut self, apply: fn(&mut Index, &[Bytes]) -> Result<(), Error>, args: &[Bytes]) -> Result<(), Error> {
+        let mut changed = self.clone();
+        apply(&mut changed, args)?;
+        check_size(changed.encode().len())?;
+        *self = changed;
+        Ok(())
+    }
+
+    fn add_fields(&mut self, args: &[Bytes]) -> Result<(), Error> {
+        let command = own_command("FT.ALTER", &self.name, args)?;
+        let mut args = Arguments::new(&command[2..]);
+        args.accept("SKIPINITIALSCAN");
+        if !args.accept("SCHEMA") {
+            return refuse("ALTER must be followed by SCHEMA");
+        }
+        if !args.accept("ADD") {
+            return refuse("Unknown action passed to ALTER SCHEMA");
+        }
+        if args.peek().is_none() {
+            return refuse("No fields provided");
+        }
+        self.schema.add_fields(&mut args)?;
+        self.history.push(command);
+        Ok(())
+    }
+
+    fn add_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
+        let command = own_command("FT.SYNUPDATE", &self.name, args)?;
+        let mut args = Arguments::new(&command[2..]);
+        let group = args.value().map_err(|bad| bad.of("FT.SYNUPDATE"))?;
+        check_name(group)?;
+        args.accept("SKIPINITIALSCAN");
+        for word in args {
+            self.synonyms.entry(folded(&word[..]).into()).or_default().insert(group.clone());
+        }
+        Ok(())
+    }
+
+    /// The groups of synonyms that have this word.
+    pub(crate) fn groups_of(&self, word: &[u8]) -> impl Iterator<Item = &Bytes> {
+        self.synonyms.get(word).into_iter().flatten()
+    }
+
+    /// The reply to FT.SYNDUMP.
+    pub fn synonyms_reply(&self) -> Reply {
+        let list = |groups: &BTreeSet<Bytes>| Reply::Array(groups.iter().cloned().map(Reply::Bulk).collect());
+        Reply::Map(self.synonyms.iter().map(|(word, groups)| (Reply::Bulk(word.clone()), list(groups))).collect())
+    }
+
+    /// The name that it was created with.
+    pub fn name(&self) -> &Bytes {
+        &self.name
+    }
+
+    /// The prefixes of its keys: at least one, which may be empty. They may overlap.
+    pub fn prefixes(&self) -> &[Bytes] {
+        &self.options.prefixes
+    }
+
+    /// The type of its keys.
+    pub fn source(&self) -> Source {
+        self.schema.source
+    }
+
+    /// The commands that recreate it, here or in Redis.
+    pub fn commands(&self) -> Vec<Vec<Bytes>> {
+        let mut updates: BTreeMap<&Bytes, Vec<Bytes>> = BTreeMap::new();
+        for (word, groups) in &self.synonyms {
+            for group in groups {
+                let update = updates.entry(group).or_insert_with(|| {
+                    // A first word that looks like the option needs the option before it.
+                    let option = (word == "skipinitialscan").then(|| word.clone());
+                    ["FT.SYNUPDATE".into(), self.name.clone(), group.clone()].into_iter().chain(option).collect()
+                });
+                update.push(word.clone());
+            }
+        }
+        self.history.iter().cloned().chain(updates.into_values()).collect()
+    }
+
+    /// Its stored form, of at most [`DEFINITION_BYTES_MAX`].
+    pub fn encode(&self) -> Vec<u8> {
+        let mut stored = vec![FORMAT];
+        for command in self.commands() {
+            stored.put_u32(command.len() as u32);
+            for argument in command {
+                stored.put_u32(argument.len() as u32);
+                stored.put(argument);
+            }
+        }
+        stored
+    }
+
+    /// Reads the stored form.
+    ///
+    /// # Errors
+    ///
+    /// If [`Index::encode`] did not write these bytes.
+    pub fn decode(stored: &[u8]) -> Result<Index, Error> {
+        check_size(stored.len())?;
+        let damaged = || Error::Refused("The stored definition of the index is damaged".into());
+        let mut stored = stored.strip_prefix(&[FORMAT]).ok_or_else(damaged)?;
+        let mut index = None;
+        while !stored.is_empty() {
+            match (take_command(&mut stored).as_deref(), &mut index) {
+                (Some([verb, name, args @ ..]), None) if verb == "FT.CREATE" => {
+                    index = Some(Index::create(name, args)?)
+                }
+                (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.ALTER" => index.add_fields(args)?,
+                (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.SYNUPDATE" => index.add_synonyms(args)?,
+                _ => return Err(damaged()),
+            }
+        }
+        index.ok_or_else(damaged)
+    }
+}
+
+fn take_command(stored: &mut &[u8]) -> Option<Vec<Bytes>> {
+    let count = stored.try_get_u32().ok()?;
+    let take_argument = |_| {
+        let length = stored.try_get_u32().ok()? as usize;
+        stored.split_off(..length).map(Bytes::copy_from_slice)
+    };
+    (0..count).map(take_argument).collect()
+}
+
+/// Copies a command, so that the index does not keep the buffer of a connection alive.
+fn own_command(verb: &str, name: &[u8], args: &[Bytes]) -> Result<Vec<Bytes>, Error> {
+    let words = [verb.as_bytes(), name].into_iter().chain(args.iter().map(|argument| &argument[..]));
+    check_size(1 + 4 + words.clone().map(|word| 4 + word.len()).sum::<usize>())?;
+    Ok(words.map(Bytes::copy_from_slice).collect())
+}
+
+fn check_size(stored_bytes: usize) -> Result<(), Error> {
+    if stored_bytes > DEFINITION_BYTES_MAX {
+        return refuse(format!("The definition of an index is limited to {DEFINITION_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}
+
+fn check_name(name: &[u8]) -> Result<(), Error> {
+    if name.len() > NAME_BYTES_MAX {
+        return refuse(format!("A name is limited to {NAME_BYTES_MAX} bytes"));
+    }
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! FT.INFO and FT.TAGVALS: what an index contains.
+//!
+//! Clients read FT.INFO partly by position, so it has Redis's entries in Redis's order. Figures about stored postings are zero.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use crate::documents::{Documents, Scope};
+use crate::error::{Error, refuse};
+use crate::index::Index;
+use crate::schema::{Field, Kind, Source};
+use crate::summary::{Admission, Summary};
+use crate::text::{Language, StopWords};
+
+type Entry = (&'static str, Reply);
+
+const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
+    text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
+    offset_bits_per_record_avg";
+const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
+
+/// The documents that a value of the wrong type keeps out of the index.
+#[derive(Clone, Default)]
+struct Failures {
+    count: i64,
+    /// The reason and the key of the last one.
+    last: Option<(Bytes, Bytes)>,
+}
+
+impl Failures {
+    fn entry(self) -> Entry {
+        let (reason, key) = self.last.unwrap_or(("N/A".into(), "N/A".into()));
+        let entries = [
+            ("indexing failures", Reply::Integer(self.count)),
+            ("last indexing error", Reply::Status(reason)),
+            ("last indexing error key", Reply::Bulk(key)),
+        ];
+        ("Index Errors", map(entries))
+    }
+}
+
+/// FT.INFO. It reads all documents, to count them.
+///
+/// # Errors
+///
+/// If the budget ends.
+pub fn info(
+    index: &Index,
+    _args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let Index { schema, options, .. } = index;
+    documents.spend(1000 * schema.fields.len())?;
+    let mut count = 0;
+    let mut failures = Failures::default();
+    let mut field_failures = vec![Failures::default(); schema.fields.len()];
+    documents.visit(&mut |document| {
+        match Summary::of(index, document, &Scope::new(documents))? {
+            Admission::Indexed(_) => count += 1,
+            Admission::Filtered => {}
+            Admission::Failed { field, reason } => {
+                let last = (Bytes::from(reason), Bytes::copy_from_slice(document.key));
+                for failures in [&mut failures, &mut field_failures[field]] {
+                    failures.count += 1;
+                    failures.last = Some(last.clone());
+                }
+            }
+        }
+        Ok(())
+    })?;
+    let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
+    let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
+    let index_options = flags([
+        ("NOFREQS", options.no_frequencies),
+        ("NOFIELDS", options.no_fields),
+        ("NOOFFSETS", options.no_offsets),
+        ("NOHL", options.no_highlights),
+        ("MAXTEXTFIELDS", options.max_text_fields),
+    ]);
+    let mut entries = vec![
+        ("index_name", name(index.name())),
+        ("index_options", Reply::Array(index_options)),
+        ("index_definition", definition(index)),
+        ("attributes", Reply::Array(schema.fields.iter().map(|field| attribute(field, protocol)).collect())),
+        ("num_docs", Reply::Integer(count)),
+        ("max_doc_id", Reply::Integer(count)),
+    ];
+    entries.extend(integers("num_terms num_records").chain(doubles("inverted_sz_mb vector_index_sz_mb")));
+    entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZES)));
+    entries.push(("hash_indexing_failures", Reply::Integer(failures.count)));
+    entries.extend(doubles("total_indexing_time").chain(integers("indexing")));
+    entries.push(("percent_indexed", Reply::Double(1.0)));
+    entries.extend(integers("number_of_uses cleaning"));
+    entries.push(("gc_stats", map(doubles(GC_STATS))));
+    entries.push(("cursor_stats", map(integers("global_idle global_total index_capacity index_total"))));
+    if let StopWords::Custom(words) = &options.stop_words {
+        entries.push((
+            "stopwords_list",
+            Reply::Array(words.iter().map(|word| Reply::Bulk(word.clone().into())).collect()),
+        ));
+    }
+    entries.push(("dialect_stats", map(integers("dialect_1 dialect_2 dialect_3 dialect_4"))));
+    entries.push(failures.entry());
+    let statistics =
+        schema.fields.iter().zip(field_failures).map(|(field, failures)| map(names(field).chain([failures.entry()])));
+    entries.push(("field statistics", Reply::Array(statistics.collect())));
+    Ok(map(entries))
+}
+
+fn map(entries: impl IntoIterator<Item = Entry>) -> Reply {
+    Reply::Map(entries.into_iter().map(|(name, value)| (Reply::Simple(name), value)).collect())
+}
+
+fn flags(flags: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<Reply> {
+    flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Reply::Simple(name)).collect()
+}
+
+/// A status as in Redis, unless that would change the text.
+fn name(text: &Bytes) -> Reply {
+    if text.contains(&b'\n') || text.contains(&b'\r') { Reply::Bulk(text.clone()) } else { Reply::Status(text.clone()) }
+}
+
+fn names(field: &Field) -> impl Iterator<Item = Entry> {
+    [("identifier", name(&field.locator.identifier)), ("attribute", name(&field.name))].into_iter()
+}
+
+fn definition(index: &Index) -> Reply {
+    let options = &index.options;
+    let entries = [
+        Some(("key_type", Reply::Simple(if index.source() == Source::Hash { "HASH" } else { "JSON" }))),
+        Some(("prefixes", Reply::Array(index.prefixes().iter().map(name).collect()))),
+        options.filter.as_ref().map(|(text, _)| ("filter", name(text))),
+        (options.language != Language::default()).then(|| ("default_language", Reply::Simple(options.language.name()))),
+        options.language_field.as_ref().map(|field| ("language_field", name(&field.identifier))),
+        Some(("default_score", Reply::Double(options.score.into()))),
+        options.score_field.as_ref().map(|field| ("score_field", name(&field.identifier))),
+        options.payload_field.as_ref().map(|field| ("payload_field", name(&field.identifier))),
+    ];
+    map(entries.into_iter().flatten())
+}
+
+fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
+    let mut entries: Vec<Entry> = names(field).chain([("type", Reply::Simple(field.kind.name()))]).collect();
+    match &field.kind {
+        Kind::Text(text) => entries.push(("WEIGHT", Reply::Double(text.weight))),
+        Kind::Tag(tag) => entries.push(("SEPARATOR", name(&Bytes::from_iter(tag.separator)))),
+        Kind::Numeric | Kind::Geo => {}
+        Kind::Vector(vector) => {
+            entries.push(("algorithm", Reply::Simple(vector.algorithm.name())));
+            entries.push(("data_type", Reply::Simple(vector.element.name())));
+            entries.push(("dim", Reply::Integer(vector.dimensions as i64)));
+            entries.push(("distance_metric", Reply::Simple(vector.metric.name())));
+            entries.extend_from_slice(&vector.tuning);
+        }
+    }
+    let flags = flags([
+        ("CASESENSITIVE", matches!(field.kind, Kind::Tag(tag) if tag.case_sensitive)),
+        ("SORTABLE", field.sortable),
+        ("UNF", field.unnormalized),
+        ("NOSTEM", matches!(field.kind, Kind::Text(text) if !text.stems)),
+        ("NOINDEX", !field.indexed),
+        ("WITHSUFFIXTRIE", field.has_suffix_trie),
+        ("INDEXEMPTY", field.indexes_empty),
+        ("INDEXMISSING", field.indexes_missing),
+    ]);
+    let entries = entries.into_iter();
+    match protocol {
+        ProtocolVersion::Resp2 => {
+            Reply::Array(entries.flat_map(|(name, value)| [Reply::Simple(name), value]).chain(flags).collect())
+        }
+        ProtocolVersion::Resp3 => map(entries.chain([("flags", Reply::Array(flags))])),
+    }
+}
+
+/// FT.TAGVALS.
+///
+/// # Errors
+///
+/// If the argument names no TAG field, or if the budget ends.
+pub fn tag_values(
+    index: &Index,
+    args: &[Bytes],
+    _protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let Some(field) = args.first().and_then(|name| index.schema.position(name)) else { return refuse("No such field") };
+    if !matches!(index.schema.fields[field].kind, Kind::Tag(_)) {
+        return refuse("Not a tag field");
+    }
+    let mut tags: BTreeSet<Bytes> = BTreeSet::new();
+    documents.visit(&mut |document| {
+        let scope = Scope::new(documents);
+        let Admission::Indexed(summary) = Summary::of(index, document, &scope)? else { return Ok(()) };
+        summary.for_each_tag(index, field, documents, |tag| {
+            documents.spend(200)?;
+            if !tags.contains(tag) {
+                documents.hold(tag.len() + 2 * size_of::<Reply>())?;
+                tags.insert(Bytes::copy_from_slice(tag));
+            }
+            Ok(())
+        })
+    })?;
+    Ok(Reply::Set(tags.into_iter().map(Reply::Bulk).collect()))
+}

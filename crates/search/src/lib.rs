@@ -1,0 +1,58 @@
+//! The language of Redis's search: definitions of indexes, queries and aggregations.
+//!
+//! The crate is pure, and stores nothing. An [`Index`] is only a definition. A command such as [`search()`] reads the [`Documents`] under
+//! the index's prefixes, makes a *summary* of each one, and gives that to the *matcher* of the query. So an answer is as current as the
+//! caller's view of the data, and costs time in proportion to all documents of the index.
+//!
+//! All work and all growing memory are reported to a [`Budget`], which may stop the command. Arguments are those after the index's name.
+//!
+//! ```
+//! use bytes::Bytes;
+//! use dstore_resp::{ProtocolVersion, Reply};
+//! use dstore_search::{Index, MemoryDocuments, search};
+//!
+//! let index = Index::create(b"books", &["SCHEMA", "title", "TEXT"].map(Bytes::from))?;
+//! let mut documents = MemoryDocuments::default();
+//! documents.set_hash(b"book:1", vec![("title".into(), "Running dogs".into())]);
+//! let reply = search(&index, &["dog", "NOCONTENT"].map(Bytes::from), ProtocolVersion::Resp2, &documents.of(&index))?;
+//! assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::bulk_static("book:1")]));
+//! # Ok::<(), dstore_search::Error>(())
+//! ```
+
+mod aggregate;
+mod arguments;
+mod best;
+mod documents;
+mod error;
+mod explain;
+mod expression;
+mod geo;
+mod index;
+mod info;
+mod matcher;
+mod matches;
+mod memory;
+mod numbers;
+mod profile;
+mod query;
+mod schema;
+mod score;
+mod search;
+mod spelling;
+mod summary;
+mod text;
+mod values;
+mod vector;
+
+pub use documents::{Budget, Content, Document, Documents, Visitor};
+pub use error::Error;
+pub use explain::{explain, explain_cli};
+pub use index::{DEFINITION_BYTES_MAX, Index};
+pub use info::{info, tag_values};
+pub use matches::indexed_keys;
+pub use memory::MemoryDocuments;
+pub use profile::profile;
+pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
+pub use schema::{DIMENSIONS_MAX, FIELDS_MAX, Source, TEXT_FIELDS_MAX};
+pub use search::{RESULTS_MAX, search};
+pub use spelling::spell_check;

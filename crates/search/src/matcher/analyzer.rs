@@ -1,0 +1,135 @@
+//! [`Analyzer`]: turns the words of documents into postings.
+//!
+//! Stems, sounds and patterns cost far more than a lookup, and texts repeat their words. So the result for each word is cached.
+
+use std::ops::Range;
+
+use super::terms::{Table, TermId, Terms};
+use crate::documents::{Budget, Scope};
+use crate::error::Error;
+use crate::index::Index;
+use crate::schema::TextOptions;
+use crate::summary::Summary;
+use crate::text::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
+
+/// A full cache starts again. This is about 50,000 words.
+const CACHE_BYTES_MAX: usize = 4 << 20;
+const CACHE_ENTRY_BYTES: usize = 72;
+/// Redis's MINSTEMLEN.
+const STEMMED_BYTES_MIN: usize = 4;
+/// Redis's MIN_PHONETIC_TERM_LEN.
+const SOUNDED_BYTES_MIN: usize = 3;
+/// The distance between the strings of a JSON array, so that no phrase spans two: Redis's MULTI_TEXT_SLOP.
+const VALUE_DISTANCE: u32 = 100;
+/// A stem counts for this part of its field's weight, but for at least 1.
+const STEM_WEIGHT: f64 = 0.2;
+
+/// A term of a word.
+#[derive(Clone, Copy)]
+pub(super) struct Form {
+    pub(super) term: TermId,
+    is_stem: bool,
+}
+
+pub(super) struct Analyzer<'a> {
+    index: &'a Index,
+    /// Holds the memory of the cache.
+    scope: Scope<'a>,
+    /// From a word with its language and its field's options to a part of `forms`.
+    cache: Table<Range<usize>>,
+    forms: Vec<Form>,
+    word: Vec<u8>,
+}
+
+impl<'a> Analyzer<'a> {
+    pub(super) fn new(index: &'a Index, budget: &'a dyn Budget) -> Analyzer<'a> {
+        Analyzer { index, scope: Scope::new(budget), cache: Table::default(), forms: Vec::new(), word: Vec::new() }
+    }
+
+    /// Posts the words of these fields. Returns their number, with their weights.
+    pub(super) fn read(
+        &mut self,
+        summary: &Summary<'_>,
+        fields: &[(usize, TextOptions)],
+        terms: &mut Terms<'_>,
+    ) -> Result<u32, Error> {
+        let (mut position, mut length) = (0u32, 0u32);
+        for &(at, options) in fields {
+            let field = &self.index.schema.fields[at];
+            let [weight, stem_weight] = [1.0, STEM_WEIGHT].map(|part| ((options.weight.trunc() * part) as u32).max(1));
+            for (value, text) in summary.texts(at).enumerate() {
+                self.scope.spend(20 + 8 * text.len())?;
+                if value > 0 {
+                    position = position.saturating_add(VALUE_DISTANCE - 1);
+                }
+                let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
+                for word in words(text).chain(empty) {
+                    let Some(forms) = self.forms(&text[word], summary.language, options, terms)? else { continue };
+                    position = position.saturating_add(1);
+                    length = length.saturating_add(weight);
+                    for form in forms {
+                        terms.post_term(
+                            form.term,
+                            field.mask,
+                            position,
+                            if form.is_stem { stem_weight } else { weight },
+                        )?;
+                    }
+                }
+            }
+        }
+        Ok(length)
+    }
+
+    /// The terms of a word that matter to the query. None if the word is not indexed.
+    pub(super) fn forms(
+        &mut self,
+        raw: &[u8],
+        language: Language,
+        options: TextOptions,
+        terms: &mut Terms<'_>,
+    ) -> Result<Option<&[Form]>, Error> {
+        normalize(raw, &mut self.word);
+        if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
+            return Ok(None);
+        }
+        if !terms.wants_words() {
+            return Ok(Some(&[]));
+        }
+        let word_len = self.word.len();
+        self.word.extend([language.number(), options.stems.into(), options.phonetic.into()]);
+        if let Some(known) = self.cache.get(&self.word) {
+            return Ok(Some(&self.forms[known.clone()]));
+        }
+        if self.scope.held_bytes() > CACHE_BYTES_MAX {
+            self.cache.clear();
+            self.forms.clear();
+            self.scope.release_all();
+        }
+        let (word, start) = (&self.word[..word_len], self.forms.len());
+        let mut add = |text: &[u8], is_stem| {
+            self.scope.spend(400 + text.len())?;
+            terms.find(text).map(|found| self.forms.extend(found.map(|term| Form { term, is_stem })))
+        };
+        add(word, false)?;
+        if options.stems
+            && word_len >= STEMMED_BYTES_MIN
+            && let stem = language.stem(word)
+            && stem != word
+        {
+            add(&marked(STEM_MARK, &stem), true)?;
+        }
+        if options.phonetic
+            && word_len >= SOUNDED_BYTES_MIN
+            && let Some(sound) = sound(word)
+        {
+            add(&marked(SOUND_MARK, &sound), false)?;
+        }
+        for group in self.index.groups_of(word) {
+            add(&marked(SYNONYM_MARK, group), false)?;
+        }
+        self.scope.hold(CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;
+        self.cache.insert(self.word.clone(), start..self.forms.len());
+        Ok(Some(&self.forms[start..]))
+    }
+}

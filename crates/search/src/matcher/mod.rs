@@ -1,0 +1,223 @@
+//! [`Matcher`]: tests one summary against a query.
+
+mod analyzer;
+mod proximity;
+mod terms;
+
+use smallvec::{SmallVec, smallvec};
+
+use analyzer::Analyzer;
+pub(crate) use terms::{TermId, Terms};
+
+use crate::documents::Budget;
+use crate::error::Error;
+use crate::index::Index;
+use crate::query::{Condition, Node, Proximity, Query, VectorClause};
+use crate::schema::{FieldMask, Kind, TextOptions};
+use crate::summary::{Item, Summary};
+use crate::text::Language;
+
+/// The named distances of a document, in the order of the query's names.
+pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
+
+/// Why a document matches a node. Its score can be computed from this later, without the document.
+#[derive(Debug)]
+pub(crate) enum Hit {
+    Term {
+        term: TermId,
+        frequency: u32,
+    },
+    /// Of `*`.
+    Everything,
+    /// Of a number or a point.
+    Value,
+    /// Of a condition that adds nothing to any score.
+    Unscored,
+    Group {
+        is_union: bool,
+        weight: f64,
+        hits: Vec<Hit>,
+    },
+}
+
+impl Hit {
+    pub(crate) fn for_each_term(&self, each: &mut impl FnMut(TermId)) {
+        match self {
+            Hit::Term { term, .. } => each(*term),
+            Hit::Group { hits, .. } => hits.iter().for_each(|hit| hit.for_each_term(each)),
+            Hit::Everything | Hit::Value | Hit::Unscored => {}
+        }
+    }
+
+    pub(crate) fn bytes_len(&self) -> usize {
+        let Hit::Group { hits, .. } = self else { return 0 };
+        hits.capacity() * size_of::<Hit>() + hits.iter().map(Hit::bytes_len).sum::<usize>()
+    }
+}
+
+/// What a scorer needs to know of each document. Each level costs more, and includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Detail {
+    /// Only whether it matches.
+    Verdict,
+    /// Its length, and how often it has the terms of the query.
+    Frequencies,
+    /// Where it has them.
+    Positions,
+    /// How often it has any other term.
+    AllTerms,
+}
+
+pub(crate) struct Matcher<'a> {
+    index: &'a Index,
+    query: &'a Query,
+    budget: &'a dyn Budget,
+    analyzer: Analyzer<'a>,
+    pub(crate) terms: Terms<'a>,
+    /// The fields whose words are needed.
+    text_fields: Vec<(usize, TextOptions)>,
+    tag_fields: Vec<usize>,
+}
+
+impl<'a> Matcher<'a> {
+    pub(crate) fn new(
+        index: &'a Index,
+        query: &'a Query,
+        mut detail: Detail,
+        budget: &'a dyn Budget,
+    ) -> Result<Matcher<'a>, Error> {
+        let mut searched: FieldMask = 0;
+        query.root.walk(&mut |node| match node.condition {
+            Condition::Probe(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
+            Condition::And(_, proximity) if proximity::limit(proximity, query.options.proximity).is_some() => {
+                detail = detail.max(Detail::Positions);
+            }
+            _ => {}
+        });
+        // As in Redis, frequencies and positions count through all fields.
+        let needed = if detail == Detail::Verdict { searched } else { FieldMask::MAX };
+        let text_fields = index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
+            Kind::Text(options) if field.mask & needed != 0 => Some((position, options)),
+            _ => None,
+        });
+        let terms = Terms::new(&query.probes, detail, budget)?;
+        let (text_fields, tag_fields) = (text_fields.collect(), terms.tag_fields().collect());
+        Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, budget), terms, text_fields, tag_fields })
+    }
+
+    /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: its words, with their weights.
+    pub(crate) fn read(&mut self, summary: &Summary<'_>) -> Result<u32, Error> {
+        self.terms.clear_postings();
+        for &field in &self.tag_fields {
+            summary.for_each_tag(self.index, field, self.budget, |tag| self.terms.post_tag(field, tag))?;
+        }
+        self.analyzer.read(summary, &self.text_fields, &mut self.terms)
+    }
+
+    /// The query's terms that a word of a document stands for. None if it is a stop word.
+    pub(crate) fn terms_of(
+        &mut self,
+        word: &[u8],
+        language: Language,
+        options: TextOptions,
+    ) -> Result<Option<impl Iterator<Item = TermId>>, Error> {
+        let forms = self.analyzer.forms(word, language, options, &mut self.terms)?;
+        Ok(forms.map(|forms| forms.iter().map(|form| form.term)))
+    }
+
+    /// Tests the current document. With KNN, a match is only a candidate. `scope` holds the memory of the hit.
+    pub(crate) fn test(&self, summary: &Summary<'_>, scope: &dyn Budget) -> Result<Option<(Hit, Distances)>, Error> {
+        let distances = smallvec![None; self.query.distance_names().len()];
+        let mut test = Test { query: self.query, terms: &self.terms, summary, budget: scope, distances };
+        let Some(hit) = test.node(&self.query.root)? else { return Ok(None) };
+        let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, test.distances))) };
+        let hit = if let Hit::Everything = hit { Hit::Unscored } else { hit };
+        Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
+    }
+
+    /// How far apart the parts of a hit are in the current document: at least 1.
+    pub(crate) fn spread(&self, hit: &Hit) -> Result<u32, Error> {
+        let Hit::Group { hits, .. } = hit else { return Ok(1) };
+        proximity::spread(hits, &self.terms, self.budget)
+    }
+}
+
+/// The test of one document.
+struct Test<'a, 'd> {
+    query: &'a Query,
+    terms: &'a Terms<'a>,
+    summary: &'a Summary<'d>,
+    budget: &'a dyn Budget,
+    distances: Distances,
+}
+
+impl Test<'_, '_> {
+    fn node(&mut self, node: &Node) -> Result<Option<Hit>, Error> {
+        self.budget.spend(20)?;
+        let group =
+            |is_union, hits: Vec<Hit>| (!hits.is_empty()).then_some(Hit::Group { is_union, weight: node.weight, hits });
+        Ok(match &node.condition {
+            Condition::Everything => Some(Hit::Everything),
+            Condition::Nothing => None,
+            Condition::Probe(probe) => group(true, self.terms.hits(*probe, node.fields, self.budget)?),
+            Condition::Numeric { field, interval } => {
+                self.any_item(*field, 2, |item| matches!(item, Item::Number(number) if interval.contains(*number)))?
+            }
+            Condition::Geo { field, circle } => {
+                self.any_item(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
+            }
+            Condition::Near { clause, radius } => self.is_near(clause, Some(*radius))?.then_some(Hit::Unscored),
+            Condition::Missing { field } => self.summary.is_missing(*field).then_some(Hit::Unscored),
+            Condition::And(children, proximity) => group(false, self.all(children, *proximity)?),
+            Condition::Or(children) => group(true, self.any(children)?),
+            Condition::Not(child) => self.node(child)?.is_none().then_some(Hit::Unscored),
+            Condition::Optional(child) => group(true, Vec::from_iter(self.node(child)?)).or(Some(Hit::Unscored)),
+        })
+    }
+
+    /// The hits of all children, or none.
+    fn all(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<Hit>, Error> {
+        let distances = self.distances.clone();
+        let mut hits = Vec::new();
+        for child in children {
+            let Some(hit) = self.node(child)? else { break };
+            hits.push(hit);
+        }
+        let limit = proximity::limit(proximity, self.query.options.proximity);
+        if hits.len() < children.len()
+            || !limit.map_or(Ok(true), |limit| limit.admits(&hits, self.terms, self.budget))?
+        {
+            self.distances = distances;
+            hits.clear();
+        }
+        Ok(hits)
+    }
+
+    fn any(&mut self, children: &[Node]) -> Result<Vec<Hit>, Error> {
+        let mut hits = Vec::new();
+        for child in children {
+            hits.extend(self.node(child)?);
+        }
+        Ok(hits)
+    }
+
+    fn any_item(&self, field: usize, work: usize, test: impl Fn(&Item<'_>) -> bool) -> Result<Option<Hit>, Error> {
+        let items = self.summary.items(field);
+        self.budget.spend(work * items.len())?;
+        Ok(items.iter().any(test).then_some(Hit::Value))
+    }
+
+    /// Whether the field has a vector within the radius. If so, it yields the distance of the nearest one.
+    fn is_near(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
+        let items = self.summary.items(clause.field);
+        self.budget.spend(clause.origin.work() * items.len())?;
+        let vectors =
+            items.iter().filter_map(|item| if let Item::Vector(vector) = item { Some(*vector) } else { None });
+        let least = vectors.map(|vector| clause.origin.distance(vector)).reduce(f64::min);
+        let distance = least.filter(|&distance| radius.is_none_or(|radius| clause.origin.is_within(distance, radius)));
+        if let Some(name) = clause.yields {
+            self.distances[name] = distance;
+        }
+        Ok(distance.is_some())
+    }
+}

@@ -1,0 +1,97 @@
+//! How near to each other the words of a document are: phrases, SLOP and INORDER. Parts without words, such as tags, do not count.
+
+use super::{Hit, Terms};
+use crate::documents::{Budget, Scope};
+use crate::error::Error;
+use crate::query::Proximity;
+
+#[derive(Clone, Copy)]
+pub(super) struct Limit {
+    slop: i64,
+    in_order: bool,
+}
+
+/// The limit of an intersection, from its own attributes and the options of the query.
+pub(super) fn limit(own: Proximity, default: Proximity) -> Option<Limit> {
+    if own.is_phrase {
+        return Some(Limit { slop: 0, in_order: true });
+    }
+    let (slop, in_order) = (own.slop.or(default.slop), own.in_order.or(default.in_order) == Some(true));
+    (slop.is_some() || in_order).then(|| Limit { slop: slop.map_or(i64::MAX, i64::from), in_order })
+}
+
+impl Limit {
+    /// Whether each hit has a position such that at most `slop` other words are between them.
+    pub(super) fn admits(self, hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<bool, Error> {
+        let scope = Scope::new(budget);
+        let lists = positions(hits, terms, &scope)?;
+        if lists.len() < 2 {
+            return Ok(true);
+        }
+        budget.spend(lists.iter().map(Vec::len).sum::<usize>().saturating_mul(4 * lists.len()))?;
+        Ok(if self.in_order { self.admits_in_order(&lists) } else { self.admits_any_order(&lists) })
+    }
+
+    /// As in Redis, one word of the document may serve two neighbouring parts.
+    fn admits_in_order(self, lists: &[Vec<i64>]) -> bool {
+        lists[0].iter().any(|&first| {
+            let step = |previous, (steps, list): (i64, &Vec<i64>)| {
+                let next = *list.get(list.partition_point(|&position| position < previous))?;
+                (next - first - steps <= self.slop).then_some(next)
+            };
+            (1..).zip(&lists[1..]).try_fold(first, step).is_some()
+        })
+    }
+
+    /// Moves a window over the document. The window has the next position of each list.
+    fn admits_any_order(self, lists: &[Vec<i64>]) -> bool {
+        let mut rests: Vec<&[i64]> = lists.iter().map(Vec::as_slice).collect();
+        let mut last = rests.iter().map(|rest| rest[0]).max().unwrap_or(0);
+        while let Some(first) = rests.iter_mut().min_by_key(|rest| rest[0]) {
+            if first[0] < last && last - first[0] + 1 - lists.len() as i64 <= self.slop {
+                return true;
+            }
+            *first = &first[1..];
+            let Some(&next) = first.first() else { break };
+            last = last.max(next);
+        }
+        false
+    }
+}
+
+/// The root of the sum of the squared distances between neighbouring hits. TFIDF and BM25 divide by it.
+pub(super) fn spread(hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<u32, Error> {
+    let scope = Scope::new(budget);
+    let squares = positions(hits, terms, &scope)?
+        .windows(2)
+        .map(|pair| least_distance(&pair[0], &pair[1]).pow(2))
+        .fold(0, u64::saturating_add);
+    Ok(if squares == 0 { hits.len() as u32 - 1 } else { squares.isqrt() as u32 }.max(1))
+}
+
+fn least_distance(mut left: &[i64], mut right: &[i64]) -> u64 {
+    let mut least = u64::MAX;
+    while let ([a, after_a @ ..], [b, after_b @ ..], 2..) = (left, right, least) {
+        least = least.min(a.abs_diff(*b));
+        (left, right) = if a < b { (after_a, right) } else { (left, after_b) };
+    }
+    least
+}
+
+/// The ascending positions of each hit that has any.
+fn positions(hits: &[Hit], terms: &Terms<'_>, scope: &Scope<'_>) -> Result<Vec<Vec<i64>>, Error> {
+    let mut lists = Vec::new();
+    for hit in hits {
+        let mut count = 0;
+        hit.for_each_term(&mut |term| count += terms.positions(term).len());
+        scope.spend(hit.bytes_len() + 20 * count)?;
+        if count > 0 {
+            scope.hold(count * size_of::<i64>())?;
+            let mut list = Vec::with_capacity(count);
+            hit.for_each_term(&mut |term| list.extend(terms.positions(term).iter().copied().map(i64::from)));
+            list.sort();
+            lists.push(list);
+        }
+    }
+    Ok(lists)
+}

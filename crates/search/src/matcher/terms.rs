@@ -1,0 +1,220 @@
+//! [`Terms`]: the terms and tags that a query looks for, each with its posting in the current document.
+
+use std::collections::BTreeMap;
+
+use super::{Detail, Hit};
+use crate::documents::{Budget, Scope};
+use crate::error::Error;
+use crate::query::Probe;
+use crate::schema::FieldMask;
+use crate::text::{Pattern, PatternKind};
+
+/// Clients choose the keys, so the hash has a random seed. Nothing iterates over such a table, and so the seed never shows.
+pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TermId(usize);
+
+#[derive(Default)]
+pub(crate) struct Term {
+    pub(crate) text: Vec<u8>,
+    /// How many of the counted documents have it.
+    pub(crate) documents: u64,
+    /// The probes that look for it.
+    pub(crate) probes: Vec<usize>,
+    posting: Posting,
+}
+
+#[derive(Default)]
+struct Posting {
+    /// Its occurrences, with their weights. 0 if the document lacks the term.
+    frequency: u32,
+    fields: FieldMask,
+    /// Ascending. Empty for a tag, or if positions are not needed.
+    positions: Vec<u32>,
+}
+
+/// The terms of all TEXT fields, or the tags of one field.
+#[derive(Default)]
+struct Dictionary<'a> {
+    ids: Table<TermId>,
+    /// The patterns that are not exact, each with its probe.
+    patterns: Vec<(usize, &'a Pattern)>,
+}
+
+pub(crate) struct Terms<'a> {
+    probes: &'a [Probe],
+    detail: Detail,
+    budget: &'a dyn Budget,
+    /// Holds the memory of the postings.
+    postings: Scope<'a>,
+    /// By TAG field.
+    dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
+    terms: Vec<Term>,
+    /// The terms of the current document.
+    present: Vec<TermId>,
+    /// The same for each probe.
+    found: Vec<Vec<TermId>>,
+    frequency_max: u32,
+}
+
+impl<'a> Terms<'a> {
+    pub(super) fn new(probes: &'a [Probe], detail: Detail, budget: &'a dyn Budget) -> Result<Terms<'a>, Error> {
+        let mut terms = Terms {
+            probes,
+            detail,
+            budget,
+            postings: Scope::new(budget),
+            dictionaries: BTreeMap::from_iter((detail == Detail::AllTerms).then(Default::default)),
+            terms: Vec::new(),
+            present: Vec::new(),
+            found: vec![Vec::new(); probes.len()],
+            frequency_max: 0,
+        };
+        let is_exact = |pattern: &&Pattern| pattern.kind == PatternKind::Exact;
+        for (at, probe) in probes.iter().enumerate() {
+            let inexact = probe.patterns.iter().filter(|pattern| !is_exact(pattern));
+            terms
+                .dictionaries
+                .entry(probe.tag_field)
+                .or_default()
+                .patterns
+                .extend(inexact.map(|pattern| (at, pattern)));
+        }
+        for (at, probe) in probes.iter().enumerate() {
+            for pattern in probe.patterns.iter().filter(is_exact) {
+                if let Some(id) = terms.intern(probe.tag_field, &pattern.text, true)? {
+                    terms.terms[id.0].probes.push(at);
+                }
+            }
+        }
+        Ok(terms)
+    }
+
+    pub(crate) fn get(&self, id: TermId) -> &Term {
+        &self.terms[id.0]
+    }
+
+    pub(crate) fn all(&self) -> &[Term] {
+        &self.terms
+    }
+
+    pub(super) fn tag_fields(&self) -> impl Iterator<Item = usize> {
+        self.dictionaries.keys().flatten().copied()
+    }
+
+    /// Whether any term of a TEXT field can matter.
+    pub(super) fn wants_words(&self) -> bool {
+        self.dictionaries.contains_key(&None)
+    }
+
+    /// The id of a term of a TEXT field, if it matters.
+    pub(super) fn find(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
+        self.intern(None, text, self.detail == Detail::AllTerms)
+    }
+
+    /// The id of a term or tag. A new one gets an id if it is wanted, or if a pattern matches it.
+    fn intern(&mut self, tag_field: Option<usize>, text: &[u8], is_wanted: bool) -> Result<Option<TermId>, Error> {
+        let Some(dictionary) = self.dictionaries.get_mut(&tag_field) else { return Ok(None) };
+        if let Some(&id) = dictionary.ids.get(text) {
+            return Ok(Some(id));
+        }
+        let mut probes = Vec::new();
+        for (probe, pattern) in &dictionary.patterns {
+            if pattern.matches(text, self.budget)? {
+                probes.push(*probe);
+            }
+        }
+        if probes.is_empty() && !is_wanted {
+            return Ok(None);
+        }
+        self.budget.hold(2 * (size_of::<Term>() + text.len() + 2 * size_of_val(&probes[..])))?;
+        let id = TermId(self.terms.len());
+        dictionary.ids.insert(text.to_vec(), id);
+        self.terms.push(Term { text: text.to_vec(), probes, ..Term::default() });
+        Ok(Some(id))
+    }
+
+    pub(super) fn clear_postings(&mut self) {
+        for id in self.present.drain(..) {
+            let term = &mut self.terms[id.0];
+            term.posting = Posting::default();
+            for &probe in &term.probes {
+                self.found[probe].clear();
+            }
+        }
+        self.frequency_max = 0;
+        self.postings.release_all();
+    }
+
+    /// The posting of a term that occurs in the current document. The caller gives it a frequency.
+    fn posting(&mut self, id: TermId) -> Result<&mut Posting, Error> {
+        let term = &mut self.terms[id.0];
+        if term.posting.frequency == 0 {
+            self.budget.spend(20 + 10 * term.probes.len())?;
+            self.present.push(id);
+            for &probe in &term.probes {
+                self.found[probe].push(id);
+            }
+        }
+        Ok(&mut term.posting)
+    }
+
+    pub(super) fn post_tag(&mut self, field: usize, tag: &[u8]) -> Result<(), Error> {
+        if let Some(id) = self.intern(Some(field), tag, false)? {
+            self.posting(id)?.frequency = 1;
+        }
+        Ok(())
+    }
+
+    pub(super) fn post_term(&mut self, id: TermId, field: FieldMask, position: u32, weight: u32) -> Result<(), Error> {
+        self.budget.spend(10)?;
+        let posting = self.posting(id)?;
+        let frequency = posting.frequency.saturating_add(weight);
+        posting.frequency = frequency;
+        posting.fields |= field;
+        self.frequency_max = self.frequency_max.max(frequency);
+        let term = &mut self.terms[id.0];
+        if self.detail >= Detail::Positions && !term.probes.is_empty() {
+            self.postings.hold(2 * size_of::<u32>())?;
+            term.posting.positions.push(position);
+        }
+        Ok(())
+    }
+
+    /// Adds the current document to the counts of its terms.
+    pub(crate) fn count_document(&mut self) {
+        for id in &self.present {
+            self.terms[id.0].documents += 1;
+        }
+    }
+
+    /// The highest frequency of a term in the current document.
+    pub(crate) fn frequency_max(&self) -> u32 {
+        self.frequency_max
+    }
+
+    pub(super) fn positions(&self, id: TermId) -> &[u32] {
+        &self.terms[id.0].posting.positions
+    }
+
+    /// What a probe finds in these fields of the current document.
+    pub(super) fn hits(&self, probe: usize, fields: FieldMask, scope: &dyn Budget) -> Result<Vec<Hit>, Error> {
+        let found = &self.found[probe];
+        if found.is_empty() {
+            return Ok(Vec::new());
+        }
+        scope.spend(40 * found.len())?;
+        scope.hold(found.len() * size_of::<Hit>())?;
+        let mut hits = Vec::with_capacity(found.len());
+        for &term in found {
+            let posting = &self.terms[term.0].posting;
+            if posting.fields & fields != 0 || self.probes[probe].tag_field.is_some() {
+                hits.push(Hit::Term { term, frequency: posting.frequency });
+            }
+        }
+        // A sum of floats depends on its order, and documents with the same terms must tie.
+        hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(*term) } else { None });
+        Ok(hits)
+    }
+}

@@ -1,0 +1,97 @@
+//! [`MemoryDocuments`]: documents in memory, for examples, tests and fuzzers.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_json::Value;
+
+use crate::documents::{Budget, Content, Document, Documents, Visitor};
+use crate::error::Error;
+use crate::index::Index;
+use crate::schema::Source;
+
+/// Hashes and JSON documents in memory.
+#[derive(Clone, Debug, Default)]
+pub struct MemoryDocuments {
+    values: BTreeMap<Vec<u8>, Stored>,
+}
+
+#[derive(Clone, Debug)]
+enum Stored {
+    Hash(Vec<(Bytes, Bytes)>),
+    Json(Value),
+}
+
+impl MemoryDocuments {
+    /// Replaces the value of a key with a hash.
+    pub fn set_hash(&mut self, key: &[u8], pairs: Vec<(Bytes, Bytes)>) {
+        self.values.insert(key.to_vec(), Stored::Hash(pairs));
+    }
+
+    /// Replaces the value of a key with a JSON document.
+    pub fn set_json(&mut self, key: &[u8], value: Value) {
+        self.values.insert(key.to_vec(), Stored::Json(value));
+    }
+
+    /// Removes a key.
+    pub fn remove(&mut self, key: &[u8]) {
+        self.values.remove(key);
+    }
+
+    /// The documents of an index, with an unlimited budget.
+    pub fn of<'a>(&'a self, index: &'a Index) -> impl Documents + 'a {
+        self.within(index, usize::MAX, usize::MAX)
+    }
+
+    /// The documents of an index, with a budget for one command.
+    pub fn within<'a>(&'a self, index: &'a Index, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
+        View { documents: self, index, work_left: Cell::new(work_max), bytes_left: Cell::new(bytes_max) }
+    }
+}
+
+struct View<'a> {
+    documents: &'a MemoryDocuments,
+    index: &'a Index,
+    work_left: Cell<usize>,
+    bytes_left: Cell<usize>,
+}
+
+impl Budget for View<'_> {
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.work_left.set(self.work_left.get().checked_sub(work).ok_or(Error::Stopped)?);
+        Ok(())
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Error> {
+        self.bytes_left.set(self.bytes_left.get().checked_sub(bytes).ok_or(Error::Stopped)?);
+        Ok(())
+    }
+
+    fn release(&self, bytes: usize) {
+        self.bytes_left.update(|left| left + bytes);
+    }
+}
+
+impl View<'_> {
+    fn show(&self, key: &[u8], stored: &Stored, each: &mut Visitor<'_>) -> Result<(), Error> {
+        let (source, content) = match stored {
+            Stored::Hash(pairs) => (Source::Hash, Content::Hash(pairs)),
+            Stored::Json(value) => (Source::Json, Content::Json(value)),
+        };
+        if source == self.index.source() && self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) {
+            each(Document { key, content })?;
+        }
+        Ok(())
+    }
+}
+
+impl Documents for View<'_> {
+    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.documents.values.iter().try_for_each(|(key, stored)| self.show(key, stored, each))
+    }
+
+    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.documents.values.get(key).map_or(Ok(()), |stored| self.show(key, stored, each))
+    }
+}

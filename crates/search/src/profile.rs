@@ -1,0 +1,86 @@
+//! FT.PROFILE: the result of a command, and what it cost. Evaluation has no clock, so the cost is counted, not timed.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use crate::arguments::Arguments;
+use crate::documents::{Budget, Documents, Visitor};
+use crate::error::{Error, refuse};
+use crate::index::Index;
+
+/// FT.PROFILE, in the shape of Redis 8.
+///
+/// # Errors
+///
+/// As the command that it runs.
+pub fn profile(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let mut args = Arguments::new(args);
+    let command = if args.accept("SEARCH") {
+        crate::search::search
+    } else if args.accept("AGGREGATE") {
+        crate::aggregate::without_cursor
+    } else {
+        return refuse("No `SEARCH` or `AGGREGATE` provided");
+    };
+    args.accept("LIMITED");
+    if !args.accept("QUERY") {
+        return refuse("The QUERY keyword is expected");
+    }
+    let counted = Counted { documents, visited: Cell::new(0), loaded: Cell::new(0) };
+    let results = command(index, args.rest(), protocol, &counted)?;
+    let entry = |name, value| (Reply::Simple(name), value);
+    let step =
+        |name, count| Reply::Map(vec![entry("Type", Reply::Simple(name)), entry("Counter", Reply::Integer(count))]);
+    let shard = Reply::Map(vec![
+        entry("Iterators profile", step("SCAN", counted.visited.get())),
+        entry("Result processors profile", Reply::Array(vec![step("Loader", counted.loaded.get())])),
+    ]);
+    let profile =
+        Reply::Map(vec![entry("Shards", Reply::Array(vec![shard])), entry("Coordinator", Reply::Map(Vec::new()))]);
+    Ok(match protocol {
+        ProtocolVersion::Resp2 => Reply::Array(vec![results, profile]),
+        ProtocolVersion::Resp3 => Reply::Map(vec![entry("Results", results), entry("Profile", profile)]),
+    })
+}
+
+/// Counts the documents that a command reads.
+struct Counted<'a> {
+    documents: &'a dyn Documents,
+    visited: Cell<i64>,
+    loaded: Cell<i64>,
+}
+
+impl Budget for Counted<'_> {
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.documents.spend(work)
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Error> {
+        self.documents.hold(bytes)
+    }
+
+    fn release(&self, bytes: usize) {
+        self.documents.release(bytes);
+    }
+}
+
+impl Documents for Counted<'_> {
+    fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.documents.visit(&mut |document| {
+            self.visited.update(|count| count + 1);
+            each(document)
+        })
+    }
+
+    fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.loaded.update(|count| count + 1);
+        self.documents.load(key, each)
+    }
+}

@@ -1,0 +1,158 @@
+//! The grammar after an arrow: `=>{$name: value; ...}` and `=>[KNN ...]`.
+
+use bytes::Bytes;
+
+use super::lexer::{Atom, Token, unescaped};
+use super::parser::{Parsed, Parser};
+use super::{Condition, Nearest, Node, Proximity, VectorClause};
+use crate::arguments::keyword;
+use crate::error::{Error, excerpt, refuse};
+use crate::numbers::{parse_float, parse_integer};
+use crate::schema::{Algorithm, Kind};
+
+/// Each match carries all named distances.
+const DISTANCES_MAX: usize = 64;
+
+#[derive(Clone, Copy)]
+struct Attribute<'a> {
+    name: &'a [u8],
+    value: &'a [u8],
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum VectorSearch {
+    Range,
+    Knn,
+    FilteredKnn,
+}
+
+impl<'a> Parser<'a> {
+    /// Takes all lists of attributes that are next.
+    fn attributes(&mut self) -> Result<Vec<Attribute<'a>>, Error> {
+        let mut attributes = Vec::new();
+        while self.lexer.token == Token::Arrow && (self.is_dialect_1() || self.lexer.second() != Token::Sign(b'[')) {
+            self.lexer.advance();
+            self.lexer.expect(b'{')?;
+            while let Token::Atom(Atom::Parameter(name)) = self.lexer.token {
+                self.lexer.advance();
+                self.lexer.expect(b':')?;
+                attributes.push(Attribute { name, value: self.take_text()? });
+                if !self.lexer.accept(b';') {
+                    break;
+                }
+            }
+            self.lexer.expect(b'}')?;
+        }
+        Ok(attributes)
+    }
+
+    pub(super) fn with_attributes(&mut self, node: Option<Node>) -> Parsed {
+        let attributes = self.attributes()?;
+        let Some(mut node) = node else { return Ok(None) };
+        for attribute @ Attribute { name, value } in attributes {
+            let invalid = || Error::Refused(format!("Invalid value ({}) for `{}`", excerpt(value), excerpt(name)));
+            let truth = || match keyword(value).as_str() {
+                "TRUE" | "1" => Ok(true),
+                "FALSE" | "0" => Ok(false),
+                _ => Err(invalid()),
+            };
+            let proximity = if let Condition::And(_, proximity) = &mut node.condition {
+                proximity
+            } else {
+                &mut Proximity::default()
+            };
+            match keyword(name).as_str() {
+                "WEIGHT" => node.weight = parse_float(value).filter(|&weight| weight >= 0.0).ok_or_else(invalid)?,
+                "SLOP" => {
+                    proximity.slop =
+                        parse_integer(value).filter(|&slop| slop >= -1).ok_or_else(invalid)?.try_into().ok()
+                }
+                "INORDER" => proximity.in_order = Some(truth()?),
+                "PHONETIC" => node.phonetic = Some(truth()?),
+                _ => match &mut node.condition {
+                    Condition::Near { clause, .. } => self.vector_attribute(clause, VectorSearch::Range, attribute)?,
+                    _ => return refuse(format!("Invalid attribute {}", excerpt(name))),
+                },
+            }
+        }
+        Ok(Some(node))
+    }
+
+    /// `=>[KNN count @field $vector name value ...]`
+    pub(super) fn nearest(&mut self, is_filtered: bool) -> Result<Nearest, Error> {
+        self.lexer.advance();
+        self.lexer.expect(b'[')?;
+        if !self.lexer.is_at("KNN") {
+            return Err(self.lexer.place().error("Syntax error: Expecting Vector Similarity command"));
+        }
+        self.lexer.advance();
+        let count = self.number_by(|text| usize::try_from(parse_integer(text)?).ok())?;
+        let field = self.field_name()?;
+        let mut clause = self.vector_clause(field)?;
+        let mut attributes = Vec::new();
+        while !self.lexer.accept(b']') {
+            attributes.push(Attribute { name: self.take_text()?, value: self.take_text()? });
+        }
+        let search = if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn };
+        for attribute in attributes.into_iter().chain(self.attributes()?) {
+            self.vector_attribute(&mut clause, search, attribute)?;
+        }
+        if clause.yields.is_none() {
+            self.yield_distance(&mut clause, &[b"__", field.word, b"_score"].concat())?;
+        }
+        Ok(Nearest { count, clause })
+    }
+
+    /// Searches are exact, so the attributes that tune an algorithm are only checked.
+    fn vector_attribute(
+        &mut self,
+        clause: &mut VectorClause,
+        search: VectorSearch,
+        attribute: Attribute<'_>,
+    ) -> Result<(), Error> {
+        let Attribute { name, value } = attribute;
+        let kind = &self.index.schema.fields[clause.field].kind;
+        let uses = |algorithm| matches!(kind, Kind::Vector(options) if options.algorithm == algorithm);
+        let fail = |reason| refuse(format!("Error parsing vector similarity parameters: {reason}"));
+        let is_valid = match keyword(name).as_str() {
+            "AS" | "YIELD_DISTANCE_AS" => return self.yield_distance(clause, value),
+            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => parse_integer(value) > Some(0),
+            "SEARCH_WINDOW_SIZE" | "SEARCH_BUFFER_CAPACITY" if uses(Algorithm::Vamana) => {
+                parse_integer(value) > Some(0)
+            }
+            "USE_SEARCH_HISTORY" if uses(Algorithm::Vamana) => matches!(keyword(value).as_str(), "ON" | "OFF" | "AUTO"),
+            "SHARD_K_RATIO" => parse_float(value).is_some_and(|ratio| ratio > 0.0 && ratio <= 1.0),
+            "EPSILON" if uses(Algorithm::Flat) => return fail("Invalid option"),
+            "EPSILON" if search == VectorSearch::Range => parse_float(value) > Some(0.0),
+            "EPSILON" => return fail("range query attributes were sent for a non-range query"),
+            "BATCH_SIZE" | "HYBRID_POLICY" if search != VectorSearch::FilteredKnn => {
+                return fail("hybrid query attributes were sent for a non-hybrid query");
+            }
+            "BATCH_SIZE" => parse_integer(value) > Some(0),
+            "HYBRID_POLICY" if matches!(keyword(value).as_str(), "BATCHES" | "ADHOC_BF") => true,
+            "HYBRID_POLICY" => return fail("invalid hybrid policy was given"),
+            _ => return fail("Invalid option"),
+        };
+        if is_valid { Ok(()) } else { fail("Invalid value was given") }
+    }
+
+    fn yield_distance(&mut self, clause: &mut VectorClause, name: &[u8]) -> Result<(), Error> {
+        let name = Bytes::from(unescaped(name));
+        let shown = excerpt(&name);
+        if let Some(earlier) = clause.yields.map(|at| excerpt(&self.distance_names[at])) {
+            return refuse(format!("Distance field was specified twice for vector query: {earlier} and {shown}"));
+        }
+        if self.index.schema.field(&name).is_some() {
+            return refuse(format!("Property `{shown}` already exists in schema"));
+        }
+        if self.distance_names.contains(&name) {
+            return refuse(format!("Property `{shown}` specified more than once"));
+        }
+        if self.distance_names.len() == DISTANCES_MAX {
+            return refuse(format!("A query is limited to {DISTANCES_MAX} named distances"));
+        }
+        clause.yields = Some(self.distance_names.len());
+        self.distance_names.push(name);
+        Ok(())
+    }
+}

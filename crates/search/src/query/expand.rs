@@ -1,0 +1,79 @@
+//! Finishes a parsed query: passes fields down to the leaves, and adds the synonyms, the sound and the stem of each word.
+
+use super::parser::LEAF_COST;
+use super::{Condition, Node, Probe, Query};
+use crate::documents::Budget;
+use crate::error::{Error, refuse};
+use crate::index::Index;
+use crate::schema::FieldMask;
+use crate::text::{Language, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, sound};
+
+pub(super) const NEEDS_INDEXEMPTY: &str =
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+pub(super) fn expand(index: &Index, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
+    let Query { root, probes, options, .. } = query;
+    let masks = options.in_fields.iter().map(|name| index.schema.field(name).map_or(0, |field| field.mask));
+    let fields = masks.reduce(|all, mask| all | mask).unwrap_or(FieldMask::MAX);
+    let mut expander = Expander {
+        index,
+        probes,
+        budget,
+        language: options.language.unwrap_or(index.options.language),
+        phonetic_fields: index.schema.text_fields(|_, text| text.phonetic),
+        empty_fields: index.schema.text_fields(|field, _| field.indexes_empty),
+    };
+    expander.node(root, fields, options.verbatim)
+}
+
+struct Expander<'a> {
+    index: &'a Index,
+    probes: &'a mut [Probe],
+    budget: &'a dyn Budget,
+    language: Language,
+    phonetic_fields: FieldMask,
+    empty_fields: FieldMask,
+}
+
+impl Expander<'_> {
+    fn node(&mut self, node: &mut Node, fields: FieldMask, verbatim: bool) -> Result<(), Error> {
+        node.fields &= fields;
+        match &mut node.condition {
+            Condition::And(children, _) | Condition::Or(children) => {
+                children.iter_mut().try_for_each(|child| self.node(child, node.fields, verbatim))
+            }
+            // As in Redis, `-dogs` excludes only that form of the word.
+            Condition::Not(child) | Condition::Optional(child) => self.node(child, node.fields, true),
+            &mut Condition::Probe(probe) => self.probe(probe, node, verbatim),
+            _ => Ok(()),
+        }
+    }
+
+    fn probe(&mut self, probe: usize, node: &Node, verbatim: bool) -> Result<(), Error> {
+        let Probe { tag_field: None, patterns, expands } = &mut self.probes[probe] else { return Ok(()) };
+        let Pattern { kind: PatternKind::Exact, text: word } = patterns[0].clone() else { return Ok(()) };
+        let names_fields = ![0, FieldMask::MAX].contains(&node.fields);
+        if word.is_empty() && names_fields && node.fields & self.empty_fields == 0 {
+            return refuse(NEEDS_INDEXEMPTY);
+        }
+        if verbatim || !*expands {
+            return Ok(());
+        }
+        let has_sounds = node.fields & self.phonetic_fields != 0;
+        if node.phonetic.is_some() && !has_sounds {
+            return refuse("field does not support phonetics");
+        }
+        let synonyms = self.index.groups_of(&word).map(|group| marked(SYNONYM_MARK, group));
+        let sound =
+            node.phonetic.unwrap_or(has_sounds).then(|| sound(&word)).flatten().map(|sound| marked(SOUND_MARK, &sound));
+        // A word that is its own stem has no marked term in a document.
+        let stem = self.language.stem(&word);
+        let stems = [Some(marked(STEM_MARK, &stem)), (*stem != word).then(|| stem.to_vec())];
+        for term in synonyms.chain(sound).chain(stems.into_iter().flatten()) {
+            self.budget.spend(LEAF_COST + term.len())?;
+            self.budget.hold(LEAF_COST + term.len())?;
+            patterns.push(Pattern::exact(term));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,232 @@
+//! The grammar of clauses that name a field: tags, numbers, circles and vectors.
+
+use bytes::Bytes;
+
+use super::expand::NEEDS_INDEXEMPTY;
+use super::lexer::{Atom, Place, Token, unescaped};
+use super::parser::{Parsed, Parser};
+use super::tree::Bound;
+use super::{Condition, Interval, Node, Probe, Proximity, VectorClause};
+use crate::error::{Error, excerpt, refuse};
+use crate::geo::{Circle, Point};
+use crate::numbers::{general, parse_float};
+use crate::schema::Kind;
+use crate::text::{Pattern, PatternKind, fold};
+use crate::vector::Origin;
+
+impl<'a> Parser<'a> {
+    /// Takes `@name`.
+    pub(super) fn field_name(&mut self) -> Result<Place<'a>, Error> {
+        let Token::Field(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
+        let name = self.lexer.place();
+        self.lexer.advance();
+        Ok(name)
+    }
+
+    fn known_field(&self, name: Place<'_>) -> Result<usize, Error> {
+        self.index.schema.position(&unescaped(name.word)).ok_or_else(|| name.error("Unknown field"))
+    }
+
+    /// The position of a field of this type. In dialect 1 a wrong field is no error, but matches nothing.
+    fn resolve(&self, name: Place<'_>, kind: &str) -> Result<Option<usize>, Error> {
+        match self.known_field(name) {
+            Ok(field) if self.index.schema.fields[field].kind.name() == kind => Ok(Some(field)),
+            _ if self.is_dialect_1() => Ok(None),
+            Ok(_) => Err(name.error(&format!("Expected a {kind} field"))),
+            Err(unknown) => Err(unknown),
+        }
+    }
+
+    pub(super) fn field_clause(&mut self) -> Parsed {
+        let mut names = vec![self.field_name()?];
+        if let Token::Comparison(sign) = self.lexer.token {
+            return self.comparison(names[0], sign).map(Some);
+        }
+        while self.lexer.accept(b'|') {
+            names.push(self.lexer.place());
+            self.take_text()?;
+        }
+        self.lexer.expect(b':')?;
+        match names[..] {
+            [name] if self.lexer.accept(b'{') => self.tags(name).map(Some),
+            [name] if self.lexer.accept(b'[') => self.range(name).map(Some),
+            _ => {
+                // An error of syntax comes before one of types.
+                let mask =
+                    |name| Ok(self.resolve(name, "TEXT")?.map_or(0, |field| self.index.schema.fields[field].mask));
+                let fields = names.into_iter().try_fold(0, |fields, name| mask(name).map(|mask| fields | mask));
+                let node = self.in_fields(*fields.as_ref().unwrap_or(&0))?;
+                fields.and(Ok(node))
+            }
+        }
+    }
+
+    /// `ismissing(@name)`
+    pub(super) fn missing(&mut self) -> Result<Node, Error> {
+        self.lexer.advance();
+        self.lexer.expect(b'(')?;
+        let name = self.field_name()?;
+        self.lexer.expect(b')')?;
+        let field = self.known_field(name)?;
+        if !self.index.schema.fields[field].indexes_missing {
+            return refuse(format!(
+                "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
+                excerpt(name.word)
+            ));
+        }
+        Ok(Condition::Missing { field }.into())
+    }
+
+    fn tags(&mut self, name: Place<'_>) -> Result<Node, Error> {
+        let mut patterns = vec![self.tag()?];
+        while self.lexer.accept(b'|') {
+            patterns.push(self.tag()?);
+        }
+        self.lexer.expect(b'}')?;
+        let Some(position) = self.resolve(name, "TAG")? else { return Ok(Condition::Nothing.into()) };
+        let field = &self.index.schema.fields[position];
+        for pattern in &mut patterns {
+            if pattern.text.is_empty() && pattern.kind == PatternKind::Exact && !field.indexes_empty {
+                return refuse(NEEDS_INDEXEMPTY);
+            }
+            if matches!(field.kind, Kind::Tag(options) if !options.case_sensitive) {
+                fold(&mut pattern.text);
+            }
+        }
+        Ok(self.probe(Probe { tag_field: Some(position), patterns, expands: false }))
+    }
+
+    /// One alternative between braces. Several words stand for one tag with a space between them.
+    fn tag(&mut self) -> Result<Pattern, Error> {
+        let kind = if let Token::Pattern(kind, _) = self.lexer.token { kind } else { PatternKind::Exact };
+        let first = self.take_text()?;
+        let mut text = if kind == PatternKind::Wildcard { first.to_vec() } else { unescaped(first) };
+        while let (PatternKind::Exact, Token::Atom(_)) = (kind, self.lexer.token) {
+            text.push(b' ');
+            text.extend(unescaped(self.take_text()?));
+        }
+        Ok(Pattern { kind, text })
+    }
+
+    /// What stands between square brackets.
+    fn range(&mut self, name: Place<'_>) -> Result<Node, Error> {
+        let condition = if self.lexer.is_at("VECTOR_RANGE") && !self.is_dialect_1() {
+            self.lexer.advance();
+            let radius = self.number()?;
+            let clause = Box::new(self.vector_clause(name)?);
+            if radius < 0.0 {
+                let radius = general(radius, 6);
+                return refuse(format!(
+                    "Error parsing vector similarity query: negative radius ({radius}) given in a range query"
+                ));
+            }
+            Condition::Near { clause, radius }
+        } else {
+            let low = self.bound("lower")?;
+            let is_single = low.inclusive && !self.is_dialect_1() && self.lexer.token == Token::Sign(b']');
+            let high = if is_single { low } else { self.bound("upper")? };
+            if self.lexer.token == Token::Sign(b']') {
+                numeric(self.resolve(name, "NUMERIC")?, Interval { low, high })
+            } else {
+                let circle = Circle::new(
+                    Point { longitude: low.number, latitude: high.number },
+                    self.number()?,
+                    self.take_text()?,
+                )?;
+                geo(self.resolve(name, "GEO")?, circle)
+            }
+        };
+        self.lexer.expect(b']')?;
+        Ok(condition.into())
+    }
+
+    fn comparison(&mut self, name: Place<'_>, sign: &str) -> Result<Node, Error> {
+        self.lexer.advance();
+        let number = self.bound(if sign.starts_with('<') { "upper" } else { "lower" })?.number;
+        let bound = Bound { number, inclusive: sign.ends_with('=') };
+        let low = if sign.starts_with('<') { Bound::at(f64::NEG_INFINITY) } else { bound };
+        let high = if sign.starts_with('>') { Bound::at(f64::INFINITY) } else { bound };
+        let node = numeric(self.resolve(name, "NUMERIC")?, Interval { low, high }).into();
+        Ok(if sign == "!=" { Condition::Not(Box::new(node)).into() } else { node })
+    }
+
+    fn bound(&mut self, side: &str) -> Result<Bound, Error> {
+        let exclusive = self.lexer.accept(b'(');
+        let sign = if self.lexer.accept(b'-') { -1.0 } else { 1.0 };
+        let Token::Atom(Atom::Number(_) | Atom::Parameter(_)) = self.lexer.token else {
+            return Err(self.lexer.syntax_error());
+        };
+        let bound = Bound::parse(self.take_text()?, side)?;
+        Ok(Bound { number: sign * bound.number, inclusive: bound.inclusive && !exclusive })
+    }
+
+    fn number(&mut self) -> Result<f64, Error> {
+        self.number_by(parse_float)
+    }
+
+    /// Takes a number, or a parameter with one.
+    pub(super) fn number_by<T>(&mut self, parse: fn(&[u8]) -> Option<T>) -> Result<T, Error> {
+        let number = match self.lexer.token {
+            Token::Atom(Atom::Number(text)) => parse(text).ok_or_else(|| self.lexer.syntax_error()),
+            Token::Atom(Atom::Parameter(name)) => {
+                let value = self.parameter(name)?;
+                parse(value).ok_or_else(|| {
+                    Error::Refused(format!(
+                        "Invalid numeric value ({}) for parameter `{}`",
+                        excerpt(value),
+                        excerpt(name)
+                    ))
+                })
+            }
+            _ => Err(self.lexer.syntax_error()),
+        };
+        self.lexer.advance();
+        number
+    }
+
+    /// Takes the parameter with a vector for this field.
+    pub(super) fn vector_clause(&mut self, name: Place<'_>) -> Result<VectorClause, Error> {
+        let Token::Atom(Atom::Parameter(parameter)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
+        let field = self.known_field(name)?;
+        let Kind::Vector(options) = &self.index.schema.fields[field].kind else {
+            return Err(name.error("Expected a VECTOR field"));
+        };
+        let blob = self.take_text()?;
+        if blob.len() != options.blob_bytes() {
+            return refuse(format!(
+                "Error parsing vector similarity query: query vector blob size ({}) does not match index's expected size ({}).",
+                blob.len(),
+                options.blob_bytes()
+            ));
+        }
+        let origin = Origin::new(options.element, options.metric, Bytes::copy_from_slice(blob));
+        Ok(VectorClause { field, origin, parameter: Bytes::copy_from_slice(parameter), yields: None })
+    }
+
+    /// Adds the options FILTER and GEOFILTER.
+    pub(super) fn with_option_filters(&self, root: Node) -> Result<Node, Error> {
+        let schema = &self.index.schema;
+        let field = |name, kind| schema.position(name).filter(|&field| schema.fields[field].kind.name() == kind);
+        let intervals =
+            self.options.numeric_filters.iter().map(|(name, interval)| numeric(field(name, "NUMERIC"), *interval));
+        let circles = self.options.geo_filters.iter().map(|(name, circle)| geo(field(name, "GEO"), *circle));
+        let mut parts = Vec::new();
+        for condition in intervals.chain(circles) {
+            self.pay(0)?;
+            parts.push(condition.into());
+        }
+        if parts.is_empty() {
+            return Ok(root);
+        }
+        parts.push(root);
+        Ok(Condition::And(parts, Proximity::default()).into())
+    }
+}
+
+fn numeric(field: Option<usize>, interval: Interval) -> Condition {
+    field.map_or(Condition::Nothing, |field| Condition::Numeric { field, interval })
+}
+
+fn geo(field: Option<usize>, circle: Circle) -> Condition {
+    field.map_or(Condition::Nothing, |field| Condition::Geo { field, circle: Box::new(circle) })
+}

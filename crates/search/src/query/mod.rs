@@ -1,0 +1,56 @@
+//! [`Query`]: a parsed query, with its parameters filled in and its fields resolved.
+
+mod attributes;
+mod expand;
+mod filters;
+mod lexer;
+mod options;
+mod parser;
+mod tree;
+
+use bytes::Bytes;
+
+pub(crate) use options::{QueryOptions, Scorer};
+pub(crate) use tree::{Condition, Interval, Nearest, Node, Probe, Proximity, VectorClause};
+
+use crate::documents::Budget;
+use crate::error::{Error, refuse};
+use crate::index::Index;
+
+/// The longest text of a query: enough for 20,000 UUIDs as tags.
+pub const QUERY_BYTES_MAX: usize = 1 << 20;
+/// The most parentheses and operators inside each other. Functions on queries recurse.
+pub const QUERY_DEPTH_MAX: usize = 128;
+
+#[derive(Debug)]
+pub(crate) struct Query {
+    pub(crate) root: Node,
+    /// KNN: it chooses among the documents that match the root.
+    pub(crate) nearest: Option<Nearest>,
+    /// What the leaves of the tree look for in texts and tags.
+    pub(crate) probes: Vec<Probe>,
+    pub(crate) options: QueryOptions,
+    distance_names: Vec<Bytes>,
+}
+
+impl Query {
+    pub(crate) fn parse(
+        index: &Index,
+        text: &[u8],
+        options: &QueryOptions,
+        budget: &dyn Budget,
+    ) -> Result<Query, Error> {
+        if text.len() > QUERY_BYTES_MAX {
+            return refuse(format!("A query is limited to {QUERY_BYTES_MAX} bytes"));
+        }
+        budget.spend(20 * text.len() + 10 * options.bytes_len())?;
+        let mut query = parser::Parser::new(index, text, options, budget).query()?;
+        expand::expand(index, &mut query, budget)?;
+        Ok(query)
+    }
+
+    /// The names under which the query yields distances.
+    pub(crate) fn distance_names(&self) -> &[Bytes] {
+        &self.distance_names
+    }
+}

@@ -1,0 +1,166 @@
+//! [`QueryOptions`]: the options that change what a query matches, or its scores.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+
+use super::tree::{Bound, Interval, Proximity};
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::error::{Error, excerpt, refuse};
+use crate::geo::{Circle, Point};
+use crate::text::Language;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Scorer {
+    Bm25Std,
+    Bm25StdNorm,
+    Bm25StdTanh,
+    Bm25,
+    TfIdf,
+    TfIdfDocNorm,
+    DisMax,
+    DocScore,
+    Hamming,
+}
+
+impl Scorer {
+    fn parse(name: &[u8]) -> Result<Scorer, Error> {
+        Ok(match name {
+            b"BM25STD" => Scorer::Bm25Std,
+            b"BM25STD.NORM" => Scorer::Bm25StdNorm,
+            b"BM25STD.TANH" => Scorer::Bm25StdTanh,
+            b"BM25" => Scorer::Bm25,
+            b"TFIDF" => Scorer::TfIdf,
+            b"TFIDF.DOCNORM" => Scorer::TfIdfDocNorm,
+            b"DISMAX" => Scorer::DisMax,
+            b"DOCSCORE" => Scorer::DocScore,
+            b"HAMMING" => Scorer::Hamming,
+            _ => return refuse(format!("No such scorer {}", excerpt(name))),
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct QueryOptions {
+    pub(crate) dialect: u8,
+    pub(crate) scorer: Scorer,
+    pub(crate) tanh_factor: f64,
+    /// What the scorer HAMMING compares with.
+    pub(crate) payload: Option<Bytes>,
+    pub(crate) in_keys: Option<BTreeSet<Bytes>>,
+    /// For intersections without such attributes.
+    pub(crate) proximity: Proximity,
+    parameters: BTreeMap<Bytes, Bytes>,
+    pub(super) verbatim: bool,
+    pub(super) no_stop_words: bool,
+    pub(super) language: Option<Language>,
+    pub(super) in_fields: Vec<Bytes>,
+    pub(super) numeric_filters: Vec<(Bytes, Interval)>,
+    pub(super) geo_filters: Vec<(Bytes, Circle)>,
+}
+
+impl Default for QueryOptions {
+    fn default() -> QueryOptions {
+        QueryOptions {
+            dialect: 1,
+            scorer: Scorer::Bm25Std,
+            tanh_factor: 4.0,
+            payload: None,
+            in_keys: None,
+            proximity: Proximity::default(),
+            parameters: BTreeMap::new(),
+            verbatim: false,
+            no_stop_words: false,
+            language: None,
+            in_fields: Vec::new(),
+            numeric_filters: Vec::new(),
+            geo_filters: Vec::new(),
+        }
+    }
+}
+
+impl QueryOptions {
+    pub(crate) fn parameter(&self, name: &[u8]) -> Option<&Bytes> {
+        self.parameters.get(name)
+    }
+
+    /// About the memory of a copy.
+    pub(super) fn bytes_len(&self) -> usize {
+        size_of::<Bytes>()
+            * (2 * self.parameters.len() + self.in_fields.len() + self.in_keys.as_ref().map_or(0, BTreeSet::len))
+    }
+
+    /// Reads an option of both FT.SEARCH and FT.AGGREGATE, if one is next.
+    pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
+        let mut rest = args.clone();
+        let Some(option) = rest.next().map(|word| keyword(word)) else { return Ok(false) };
+        let invalid = |bad: Bad| bad.of(&option);
+        match option.as_str() {
+            "PARAMS" => self.set_parameters(rest.counted().map_err(invalid)?)?,
+            "DIALECT" => match rest.unsigned() {
+                Ok(dialect @ 1..=4) => self.dialect = dialect as u8,
+                Err(Bad::Missing) => return refuse("Need an argument for DIALECT"),
+                _ => return refuse("DIALECT requires a non negative integer >=1 and <= 4"),
+            },
+            // The budget bounds the time, and no answer is partial.
+            "TIMEOUT" => match rest.unsigned() {
+                Ok(_) => {}
+                Err(Bad::Missing) => return refuse("Need argument for TIMEOUT"),
+                Err(_) => return refuse("TIMEOUT requires a non negative integer"),
+            },
+            "VERBATIM" => self.verbatim = true,
+            "NOSTOPWORDS" => self.no_stop_words = true,
+            "INORDER" => self.proximity.in_order = Some(true),
+            "SLOP" => self.proximity.slop = rest.integer().map_err(invalid)?.try_into().ok(),
+            "LANGUAGE" => self.language = Some(Language::parse(rest.value().map_err(invalid)?, "No such language")?),
+            "EXPANDER" => match keyword(rest.value().map_err(invalid)?).as_str() {
+                "DEFAULT" | "SBSTEM" | "SYNONYM" | "PHONETIC" => {}
+                _ => return refuse("Custom expanders are not supported"),
+            },
+            "SCORER" => self.scorer = Scorer::parse(rest.value().map_err(invalid)?)?,
+            "BM25STD_TANH_FACTOR" => self.tanh_factor = rest.positive().map_err(invalid)? as f64,
+            "PAYLOAD" => self.payload = Some(rest.value().map_err(invalid)?.clone()),
+            "INKEYS" => self.in_keys = Some(rest.counted().map_err(invalid)?.iter().cloned().collect()),
+            "INFIELDS" => self.in_fields = rest.counted().map_err(invalid)?.to_vec(),
+            _ => return Ok(false),
+        }
+        *args = rest;
+        Ok(true)
+    }
+
+    /// Reads FILTER or GEOFILTER of FT.SEARCH, if one is next.
+    pub(crate) fn accept_filter(&mut self, args: &mut Arguments<'_>) -> Result<bool, Error> {
+        if args.accept("FILTER") {
+            let (Some(field), Some(low), Some(high)) = (args.next(), args.next(), args.next()) else {
+                return refuse("FILTER requires 3 arguments");
+            };
+            let interval = Interval { low: Bound::parse(low, "lower")?, high: Bound::parse(high, "upper")? };
+            self.numeric_filters.push((field.clone(), interval));
+        } else if args.accept("GEOFILTER") {
+            let [field, _, _, _, unit, ..] = args.rest() else { return refuse("GEOFILTER requires 5 arguments") };
+            args.next();
+            let mut number = |name| args.float().map_err(|bad| bad.of(name));
+            let centre = Point { longitude: number("<lon>")?, latitude: number("<lat>")? };
+            self.geo_filters.push((field.clone(), Circle::new(centre, number("<radius>")?, unit)?));
+            args.next();
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn set_parameters(&mut self, words: &[Bytes]) -> Result<(), Error> {
+        if !self.parameters.is_empty() {
+            return refuse("Multiple PARAMS are not allowed. Parameters can be defined only once");
+        }
+        let (pairs @ [_, ..], []) = words.as_chunks() else {
+            return refuse("Parameters must be specified in PARAM VALUE pairs");
+        };
+        for [name, value] in pairs {
+            if self.parameters.insert(name.clone(), value.clone()).is_some() {
+                return refuse(format!("Duplicate parameter `{}`", excerpt(name)));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,325 @@
+//! The grammar of operators and words. Clauses about one field are in `filters`, and what follows `=>` is in `attributes`.
+//!
+//! From dialect 2 on, `-`, `~` and `@field:` bind most tightly, then intersection, and then `|`.
+//!
+//! In dialect 1, a run of plain words binds most tightly, then `|`, then `@field:`, and then intersection. `-` and `~` reach over the rest
+//! of the intersection, up to certain signs. So `-a b` means `-(a b)`.
+//!
+//! A rule returns `None` for a part that has only stop words. Such a part is left out.
+
+use bytes::Bytes;
+
+use super::lexer::{Atom, Lexer, Token, unescaped};
+use super::{Condition, Node, Probe, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions};
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::numbers::parse_float;
+use crate::schema::FieldMask;
+use crate::text::{Pattern, PatternKind, folded, words};
+
+const FUZZY_EDITS_MAX: usize = 3;
+/// About the memory and the work of one leaf, in the query and in its matcher.
+pub(super) const LEAF_COST: usize = 500;
+
+pub(super) type Parsed = Result<Option<Node>, Error>;
+
+pub(super) struct Parser<'a> {
+    pub(super) index: &'a Index,
+    pub(super) options: &'a QueryOptions,
+    pub(super) lexer: Lexer<'a>,
+    pub(super) distance_names: Vec<Bytes>,
+    budget: &'a dyn Budget,
+    probes: Vec<Probe>,
+    depth: usize,
+    /// After `@field:` of a TEXT field. From dialect 2 on, no other field may be named there.
+    in_text_field: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Operator {
+    And,
+    Or,
+}
+
+impl<'a> Parser<'a> {
+    pub(super) fn new(
+        index: &'a Index,
+        text: &'a [u8],
+        options: &'a QueryOptions,
+        budget: &'a dyn Budget,
+    ) -> Parser<'a> {
+        let lexer = Lexer::new(text, options.dialect);
+        Parser {
+            index,
+            options,
+            lexer,
+            distance_names: Vec::new(),
+            budget,
+            probes: Vec::new(),
+            depth: 0,
+            in_text_field: false,
+        }
+    }
+
+    pub(super) fn query(mut self) -> Result<Query, Error> {
+        let root = if self.accept_star()? {
+            Some(Condition::Everything.into())
+        } else if self.lexer.token == Token::End {
+            None
+        } else {
+            self.expression()?
+        };
+        let is_filtered = root.as_ref().is_some_and(|root| !matches!(root.condition, Condition::Everything));
+        let has_knn = self.lexer.token == Token::Arrow && !self.is_dialect_1();
+        let nearest = has_knn.then(|| self.nearest(is_filtered)).transpose()?;
+        if self.lexer.token != Token::End {
+            return Err(self.lexer.syntax_error());
+        }
+        let root = root.unwrap_or_else(|| if has_knn { Condition::Everything } else { Condition::Nothing }.into());
+        let root = self.with_option_filters(root)?;
+        Ok(Query {
+            root,
+            nearest,
+            probes: self.probes,
+            options: self.options.clone(),
+            distance_names: self.distance_names,
+        })
+    }
+
+    pub(super) fn is_dialect_1(&self) -> bool {
+        self.options.dialect == 1
+    }
+
+    /// Pays for a leaf with a text of this length.
+    pub(super) fn pay(&self, bytes: usize) -> Result<(), Error> {
+        self.budget.spend(LEAF_COST + 4 * bytes)?;
+        self.budget.hold(LEAF_COST + 3 * bytes)
+    }
+
+    pub(super) fn parameter(&self, name: &[u8]) -> Result<&'a Bytes, Error> {
+        if self.is_dialect_1() {
+            return Err(self.lexer.syntax_error());
+        }
+        self.options.parameter(name).ok_or_else(|| Error::Refused(format!("No such parameter `{}`", excerpt(name))))
+    }
+
+    /// Takes the next token, which must have an atom. Returns the atom's text, or the value of its parameter.
+    pub(super) fn take_text(&mut self) -> Result<&'a [u8], Error> {
+        let (Token::Atom(atom) | Token::Pattern(_, atom)) = self.lexer.token else {
+            return Err(self.lexer.syntax_error());
+        };
+        let text = match atom {
+            Atom::Word(text) | Atom::Number(text) | Atom::Quoted(text) => text,
+            Atom::Parameter(name) => self.parameter(name)?,
+        };
+        self.pay(text.len())?;
+        self.lexer.advance();
+        Ok(text)
+    }
+
+    pub(super) fn probe(&mut self, probe: Probe) -> Node {
+        self.probes.push(probe);
+        Condition::Probe(self.probes.len() - 1).into()
+    }
+
+    fn term(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
+        self.probe(Probe { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
+    }
+
+    /// `*`, which may be in parentheses from dialect 2 on.
+    fn accept_star(&mut self) -> Result<bool, Error> {
+        let mut ahead = self.lexer.clone();
+        let mut parentheses = 0;
+        while !self.is_dialect_1() && ahead.accept(b'(') {
+            parentheses += 1;
+        }
+        if !ahead.accept(b'*') {
+            return Ok(false);
+        }
+        (0..parentheses).try_for_each(|_| ahead.expect(b')'))?;
+        self.lexer = ahead;
+        Ok(true)
+    }
+
+    fn expression(&mut self) -> Parsed {
+        if self.is_dialect_1() { self.intersection(b"") } else { self.union() }
+    }
+
+    fn union(&mut self) -> Parsed {
+        let mut parts = Vec::new();
+        loop {
+            parts.extend(if self.is_dialect_1() { self.operand() } else { self.intersection(b"") }?);
+            if !self.lexer.accept(b'|') {
+                return join(Operator::Or, parts);
+            }
+        }
+    }
+
+    /// Reads operands up to a token that starts none, or up to one of the signs in `ends`.
+    fn intersection(&mut self, ends: &[u8]) -> Parsed {
+        let mut parts = Vec::new();
+        loop {
+            parts.extend(if self.is_dialect_1() { self.union() } else { self.operand() }?);
+            match self.lexer.token {
+                Token::Atom(_) | Token::Pattern(..) | Token::Field(_) => {}
+                Token::Sign(sign) if b"(-~%\"".contains(&sign) && !ends.contains(&sign) => {}
+                _ => return join(Operator::And, parts),
+            }
+        }
+    }
+
+    fn operand(&mut self) -> Parsed {
+        check_depth(self.depth)?;
+        self.pay(0)?;
+        self.depth += 1;
+        let parsed = match self.lexer.token {
+            Token::Sign(b'(') => self.parenthesized(),
+            Token::Sign(b'-') => self.unary(Condition::Not, b"-~\""),
+            Token::Sign(b'~') => self.unary(Condition::Optional, b"~"),
+            Token::Field(_) if self.is_dialect_1() || !self.in_text_field => self.field_clause(),
+            _ => self.leaf(),
+        };
+        self.depth -= 1;
+        self.with_attributes(parsed?)
+    }
+
+    fn parenthesized(&mut self) -> Parsed {
+        self.lexer.advance();
+        let inner = self.expression()?;
+        self.lexer.expect(b')')?;
+        Ok(inner)
+    }
+
+    fn unary(&mut self, condition: fn(Box<Node>) -> Condition, ends_in_dialect_1: &[u8]) -> Parsed {
+        self.lexer.advance();
+        let child = if self.is_dialect_1() { self.intersection(ends_in_dialect_1) } else { self.operand() }?;
+        Ok(child.map(|child| condition(Box::new(child)).into()))
+    }
+
+    /// What follows `@field:` for TEXT fields.
+    pub(super) fn in_fields(&mut self, fields: FieldMask) -> Parsed {
+        self.in_text_field = true;
+        let node = if self.is_dialect_1() { self.union() } else { self.operand() }?;
+        self.in_text_field = false;
+        Ok(node.map(|node| Node { fields: node.fields & fields, ..node }))
+    }
+
+    fn leaf(&mut self) -> Parsed {
+        match self.lexer.token {
+            Token::Sign(b'%') => self.fuzzy().map(Some),
+            Token::Sign(b'"') => self.phrase_of_tokens(),
+            Token::Atom(Atom::Quoted(_)) => self.phrase().map(Some),
+            Token::Pattern(kind, _) => {
+                let text = self.take_text()?;
+                Ok(Some(self.term(
+                    kind,
+                    if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) },
+                    false,
+                )))
+            }
+            Token::Atom(_) if self.is_dialect_1() => self.run_of_words(),
+            _ if self.lexer.is_at("ismissing") && self.lexer.second() == Token::Sign(b'(') => self.missing().map(Some),
+            _ => self.word(true),
+        }
+    }
+
+    fn word(&mut self, may_expand: bool) -> Parsed {
+        let is_parameter = matches!(self.lexer.token, Token::Atom(Atom::Parameter(_)));
+        let text = folded(unescaped(self.take_text()?));
+        if !is_parameter && !self.options.no_stop_words && self.index.options.stop_words.contains(&text) {
+            return Ok(None);
+        }
+        let expands = may_expand && !text.is_empty() && (self.is_dialect_1() || parse_float(&text).is_none());
+        Ok(Some(self.term(PatternKind::Exact, text, expands)))
+    }
+
+    /// The words that dialect 1 takes as one operand. A stop word in the first or second place ends the run.
+    fn run_of_words(&mut self) -> Parsed {
+        let mut parts = Vec::new();
+        while let Token::Atom(_) = self.lexer.token {
+            let before = self.lexer.clone();
+            match (self.word(true)?, parts.len()) {
+                (None, 0) => break,
+                (None, 1) => {
+                    self.lexer = before;
+                    break;
+                }
+                (word, _) => parts.extend(word),
+            }
+        }
+        join(Operator::And, parts)
+    }
+
+    fn fuzzy(&mut self) -> Result<Node, Error> {
+        let edits = (0..FUZZY_EDITS_MAX).take_while(|_| self.lexer.accept(b'%')).count();
+        let Token::Atom(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
+        let text = unescaped(self.take_text()?);
+        (0..edits).try_for_each(|_| self.lexer.expect(b'%'))?;
+        Ok(self.term(PatternKind::Fuzzy(edits), text, false))
+    }
+
+    /// A phrase from dialect 2 on. It is cut into words like a document.
+    fn phrase(&mut self) -> Result<Node, Error> {
+        let text = self.take_text()?;
+        if text.is_empty() {
+            return Ok(self.term(PatternKind::Exact, Vec::new(), false));
+        }
+        let mut parts = Vec::new();
+        for word in words(text) {
+            self.pay(0)?;
+            parts.push(self.term(PatternKind::Exact, unescaped(&text[word]), false));
+        }
+        Ok(if parts.is_empty() { Condition::Nothing.into() } else { phrase_of(parts) })
+    }
+
+    /// A phrase of dialect 1.
+    fn phrase_of_tokens(&mut self) -> Parsed {
+        self.lexer.advance();
+        let mut parts = Vec::new();
+        while let Token::Atom(_) = self.lexer.token {
+            let place = self.lexer.place();
+            match self.word(false)? {
+                None if parts.len() < 2 => return Err(place.error("Syntax error")),
+                word => parts.extend(word),
+            }
+        }
+        if parts.is_empty() {
+            return Err(self.lexer.syntax_error());
+        }
+        self.lexer.expect(b'"')?;
+        Ok(if parts.len() == 1 { parts.pop() } else { Some(phrase_of(parts)) })
+    }
+}
+
+fn phrase_of(words: Vec<Node>) -> Node {
+    Condition::And(words, Proximity { is_phrase: true, ..Proximity::default() }).into()
+}
+
+/// Combines operands. As in Redis, `(a b) c` becomes `a b c`, which matters for SLOP.
+fn join(operator: Operator, mut parts: Vec<Node>) -> Parsed {
+    let [first, _, ..] = &mut parts[..] else { return Ok(parts.pop()) };
+    if first.fields == FieldMask::MAX
+        && first.weight == 1.0
+        && first.phonetic.is_none()
+        && let (Operator::And, Condition::And(children, Proximity { is_phrase: false, slop: None, in_order: None }))
+        | (Operator::Or, Condition::Or(children)) = (operator, &mut first.condition)
+    {
+        let mut children = std::mem::take(children);
+        children.extend(parts.drain(1..));
+        parts = children;
+    }
+    let node = Node::from(match operator {
+        Operator::And => Condition::And(parts, Proximity::default()),
+        Operator::Or => Condition::Or(parts),
+    });
+    check_depth(node.height)?;
+    Ok(Some(node))
+}
+
+fn check_depth(depth: usize) -> Result<(), Error> {
+    if depth > QUERY_DEPTH_MAX {
+        return refuse(format!("A query is limited to {QUERY_DEPTH_MAX} levels of nesting"));
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! The parts of a query.
+
+use bytes::Bytes;
+
+use crate::error::{Error, excerpt};
+use crate::geo::Circle;
+use crate::numbers::parse_float;
+use crate::schema::FieldMask;
+use crate::text::Pattern;
+use crate::vector::Origin;
+
+#[derive(Debug)]
+pub(crate) struct Node {
+    pub(crate) condition: Condition,
+    /// The factor of its score.
+    pub(crate) weight: f64,
+    /// Where words are looked for. In a finished query, a subset of the parent's fields.
+    pub(crate) fields: FieldMask,
+    /// The attribute `$phonetic`.
+    pub(super) phonetic: Option<bool>,
+    /// The levels of nodes below it.
+    pub(super) height: usize,
+}
+
+/// A `field` is a position in the schema, and has the type that the condition needs.
+#[derive(Debug)]
+pub(crate) enum Condition {
+    Everything,
+    Nothing,
+    /// A position in the query's probes.
+    Probe(usize),
+    Numeric {
+        field: usize,
+        interval: Interval,
+    },
+    Geo {
+        field: usize,
+        circle: Box<Circle>,
+    },
+    Near {
+        clause: Box<VectorClause>,
+        radius: f64,
+    },
+    Missing {
+        field: usize,
+    },
+    And(Vec<Node>, Proximity),
+    Or(Vec<Node>),
+    Not(Box<Node>),
+    /// Always true. The child adds to the score if it matches.
+    Optional(Box<Node>),
+}
+
+impl From<Condition> for Node {
+    fn from(condition: Condition) -> Node {
+        let mut node = Node { condition, weight: 1.0, fields: FieldMask::MAX, phonetic: None, height: 0 };
+        node.height = node.children().iter().map(|child| child.height + 1).max().unwrap_or(0);
+        node
+    }
+}
+
+impl Node {
+    pub(crate) fn children(&self) -> &[Node] {
+        match &self.condition {
+            Condition::And(children, _) | Condition::Or(children) => children,
+            Condition::Not(child) | Condition::Optional(child) => std::slice::from_ref(child),
+            _ => &[],
+        }
+    }
+
+    /// Visits it and all nodes below it.
+    pub(crate) fn walk(&self, visit: &mut impl FnMut(&Node)) {
+        visit(self);
+        for child in self.children() {
+            child.walk(visit);
+        }
+    }
+}
+
+/// How near to each other the words of an intersection must be.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Proximity {
+    /// In quotes: in order, and with no word between them.
+    pub(crate) is_phrase: bool,
+    /// The most other words between them.
+    pub(crate) slop: Option<u32>,
+    pub(crate) in_order: Option<bool>,
+}
+
+/// A set of terms or tags. A document matches if it has one of them.
+#[derive(Debug)]
+pub(crate) struct Probe {
+    /// The TAG field, or none for terms of TEXT fields.
+    pub(crate) tag_field: Option<usize>,
+    /// For a word: the word itself, and then its expansions.
+    pub(crate) patterns: Vec<Pattern>,
+    /// Whether it is a word that also finds its stem, sound and synonyms.
+    pub(super) expands: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bound {
+    pub(crate) number: f64,
+    pub(crate) inclusive: bool,
+}
+
+impl Bound {
+    pub(super) fn at(number: f64) -> Bound {
+        Bound { number, inclusive: true }
+    }
+
+    /// Parses a number, which is exclusive after `(`. `side` is for the error.
+    pub(super) fn parse(text: &[u8], side: &str) -> Result<Bound, Error> {
+        let digits = text.strip_prefix(b"(").unwrap_or(text);
+        let number =
+            parse_float(digits).ok_or_else(|| Error::Refused(format!("Bad {side} range: {}", excerpt(digits))))?;
+        Ok(Bound { number, inclusive: digits.len() == text.len() })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Interval {
+    pub(crate) low: Bound,
+    pub(crate) high: Bound,
+}
+
+impl Interval {
+    pub(crate) fn contains(&self, number: f64) -> bool {
+        let Interval { low, high } = self;
+        (low.number < number || low.inclusive && low.number == number)
+            && (number < high.number || high.inclusive && high.number == number)
+    }
+}
+
+/// What KNN and VECTOR_RANGE have in common.
+#[derive(Debug)]
+pub(crate) struct VectorClause {
+    pub(crate) field: usize,
+    pub(crate) origin: Origin,
+    /// The name of the parameter with the vector.
+    pub(crate) parameter: Bytes,
+    /// A position in the query's names of distances.
+    pub(crate) yields: Option<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Nearest {
+    pub(crate) count: usize,
+    pub(crate) clause: VectorClause,
+}

@@ -1,0 +1,120 @@
+//! [`Schema`]: the fields of an index, and where documents have their values.
+
+mod field;
+mod vector;
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_json::{Path, Value};
+
+pub(crate) use field::{Field, Kind, TagOptions, TextOptions};
+pub use vector::DIMENSIONS_MAX;
+pub(crate) use vector::{Algorithm, VectorOptions};
+
+use crate::arguments::Arguments;
+use crate::documents::{Budget, Content, Document, Scope};
+use crate::error::{Error, excerpt, refuse};
+
+/// The most fields of an index, as in Redis.
+pub const FIELDS_MAX: usize = 1024;
+/// The most TEXT fields of an index, as in Redis.
+pub const TEXT_FIELDS_MAX: usize = FieldMask::BITS as usize;
+
+/// A set of TEXT fields, with a bit for each.
+pub(crate) type FieldMask = u128;
+
+/// The type of the keys that an index covers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Source {
+    /// Hashes.
+    #[default]
+    Hash,
+    /// JSON documents.
+    Json,
+}
+
+/// A field of a hash, or a path in a JSON document.
+#[derive(Clone, Debug)]
+pub(crate) struct Locator {
+    pub(crate) identifier: Bytes,
+    /// None for a hash, and for an invalid path, which selects nothing.
+    path: Option<Path>,
+}
+
+impl Locator {
+    pub(crate) fn new(source: Source, identifier: &Bytes) -> Locator {
+        let path = if source == Source::Json { Path::parse(identifier).ok() } else { None };
+        Locator { identifier: identifier.clone(), path }
+    }
+
+    pub(crate) fn select<'a>(&self, json: &'a Value, budget: &dyn Budget) -> Result<Vec<&'a Value>, Error> {
+        let Some(path) = &self.path else { return Ok(Vec::new()) };
+        Ok(path.select(json, &Scope::new(budget))?)
+    }
+
+    /// The field's value, if the document is a hash.
+    pub(crate) fn in_hash<'a>(&self, document: Document<'a>, budget: &dyn Budget) -> Result<Option<&'a Bytes>, Error> {
+        if let Content::Hash(pairs) = document.content {
+            budget.spend(10 + pairs.len() * (2 + self.identifier.len() / 16))?;
+        }
+        Ok(document.hash_field(&self.identifier))
+    }
+
+    /// The field of a hash, or the first value at the path if that is a string.
+    pub(crate) fn text<'a>(&self, document: Document<'a>, budget: &dyn Budget) -> Result<Option<&'a [u8]>, Error> {
+        Ok(match document.content {
+            Content::Hash(_) => self.in_hash(document, budget)?.map(|value| &value[..]),
+            Content::Json(json) => {
+                self.select(json, budget)?.first().and_then(|value| value.as_str()).map(str::as_bytes)
+            }
+        })
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Schema {
+    pub(crate) source: Source,
+    pub(crate) fields: Vec<Field>,
+    /// The position in `fields` for each name.
+    positions: BTreeMap<Bytes, usize>,
+}
+
+impl Schema {
+    pub(crate) fn position(&self, name: &[u8]) -> Option<usize> {
+        self.positions.get(name).copied()
+    }
+
+    pub(crate) fn field(&self, name: &[u8]) -> Option<&Field> {
+        self.position(name).map(|position| &self.fields[position])
+    }
+
+    /// The TEXT fields that can be searched, and that pass a test.
+    pub(crate) fn text_fields(&self, test: impl Fn(&Field, &TextOptions) -> bool) -> FieldMask {
+        let passes = |field: &&Field| matches!(&field.kind, Kind::Text(options) if test(field, options));
+        self.fields.iter().filter(passes).fold(0, |mask, field| mask | field.mask)
+    }
+
+    /// Reads fields up to the end of the arguments.
+    pub(crate) fn add_fields(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+        let mut text_fields = self.text_fields(|_, _| true).count_ones() as usize;
+        while let Some(identifier) = args.next() {
+            if self.fields.len() == FIELDS_MAX {
+                return refuse(format!("Schema is limited to {FIELDS_MAX} fields"));
+            }
+            let mut field = Field::parse(self.source, identifier, args)?;
+            if self.positions.insert(field.name.clone(), self.fields.len()).is_some() {
+                return refuse(format!("Duplicate field in schema - {}", excerpt(&field.name)));
+            }
+            if matches!(field.kind, Kind::Text(_)) && field.indexed {
+                if text_fields == TEXT_FIELDS_MAX {
+                    return refuse(format!("Schema is limited to {TEXT_FIELDS_MAX} TEXT fields"));
+                }
+                field.mask = 1 << text_fields;
+                text_fields += 1;
+            }
+            self.fields.push(field);
+        }
+        Ok(())
+    }
+}

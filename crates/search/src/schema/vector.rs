@@ -1,0 +1,126 @@
+//! The options of a VECTOR field. Searches are exact, so those that tune an algorithm are only checked, and shown by FT.INFO.
+
+use dstore_resp::Reply;
+
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::error::{Error, excerpt, refuse};
+use crate::vector::{Element, Metric};
+
+/// The most elements of a vector: eight times those of large embeddings.
+pub const DIMENSIONS_MAX: usize = 32_768;
+
+const COMPRESSIONS: [&str; 7] = ["NO_COMPRESSION", "LVQ8", "LVQ4", "LVQ4x4", "LVQ4x8", "LeanVec4x8", "LeanVec8x8"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Algorithm {
+    Flat,
+    Hnsw,
+    Vamana,
+}
+
+impl Algorithm {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Algorithm::Flat => "FLAT",
+            Algorithm::Hnsw => "HNSW",
+            Algorithm::Vamana => "SVS-VAMANA",
+        }
+    }
+
+    fn default_tuning(self) -> Vec<(&'static str, Reply)> {
+        match self {
+            Algorithm::Flat => Vec::new(),
+            Algorithm::Hnsw => vec![("M", Reply::Integer(16)), ("ef_construction", Reply::Integer(200))],
+            Algorithm::Vamana => vec![
+                ("graph_max_degree", Reply::Integer(32)),
+                ("construction_window_size", Reply::Integer(200)),
+                ("compression", Reply::Simple(COMPRESSIONS[0])),
+            ],
+        }
+    }
+
+    /// Reads the value of an option, if the algorithm has that option.
+    fn tuning(self, option: &str, args: &mut Arguments<'_>) -> Option<Result<Reply, Bad>> {
+        let integer = |number| Reply::Integer(number as i64);
+        Some(match (self, option) {
+            (Algorithm::Flat | Algorithm::Hnsw, "INITIAL_CAP") => args.unsigned().map(integer),
+            (Algorithm::Flat | Algorithm::Hnsw, "BLOCK_SIZE")
+            | (Algorithm::Hnsw, "M" | "EF_CONSTRUCTION" | "EF_RUNTIME")
+            | (Algorithm::Vamana, "GRAPH_MAX_DEGREE" | "CONSTRUCTION_WINDOW_SIZE" | "SEARCH_WINDOW_SIZE")
+            | (Algorithm::Vamana, "TRAINING_THRESHOLD" | "REDUCE") => args.positive().map(integer),
+            (Algorithm::Hnsw | Algorithm::Vamana, "EPSILON") => args.float().map(Reply::Double),
+            (Algorithm::Vamana, "COMPRESSION") => args.choice(&COMPRESSIONS, |name| name).map(Reply::Simple),
+            _ => return None,
+        })
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct VectorOptions {
+    pub(crate) algorithm: Algorithm,
+    pub(crate) element: Element,
+    pub(crate) dimensions: usize,
+    pub(crate) metric: Metric,
+    /// The options of the algorithm that FT.INFO shows.
+    pub(crate) tuning: Vec<(&'static str, Reply)>,
+}
+
+impl VectorOptions {
+    pub(crate) fn blob_bytes(&self) -> usize {
+        self.dimensions * self.element.bytes_len()
+    }
+
+    pub(super) fn parse(args: &mut Arguments<'_>) -> Result<VectorOptions, Error> {
+        let algorithms = [Algorithm::Flat, Algorithm::Hnsw, Algorithm::Vamana];
+        let algorithm =
+            args.choice(&algorithms, Algorithm::name).map_err(|bad| bad.of("vector similarity algorithm"))?;
+        let name = algorithm.name();
+        let count = args.unsigned().map_err(|bad| bad.of("vector similarity number of parameters"))?;
+        if count % 2 == 1 {
+            return refuse(format!(
+                "Bad number of arguments for vector similarity index: got {count} but expected even number as algorithm \
+                 parameters (should be submitted as named arguments)"
+            ));
+        }
+        let (mut element, mut dimensions, mut metric) = (None, None, None);
+        let mut tuning = algorithm.default_tuning();
+        for read in (0..count).step_by(2) {
+            let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
+            let option = keyword(word);
+            let invalid = |bad: Bad| {
+                bad.of(&format!(
+                    "vector similarity {name} index {}",
+                    option.trim_start_matches("DISTANCE_").to_lowercase()
+                ))
+            };
+            match option.as_str() {
+                "TYPE" => element = Some(args.choice(&Element::ALL, Element::name).map_err(invalid)?),
+                "DIM" => dimensions = Some(args.positive().map_err(invalid)?),
+                "DISTANCE_METRIC" => metric = Some(args.choice(&Metric::ALL, Metric::name).map_err(invalid)?),
+                _ => {
+                    let Some(value) = algorithm.tuning(&option, args).transpose().map_err(invalid)? else {
+                        return refuse(format!("Bad arguments for algorithm {name}: {}", excerpt(word)));
+                    };
+                    if let Some((_, shown)) = tuning.iter_mut().find(|(name, _)| name.eq_ignore_ascii_case(&option)) {
+                        *shown = value;
+                    }
+                }
+            }
+        }
+        if dimensions > Some(DIMENSIONS_MAX) {
+            return refuse(format!("A vector is limited to {DIMENSIONS_MAX} dimensions"));
+        }
+        let missing = |option| {
+            Error::Refused(format!(
+                "Missing mandatory parameter: cannot create {name} index without specifying {option} argument"
+            ))
+        };
+        Ok(VectorOptions {
+            algorithm,
+            element: element.ok_or_else(|| missing("TYPE"))?,
+            dimensions: dimensions.ok_or_else(|| missing("DIM"))?,
+            metric: metric.ok_or_else(|| missing("DISTANCE_METRIC"))?,
+            tuning,
+        })
+    }
+}

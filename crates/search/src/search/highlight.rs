@@ -1,0 +1,277 @@
+//! HIGHLIGHT puts tags around the words that matched. SUMMARIZE cuts a text down to the *fragments* with such words.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::arguments::{Arguments, Bad};
+use crate::documents::{Budget, Document, Scope};
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::matcher::{Detail, Matcher, TermId};
+use crate::query::Query;
+use crate::schema::{Field, Kind, TextOptions};
+use crate::summary::{Admission, Summary};
+use crate::text::{Language, is_separator, words};
+
+/// LEN counts words of this length, as in Redis.
+const WORD_BYTES: usize = 6;
+/// Matches that are at most this many words apart are in one fragment.
+const FRAGMENT_GAP_MAX: usize = 8;
+
+/// The options HIGHLIGHT and SUMMARIZE. Each may be repeated for other fields.
+#[derive(Default)]
+pub(super) struct Markup<'a> {
+    highlights: Vec<ForFields<'a, Tags<'a>>>,
+    summaries: Vec<ForFields<'a, Fragments<'a>>>,
+}
+
+/// A setting with the names of its fields, or with none for all fields.
+type ForFields<'a, T> = (&'a [Bytes], T);
+
+#[derive(Clone, Copy, Default)]
+struct Tags<'a> {
+    open: &'a [u8],
+    close: &'a [u8],
+}
+
+#[derive(Clone, Copy)]
+struct Fragments<'a> {
+    count: usize,
+    words: usize,
+    separator: &'a [u8],
+}
+
+impl<'a> Markup<'a> {
+    pub(super) fn take_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
+        let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
+        let tags = if args.accept("TAGS") {
+            Tags { open: args.value()?, close: args.value()? }
+        } else {
+            Tags { open: b"<b>", close: b"</b>" }
+        };
+        self.highlights.push((fields, tags));
+        Ok(())
+    }
+
+    pub(super) fn take_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
+        let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
+        let mut fragments = Fragments { count: 3, words: 20, separator: b"... " };
+        loop {
+            if args.accept("FRAGS") {
+                fragments.count = args.unsigned()?;
+            } else if args.accept("LEN") {
+                fragments.words = args.unsigned()?;
+            } else if args.accept("SEPARATOR") {
+                fragments.separator = args.value()?;
+            } else {
+                self.summaries.push((fields, fragments));
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// The last setting for a field.
+fn setting<T: Copy>(settings: &[ForFields<'_, T>], name: &Bytes, budget: &dyn Budget) -> Result<Option<T>, Error> {
+    for (fields, setting) in settings.iter().rev() {
+        budget.spend((5 + name.len() / 16) * fields.len())?;
+        if fields.is_empty() || fields.contains(name) {
+            return Ok(Some(*setting));
+        }
+    }
+    Ok(None)
+}
+
+/// A word of a text that matched.
+struct Occurrence {
+    bytes: Range<usize>,
+    /// The number of words before it, without stop words.
+    position: usize,
+    term: TermId,
+}
+
+pub(super) struct Highlighter<'a> {
+    index: &'a Index,
+    markup: &'a Markup<'a>,
+    budget: &'a dyn Budget,
+    matcher: Matcher<'a>,
+    /// The language of the current document, and the terms by which it matches.
+    language: Language,
+    matched: BTreeSet<TermId>,
+}
+
+impl<'a> Highlighter<'a> {
+    /// None if the request has neither option. `returned` are the names of RETURN.
+    pub(super) fn new(
+        index: &'a Index,
+        markup: &'a Markup<'a>,
+        returned: &BTreeSet<&Bytes>,
+        query: &'a Query,
+        budget: &'a dyn Budget,
+    ) -> Result<Option<Highlighter<'a>>, Error> {
+        let Markup { highlights, summaries } = markup;
+        if highlights.is_empty() && summaries.is_empty() {
+            return Ok(None);
+        }
+        if index.options.no_highlights {
+            return refuse("Cannot use highlight/summarize because NOOFSETS was specified at index level");
+        }
+        let mut names =
+            highlights.iter().flat_map(|setting| setting.0).chain(summaries.iter().flat_map(|setting| setting.0));
+        if let Some(name) = names.find(|name| index.schema.field(name).is_none() && !returned.contains(name)) {
+            return refuse(format!("No such property `{}`", excerpt(name)));
+        }
+        let matcher = Matcher::new(index, query, Detail::Verdict, budget)?;
+        Ok(Some(Highlighter {
+            index,
+            markup,
+            budget,
+            matcher,
+            language: Language::default(),
+            matched: BTreeSet::new(),
+        }))
+    }
+
+    /// Makes a document the current one.
+    pub(super) fn read(&mut self, document: Document<'_>) -> Result<(), Error> {
+        self.matched.clear();
+        let scope = Scope::new(self.budget);
+        let Admission::Indexed(summary) = Summary::of(self.index, document, &scope)? else { return Ok(()) };
+        self.language = summary.language;
+        self.matcher.read(&summary)?;
+        if let Some((hit, _)) = self.matcher.test(&summary, &scope)? {
+            hit.for_each_term(&mut |term| _ = self.matched.insert(term));
+        }
+        Ok(())
+    }
+
+    /// Rewrites a value that the reply shows under `name`, if it is from a TEXT field.
+    pub(super) fn mark(&mut self, name: &Bytes, field_name: &[u8], text: &mut Bytes) -> Result<(), Error> {
+        let Some(&Field { kind: Kind::Text(options), indexed: true, .. }) = self.index.schema.field(field_name) else {
+            return Ok(());
+        };
+        let tags = setting(&self.markup.highlights, name, self.budget)?;
+        let fragments = setting(&self.markup.summaries, name, self.budget)?;
+        if tags.is_none() && fragments.is_none() {
+            return Ok(());
+        }
+        let scope = Scope::new(self.budget);
+        let occurrences = self.occurrences(text, options, &scope)?;
+        let mut writer = Writer { text, tags: tags.unwrap_or_default(), budget: &scope, out: Vec::new() };
+        match fragments {
+            Some(fragments) if !occurrences.is_empty() => writer.fragments(&occurrences, fragments)?,
+            Some(fragments) if tags.is_none() => writer.beginning(fragments)?,
+            _ => writer.tagged(0..text.len(), &occurrences)?,
+        }
+        *text = writer.out.into();
+        Ok(())
+    }
+
+    fn occurrences(&mut self, text: &[u8], options: TextOptions, scope: &Scope<'_>) -> Result<Vec<Occurrence>, Error> {
+        scope.spend(20 * text.len())?;
+        let (mut occurrences, mut position) = (Vec::new(), 0);
+        for bytes in words(text) {
+            let Some(mut terms) = self.matcher.terms_of(&text[bytes.clone()], self.language, options)? else {
+                continue;
+            };
+            if let Some(term) = terms.find(|term| self.matched.contains(term)) {
+                scope.hold(2 * size_of::<Occurrence>())?;
+                occurrences.push(Occurrence { bytes, position, term });
+            }
+            position += 1;
+        }
+        Ok(occurrences)
+    }
+}
+
+struct Writer<'a> {
+    text: &'a [u8],
+    tags: Tags<'a>,
+    budget: &'a dyn Budget,
+    out: Vec<u8>,
+}
+
+impl Writer<'_> {
+    fn push(&mut self, piece: &[u8]) -> Result<(), Error> {
+        self.budget.spend(10 + piece.len())?;
+        self.budget.hold(piece.len())?;
+        self.out.extend_from_slice(piece);
+        Ok(())
+    }
+
+    /// Writes a part of the text, with tags around the occurrences in it.
+    fn tagged(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
+        for Occurrence { bytes, .. } in occurrences {
+            for piece in
+                [&self.text[part.start..bytes.start], self.tags.open, &self.text[bytes.clone()], self.tags.close]
+            {
+                self.push(piece)?;
+            }
+            part.start = bytes.end;
+        }
+        self.push(&self.text[part])
+    }
+
+    /// Writes the fragments with the most different terms, in the order of the text.
+    fn fragments(&mut self, occurrences: &[Occurrence], options: Fragments<'_>) -> Result<(), Error> {
+        let mut chosen: Vec<&[Occurrence]> =
+            occurrences.chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP_MAX).collect();
+        chosen.sort_by_cached_key(|fragment| Reverse(BTreeSet::from_iter(fragment.iter().map(|word| word.term)).len()));
+        chosen.truncate(options.count);
+        chosen.sort_by_key(|fragment| fragment[0].position);
+        let mut previous_end = 0;
+        for (at, fragment) in chosen.iter().enumerate() {
+            let (first, last) = (&fragment[0], &fragment[fragment.len() - 1]);
+            let mut part = first.bytes.start..last.bytes.end;
+            let other_words = last.position + 1 - first.position - fragment.len();
+            if options.words > other_words {
+                let context = ((options.words - other_words) / 2).saturating_mul(WORD_BYTES);
+                let next_start = chosen.get(at + 1).map_or(self.text.len() - 1, |next| next[0].bytes.start);
+                part.start = self.next_word(part.start.saturating_sub(context).max(previous_end)..part.start);
+                if part.end < next_start {
+                    part.end = self
+                        .last_word_end(part.end..part.end.saturating_add(context).min(next_start) + 1)
+                        .unwrap_or(part.end + 1);
+                }
+            }
+            previous_end = last.bytes.end;
+            let start = self.out.len();
+            self.tagged(part, fragment)?;
+            self.squeeze_spaces(start);
+            self.push(options.separator)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the first words of a text without matches.
+    fn beginning(&mut self, options: Fragments<'_>) -> Result<(), Error> {
+        let limit = options.count.saturating_mul(options.words).saturating_add(1).saturating_mul(WORD_BYTES);
+        let end = (limit < self.text.len()).then(|| self.last_word_end(0..limit)).flatten();
+        self.push(&self.text[..end.unwrap_or(self.text.len())])?;
+        self.squeeze_spaces(0);
+        Ok(())
+    }
+
+    /// The start of the first word after a separator in this part of the text, or else the part's end.
+    fn next_word(&self, part: Range<usize>) -> usize {
+        let in_word = |at: &usize| !is_separator(self.text[*at]);
+        part.clone().skip_while(in_word).find(in_word).unwrap_or(part.end)
+    }
+
+    /// The end of the last word before a separator in this part of the text.
+    fn last_word_end(&self, part: Range<usize>) -> Option<usize> {
+        let in_word = |at: &usize| !is_separator(self.text[*at]);
+        part.rev().skip_while(in_word).find(in_word).map(|last| last + 1)
+    }
+
+    /// Makes one space of each run of white space in the output from `start` on.
+    fn squeeze_spaces(&mut self, start: usize) {
+        let mut tail: Vec<u8> =
+            self.out.drain(start..).map(|byte| if byte.is_ascii_whitespace() { b' ' } else { byte }).collect();
+        tail.dedup_by(|a, b| *a == b' ' && *b == b' ');
+        self.out.append(&mut tail);
+    }
+}

@@ -1,0 +1,113 @@
+//! [`Request`]: the options of FT.SEARCH that order the matches and shape the reply.
+
+use bytes::Bytes;
+
+use super::highlight::Markup;
+use crate::arguments::{Arguments, keyword};
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::query::{Query, QueryOptions};
+
+/// The highest offset, and the highest count, of LIMIT: Redis's MAXSEARCHRESULTS.
+pub const RESULTS_MAX: usize = 1_000_000;
+
+/// An entry of RETURN.
+#[derive(Clone, Copy)]
+pub(super) struct Returned<'a> {
+    pub(super) identifier: &'a Bytes,
+    pub(super) name: &'a Bytes,
+}
+
+#[derive(Default)]
+pub(crate) struct Request<'a> {
+    pub(super) offset: usize,
+    pub(super) count: usize,
+    pub(super) sort_by: Option<&'a Bytes>,
+    pub(super) descending: bool,
+    pub(super) no_content: bool,
+    pub(super) with_scores: bool,
+    pub(super) with_payloads: bool,
+    pub(super) with_sort_keys: bool,
+    /// Empty for the whole document.
+    pub(super) returned: Vec<Returned<'a>>,
+    pub(super) markup: Markup<'a>,
+}
+
+impl<'a> Request<'a> {
+    /// Reads the query and all options.
+    pub(crate) fn parse(index: &Index, words: &'a [Bytes], budget: &dyn Budget) -> Result<(Request<'a>, Query), Error> {
+        budget.spend(200 * words.len())?;
+        budget.hold(4 * size_of_val(words))?;
+        let mut args = Arguments::new(words);
+        let Some(text) = args.next() else { return refuse("No query string provided") };
+        let mut request = Request { count: 10, ..Request::default() };
+        let mut options = QueryOptions::default();
+        while let Some(word) = args.peek() {
+            let position = words.len() - args.rest().len();
+            if !(options.accept(&mut args)? || options.accept_filter(&mut args)? || request.take_option(&mut args)?) {
+                return refuse(format!("Unknown argument `{}` at position {position} for <main>", excerpt(word)));
+            }
+        }
+        Ok((request, Query::parse(index, text, &options, budget)?))
+    }
+
+    /// Reads the next option. Returns whether it is known.
+    fn take_option(&mut self, args: &mut Arguments<'a>) -> Result<bool, Error> {
+        match args.next().map(|word| keyword(word)).unwrap_or_default().as_str() {
+            "NOCONTENT" => self.no_content = true,
+            "WITHSCORES" => self.with_scores = true,
+            "WITHPAYLOADS" => self.with_payloads = true,
+            "WITHSORTKEYS" => self.with_sort_keys = true,
+            // The count is always exact.
+            "WITHCOUNT" | "WITHOUTCOUNT" => {}
+            "LIMIT" => self.take_limit(args)?,
+            "SORTBY" if self.sort_by.is_some() => return refuse("Multiple SORTBY steps are not allowed"),
+            "SORTBY" => {
+                self.sort_by = Some(args.value().or_else(|_| refuse("Bad SORTBY arguments"))?);
+                self.descending = !args.accept("ASC") && args.accept("DESC");
+            }
+            "RETURN" => self.add_returned(args.counted().map_err(|bad| bad.of("RETURN"))?)?,
+            "HIGHLIGHT" => self.markup.take_highlight(args).or_else(|_| refuse("Bad arguments for HIGHLIGHT"))?,
+            "SUMMARIZE" => self.markup.take_summarize(args).or_else(|_| refuse("Bad arguments for SUMMARIZE"))?,
+            "FORMAT" if args.accept("STRING") => {}
+            "FORMAT" => return refuse("Only FORMAT STRING is supported"),
+            "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn take_limit(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+        if args.rest().len() < 2 {
+            return refuse("LIMIT requires two arguments");
+        }
+        let (Ok(offset), Ok(count)) = (args.unsigned(), args.unsigned()) else {
+            return refuse("LIMIT needs two numeric arguments");
+        };
+        if count == 0 && offset > 0 {
+            return refuse("The `offset` of the LIMIT must be 0 when `num` is 0");
+        }
+        if count.max(offset) > RESULTS_MAX {
+            return refuse(format!(
+                "{} exceeds maximum of {RESULTS_MAX}",
+                if count > RESULTS_MAX { "LIMIT" } else { "OFFSET" }
+            ));
+        }
+        self.offset = offset;
+        self.count = count;
+        Ok(())
+    }
+
+    fn add_returned(&mut self, words: &'a [Bytes]) -> Result<(), Error> {
+        self.no_content |= words.is_empty();
+        let mut args = Arguments::new(words);
+        while let Some(identifier) = args.next() {
+            let Some(name) = (if args.accept("AS") { args.next() } else { Some(identifier) }) else {
+                return refuse("RETURN path AS name - must be accompanied with NAME");
+            };
+            self.returned.push(Returned { identifier, name });
+        }
+        Ok(())
+    }
+}

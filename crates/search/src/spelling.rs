@@ -1,0 +1,98 @@
+//! FT.SPELLCHECK: for each word of a query that no document has, the similar words that documents have.
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use crate::arguments::Arguments;
+use crate::documents::{Documents, Scope};
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::matcher::{Detail, Matcher};
+use crate::query::{Query, QueryOptions};
+use crate::summary::{Admission, Summary};
+use crate::text::{PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+
+/// FT.SPELLCHECK. The score of a suggestion is the part of the documents that have it.
+///
+/// # Errors
+///
+/// If the query or an option is invalid, or if the budget ends.
+pub fn spell_check(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let (query, checked) = fuzzy_query(index, args, documents)?;
+    let mut matcher = Matcher::new(index, &query, Detail::Verdict, documents)?;
+    let mut total = 0.0;
+    documents.visit(&mut |document| {
+        if let Admission::Indexed(summary) = Summary::of(index, document, &Scope::new(documents))? {
+            matcher.read(&summary)?;
+            matcher.terms.count_document();
+            total += 1.0;
+        }
+        Ok(())
+    })?;
+    let mut similar = vec![Vec::new(); query.probes.len()];
+    let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | SOUND_MARK | SYNONYM_MARK, ..]);
+    for term in matcher.terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
+        documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
+        for &probe in &term.probes {
+            similar[probe].push((Reverse(term.documents), &term.text));
+        }
+    }
+    let bulk = |text: &[u8]| Reply::Bulk(Bytes::copy_from_slice(text));
+    let mut results = Vec::new();
+    for probe in checked {
+        let word = &query.probes[probe].patterns[0].text;
+        if similar[probe].iter().any(|(_, text)| *text == word) {
+            continue;
+        }
+        similar[probe].sort();
+        let suggestions = similar[probe].iter().map(|&(Reverse(count), text)| {
+            match (protocol, Reply::Double(count as f64 / total)) {
+                (ProtocolVersion::Resp2, score) => Reply::Array(vec![score, bulk(text)]),
+                (ProtocolVersion::Resp3, score) => Reply::Map(vec![(bulk(text), score)]),
+            }
+        });
+        results.push((bulk(word), Reply::Array(suggestions.collect())));
+    }
+    let listed = |(word, suggestions)| Reply::Array(vec![Reply::Simple("TERM"), word, suggestions]);
+    Ok(match protocol {
+        ProtocolVersion::Resp2 => Reply::Array(results.into_iter().map(listed).collect()),
+        ProtocolVersion::Resp3 => Reply::Map(vec![(Reply::Simple("results"), Reply::Map(results))]),
+    })
+}
+
+/// The query with each of its words made fuzzy, and the probes of these words.
+fn fuzzy_query(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(Query, Vec<usize>), Error> {
+    documents.spend(200 * args.len())?;
+    let mut args = Arguments::new(args);
+    let Some(text) = args.next() else { return refuse("No query string provided") };
+    let (mut options, mut edits_max) = (QueryOptions::default(), 1);
+    while let Some(word) = args.peek() {
+        if args.accept("DISTANCE") {
+            let Ok(edits @ 1..=4) = args.unsigned() else {
+                return refuse("bad distance given, distance must be a natural number between 1 to 4");
+            };
+            edits_max = edits;
+        } else if args.accept("TERMS") {
+            return refuse("TERMS is not supported: there are no dictionaries");
+        } else if !options.accept(&mut args)? {
+            return refuse(format!("Unknown argument `{}`", excerpt(word)));
+        }
+    }
+    let mut query = Query::parse(index, text, &options, documents)?;
+    let mut checked = Vec::new();
+    for (at, probe) in query.probes.iter_mut().enumerate() {
+        if probe.tag_field.is_none() && probe.patterns[0].kind == PatternKind::Exact {
+            probe.patterns.truncate(1);
+            probe.patterns[0].kind = PatternKind::Fuzzy(edits_max);
+            checked.push(at);
+        }
+    }
+    Ok((query, checked))
+}

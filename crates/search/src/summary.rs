@@ -1,0 +1,187 @@
+//! [`Summary`]: the values that an index sees in a document.
+//!
+//! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
+//! elements of vectors are extracted later, and only from the fields that a query needs.
+
+use dstore_json::Value;
+use smallvec::SmallVec;
+
+use crate::documents::{Budget, Content, Document};
+use crate::error::{Error, excerpt};
+use crate::geo::Point;
+use crate::index::Index;
+use crate::numbers::parse_float;
+use crate::schema::{Field, Kind, TagOptions};
+use crate::text::{Language, fold};
+use crate::vector::Vector;
+
+/// One value of a field. Its variant follows from the field's type.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Item<'a> {
+    /// Of a TEXT or TAG field.
+    Text(&'a [u8]),
+    Number(f64),
+    Point(Point),
+    Vector(Vector<'a>),
+}
+
+type Items<'a> = SmallVec<[Item<'a>; 1]>;
+
+#[derive(Debug)]
+pub(crate) struct Summary<'a> {
+    /// In the order of the schema. A field that is null or an empty array is not missing, but has no items.
+    fields: Vec<Option<Items<'a>>>,
+    pub(crate) language: Language,
+    pub(crate) score: f32,
+    pub(crate) payload: Option<&'a [u8]>,
+}
+
+/// Whether a document is in the index.
+pub(crate) enum Admission<'a> {
+    Indexed(Summary<'a>),
+    /// The index's FILTER leaves it out.
+    Filtered,
+    /// The field at this position of the schema has a value of the wrong type.
+    Failed {
+        field: usize,
+        reason: String,
+    },
+}
+
+impl<'a> Summary<'a> {
+    /// The budget holds the summary's memory, so it should be a scope that ends with the summary.
+    pub(crate) fn of(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
+        let Index { schema, options, .. } = index;
+        budget.spend(50 + 30 * schema.fields.len())?;
+        if let Some((_, filter)) = &options.filter
+            && !filter.accepts(schema, document, budget)?
+        {
+            return Ok(Admission::Filtered);
+        }
+        let mut fields = Vec::with_capacity(schema.fields.len());
+        for field in &schema.fields {
+            let items = match document.content {
+                Content::Hash(_) => field
+                    .locator
+                    .in_hash(document, budget)?
+                    .map(|text| from_text(field, text).map(|item| [item].into())),
+                Content::Json(json) => match &field.locator.select(json, budget)?[..] {
+                    [] => None,
+                    selected => Some(from_selection(field, selected, budget)?),
+                },
+            };
+            match items.transpose() {
+                Ok(items) => fields.push(items.filter(|_| field.indexed)),
+                Err(reason) => return Ok(Admission::Failed { field: fields.len(), reason }),
+            }
+        }
+        let mut summary = Summary { fields, language: options.language, score: options.score, payload: None };
+        if let Some(field) = &options.language_field {
+            summary.language = field.text(document, budget)?.and_then(Language::named).unwrap_or(options.language);
+        }
+        if let Some(field) = &options.score_field {
+            let score = match document.content {
+                Content::Hash(_) => field.text(document, budget)?.and_then(parse_float),
+                Content::Json(json) => field.select(json, budget)?.first().and_then(|value| value.as_f64()),
+            };
+            summary.score = score.map_or(options.score, |score| score as f32);
+        }
+        if let Some(field) = &options.payload_field {
+            summary.payload = field.text(document, budget)?;
+        }
+        Ok(Admission::Indexed(summary))
+    }
+
+    pub(crate) fn is_missing(&self, field: usize) -> bool {
+        self.fields[field].is_none()
+    }
+
+    pub(crate) fn items(&self, field: usize) -> &[Item<'a>] {
+        self.fields[field].as_deref().unwrap_or_default()
+    }
+
+    pub(crate) fn texts(&self, field: usize) -> impl Iterator<Item = &'a [u8]> {
+        self.items(field).iter().filter_map(|item| if let Item::Text(text) = item { Some(*text) } else { None })
+    }
+
+    /// Shows the tags of a TAG field, in lower case unless the field is case-sensitive.
+    pub(crate) fn for_each_tag(
+        &self,
+        index: &Index,
+        position: usize,
+        budget: &dyn Budget,
+        mut each: impl FnMut(&[u8]) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let field = &index.schema.fields[position];
+        let Kind::Tag(TagOptions { separator, case_sensitive }) = field.kind else { return Ok(()) };
+        let mut lower = Vec::new();
+        for part in self.texts(position).flat_map(|text| text.split(move |&byte| Some(byte) == separator)) {
+            budget.spend(30 + 2 * part.len())?;
+            let tag = if separator.is_some() { part.trim_ascii() } else { part };
+            if tag.is_empty() && separator.is_some() && !field.indexes_empty {
+                continue;
+            }
+            if case_sensitive || tag.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+                each(tag)?;
+            } else {
+                tag.clone_into(&mut lower);
+                fold(&mut lower);
+                each(&lower)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn from_text<'a>(field: &Field, text: &'a [u8]) -> Result<Item<'a>, String> {
+    match &field.kind {
+        Kind::Text(_) | Kind::Tag(_) => Ok(Item::Text(text)),
+        Kind::Numeric => {
+            parse_float(text).map(Item::Number).ok_or_else(|| format!("Invalid numeric value: '{}'", excerpt(text)))
+        }
+        Kind::Geo => {
+            Point::parse(text).filter(Point::is_indexable).map(Item::Point).ok_or_else(|| "Invalid geo string".into())
+        }
+        Kind::Vector(options) if text.len() == options.blob_bytes() => Ok(Item::Vector(Vector::Blob(text))),
+        Kind::Vector(options) => {
+            Err(format!("Could not add vector with blob size {} (expected size {})", text.len(), options.blob_bytes()))
+        }
+    }
+}
+
+/// The items among the values that a path selects, or why one of them is invalid. A single array stands for its elements.
+fn from_selection<'a>(
+    field: &Field,
+    selected: &[&'a Value],
+    budget: &dyn Budget,
+) -> Result<Result<Items<'a>, String>, Error> {
+    let dimensions = if let Kind::Vector(options) = &field.kind { options.dimensions } else { 0 };
+    let values: &mut dyn ExactSizeIterator<Item = &'a Value> = match selected {
+        [Value::Bool(truth)] if matches!(field.kind, Kind::Tag(_)) => {
+            return Ok(Ok([Item::Text(if *truth { b"true" } else { b"false" })].into()));
+        }
+        [Value::Array(elements)] if dimensions == 0 => &mut elements.iter(),
+        _ => &mut selected.iter().copied(),
+    };
+    budget.spend(values.len() * (20 + dimensions))?;
+    budget.hold(values.len() * size_of::<Item<'_>>())?;
+    Ok(values.filter(|value| !matches!(value, Value::Null)).map(|value| from_json(field, value)).collect())
+}
+
+fn from_json<'a>(field: &Field, value: &'a Value) -> Result<Item<'a>, String> {
+    match (&field.kind, value) {
+        (Kind::Text(_) | Kind::Tag(_) | Kind::Geo, Value::String(text)) => from_text(field, text.as_bytes()),
+        (Kind::Numeric, Value::Number(number)) => Ok(Item::Number(number.as_f64())),
+        (Kind::Vector(options), Value::Array(numbers)) if numbers.len() != options.dimensions => {
+            Err(format!("Invalid vector length. Expected {}, got {}", options.dimensions, numbers.len()))
+        }
+        (Kind::Vector(options), Value::Array(numbers)) => {
+            match numbers.iter().position(|value| !value.as_f64().is_some_and(|number| options.element.admits(number)))
+            {
+                Some(at) => Err(format!("Invalid vector element at index {at}")),
+                None => Ok(Item::Vector(Vector::Numbers(numbers))),
+            }
+        }
+        (kind, _) => Err(format!("Invalid JSON type for a {} field", kind.name())),
+    }
+}

@@ -1,0 +1,102 @@
+//! Redis's rules for text: what a word is, and under which *terms* a word is found.
+//!
+//! The terms of a word are the word in lower case, `+` with its stem, `<` with its sound, and `~` with each of its groups of synonyms.
+
+mod language;
+mod pattern;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+pub(crate) use language::{Language, sound};
+pub(crate) use pattern::{Pattern, PatternKind};
+
+pub(crate) const STEM_MARK: u8 = b'+';
+pub(crate) const SOUND_MARK: u8 = b'<';
+pub(crate) const SYNONYM_MARK: u8 = b'~';
+
+pub(crate) fn marked(mark: u8, text: &[u8]) -> Vec<u8> {
+    [&[mark], text].concat()
+}
+
+/// Whether a byte ends a word. As in Redis, a line break does not.
+pub(crate) fn is_separator(byte: u8) -> bool {
+    const SEPARATORS: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = 0u8;
+        while byte.is_ascii() {
+            table[byte as usize] =
+                matches!(byte, b' ' | b'\t') || byte.is_ascii_punctuation() && !matches!(byte, b'_' | b'\\');
+            byte += 1;
+        }
+        table
+    };
+    SEPARATORS[usize::from(byte)]
+}
+
+/// Where the words of a text are. A separator after a backslash belongs to its word.
+pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let mut end = 0;
+    std::iter::from_fn(move || {
+        let start = end + text.get(end..)?.iter().position(|&byte| !is_separator(byte))?;
+        end = start;
+        while let Some(&byte) = text.get(end).filter(|&&byte| !is_separator(byte)) {
+            end += if byte == b'\\' { 2 } else { 1 };
+        }
+        Some(start..end.min(text.len()))
+    })
+}
+
+/// Replaces `out` with a word of a document in lower case, without escapes and control characters.
+pub(crate) fn normalize(word: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+    let mut is_escape = false;
+    for &byte in word {
+        is_escape = byte == b'\\' && !is_escape;
+        if !is_escape && !byte.is_ascii_control() {
+            out.push(byte);
+        }
+    }
+    fold(out);
+}
+
+/// Changes a text to lower case: by Unicode's rules if it is UTF-8, or else by those of ASCII.
+pub(crate) fn fold(text: &mut Vec<u8>) {
+    if !text.is_ascii()
+        && let Ok(unicode) = str::from_utf8(text)
+    {
+        *text = unicode.chars().flat_map(char::to_lowercase).collect::<String>().into_bytes();
+    } else {
+        text.make_ascii_lowercase();
+    }
+}
+
+pub(crate) fn folded(text: impl Into<Vec<u8>>) -> Vec<u8> {
+    let mut text = text.into();
+    fold(&mut text);
+    text
+}
+
+/// Words that are too common to search for.
+#[derive(Clone, Debug, Default)]
+pub(crate) enum StopWords {
+    #[default]
+    English,
+    Custom(BTreeSet<Vec<u8>>),
+}
+
+impl StopWords {
+    /// The word must be in lower case.
+    #[rustfmt::skip]
+    pub(crate) fn contains(&self, word: &[u8]) -> bool {
+        match self {
+            StopWords::Custom(words) => words.contains(word),
+            StopWords::English => matches!(
+                word,
+                b"a" | b"an" | b"and" | b"are" | b"as" | b"at" | b"be" | b"but" | b"by" | b"for" | b"if" | b"in" | b"into"
+                    | b"is" | b"it" | b"no" | b"not" | b"of" | b"on" | b"or" | b"such" | b"that" | b"the" | b"their"
+                    | b"then" | b"there" | b"these" | b"they" | b"this" | b"to" | b"was" | b"will" | b"with"
+            ),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! [`Pattern`]: a set of terms or tags, such as `hel*` or `%helo%`.
+
+use crate::documents::Budget;
+use crate::error::Error;
+
+/// A shorter prefix, suffix or infix matches nothing: Redis's MINPREFIX.
+const AFFIX_BYTES_MIN: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PatternKind {
+    Exact,
+    Prefix,
+    Suffix,
+    Infix,
+    /// `?` is any character, `*` is any text, and a backslash escapes.
+    Wildcard,
+    /// With at most this many edits.
+    Fuzzy(usize),
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Pattern {
+    pub(crate) kind: PatternKind,
+    pub(crate) text: Vec<u8>,
+}
+
+impl Pattern {
+    pub(crate) fn exact(text: Vec<u8>) -> Pattern {
+        Pattern { kind: PatternKind::Exact, text }
+    }
+
+    pub(crate) fn matches(&self, term: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
+        let text = self.text.as_slice();
+        let product = (text.len() + 1).saturating_mul(term.len() + 1);
+        budget.spend(10 + text.len() / 8)?;
+        Ok(match self.kind {
+            PatternKind::Exact => term == text,
+            PatternKind::Prefix | PatternKind::Suffix | PatternKind::Infix if text.len() < AFFIX_BYTES_MIN => false,
+            PatternKind::Prefix => term.starts_with(text),
+            PatternKind::Suffix => term.ends_with(text),
+            PatternKind::Infix => {
+                budget.spend(product)?;
+                term.windows(text.len()).any(|window| window == text)
+            }
+            PatternKind::Wildcard => {
+                budget.spend(product)?;
+                wildcard_matches(text, term)
+            }
+            PatternKind::Fuzzy(edits_max) => {
+                budget.spend(text.len() + term.len())?;
+                let (text, term) = (String::from_utf8_lossy(text), String::from_utf8_lossy(term));
+                if text.chars().count().abs_diff(term.chars().count()) > edits_max {
+                    return Ok(false);
+                }
+                budget.spend(100 + 3 * product)?;
+                strsim::levenshtein(&text, &term) <= edits_max
+            }
+        })
+    }
+}
+
+/// After a mismatch only the last star takes more text, so the time is at most the product of the lengths.
+fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+    fn after_character(text: &[u8]) -> &[u8] {
+        &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xC0 == 0x80).count()..]
+    }
+    let mut after_star = None;
+    while let Some(next) = text.first() {
+        (pattern, text) = match pattern {
+            [b'*', rest @ ..] => *after_star.insert((rest, text)),
+            [b'?', rest @ ..] => (rest, after_character(text)),
+            [b'\\', byte, rest @ ..] if byte == next => (rest, &text[1..]),
+            [byte, rest @ ..] if byte == next && *byte != b'\\' => (rest, &text[1..]),
+            _ => match after_star {
+                Some((rest, start)) => *after_star.insert((rest, after_character(start))),
+                None => return false,
+            },
+        };
+    }
+    pattern.iter().all(|&byte| byte == b'*')
+}

@@ -1,0 +1,87 @@
+//! The values of a document as they are sorted, and as replies show them.
+
+use bytes::Bytes;
+use dstore_json::Value;
+
+use crate::documents::{Budget, Content, Document, Scope};
+use crate::error::Error;
+use crate::numbers::{parse_float, shown};
+use crate::schema::{Field, Kind, Locator};
+use crate::text::folded;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Loaded {
+    Number(f64),
+    Text(Bytes),
+}
+
+/// A field or path as RETURN shows it. Of JSON, dialects 1 and 2 show the first value unless it is null, and later ones an array of all.
+pub(crate) fn load(
+    locator: &Locator,
+    document: Document<'_>,
+    dialect: u8,
+    budget: &dyn Budget,
+) -> Result<Option<Bytes>, Error> {
+    match document.content {
+        Content::Hash(_) => locator.in_hash(document, budget)?.map(|value| copy(value, budget)).transpose(),
+        Content::Json(_) if !locator.identifier.starts_with(b"$") => Ok(None),
+        Content::Json(json) => show_json(&locator.select(json, budget)?, dialect, budget),
+    }
+}
+
+/// Copies a value. A slice would keep its whole document in memory.
+fn copy(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
+    budget.spend(30 + value.len() / 4)?;
+    Ok(Bytes::copy_from_slice(value))
+}
+
+/// The selected values as [`load`] shows them.
+pub(crate) fn show_json(selected: &[&Value], dialect: u8, budget: &dyn Budget) -> Result<Option<Bytes>, Error> {
+    let scope = Scope::new(budget);
+    let mut text = Vec::new();
+    match selected {
+        [] => return Ok(None),
+        _ if dialect >= 3 => {
+            for value in selected {
+                let start = text.len();
+                text.push(if start == 0 { b'[' } else { b',' });
+                budget.spend(value.memory_bytes())?;
+                value.print(&mut text);
+                scope.hold(text.len() - start)?;
+            }
+            text.push(b']');
+        }
+        [Value::Null, ..] => return Ok(None),
+        [Value::String(string), ..] => return copy(string.as_bytes(), budget).map(Some),
+        [Value::Bool(truth), ..] => text.push(b'0' + u8::from(*truth)),
+        [Value::Number(number), ..] => text = shown(number.as_f64()).into_bytes(),
+        [container, ..] => {
+            budget.spend(container.memory_bytes())?;
+            container.print(&mut text);
+        }
+    }
+    Ok(Some(text.into_boxed_slice().into()))
+}
+
+/// What SORTBY compares: the field's first value, in lower case if the field is SORTABLE without UNF.
+pub(crate) fn sort_value(field: &Field, document: Document<'_>, budget: &dyn Budget) -> Result<Option<Loaded>, Error> {
+    let text = match document.content {
+        Content::Hash(_) => field.locator.text(document, budget)?,
+        Content::Json(json) => {
+            let selected = field.locator.select(json, budget)?;
+            let mut values = selected.iter().flat_map(|&value| value.as_array().unwrap_or(std::slice::from_ref(value)));
+            match values.find(|value| !matches!(value, Value::Null)) {
+                Some(Value::Number(number)) => return Ok(Some(Loaded::Number(number.as_f64()))),
+                Some(Value::Bool(truth)) => Some(if *truth { "true" } else { "false" }.as_bytes()),
+                first => first.and_then(Value::as_str).map(str::as_bytes),
+            }
+        }
+    };
+    let Some(text) = text else { return Ok(None) };
+    budget.spend(30 + text.len())?;
+    Ok(match field.kind {
+        Kind::Numeric => parse_float(text).map(Loaded::Number),
+        _ if field.sortable && !field.unnormalized => Some(Loaded::Text(folded(text).into())),
+        _ => Some(Loaded::Text(Bytes::copy_from_slice(text))),
+    })
+}

@@ -1,0 +1,236 @@
+//! Distances between vectors.
+//!
+//! A sum of floats depends on its order. Here element `i` is added to lane `i % LANES`, and the lanes are added last. The compiler turns
+//! the lanes into vector instructions, but may neither reorder nor fuse the operations. So every processor gives the same bits.
+
+use std::ops::{Add, Mul, Sub};
+
+use dstore_json::Value;
+use half::{bf16, f16};
+
+/// Changing it changes the last digits of distances.
+const LANES: usize = 16;
+
+/// The type of a vector's elements. They are little-endian.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Element {
+    Float32,
+    Float64,
+    Float16,
+    BFloat16,
+    Int8,
+    UInt8,
+}
+
+impl Element {
+    pub(crate) const ALL: [Element; 6] =
+        [Self::Float32, Self::Float64, Self::Float16, Self::BFloat16, Self::Int8, Self::UInt8];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Element::Float32 => "FLOAT32",
+            Element::Float64 => "FLOAT64",
+            Element::Float16 => "FLOAT16",
+            Element::BFloat16 => "BFLOAT16",
+            Element::Int8 => "INT8",
+            Element::UInt8 => "UINT8",
+        }
+    }
+
+    pub(crate) fn bytes_len(self) -> usize {
+        match self {
+            Element::Float64 => 8,
+            Element::Float32 => 4,
+            Element::Float16 | Element::BFloat16 => 2,
+            Element::Int8 | Element::UInt8 => 1,
+        }
+    }
+
+    /// Whether a number of a JSON array can be an element.
+    pub(crate) fn admits(self, number: f64) -> bool {
+        match self {
+            Element::Int8 => f64::from(number as i8) == number,
+            Element::UInt8 => f64::from(number as u8) == number,
+            Element::Float32 | Element::Float64 | Element::Float16 | Element::BFloat16 => true,
+        }
+    }
+
+    fn encode(self, numbers: &[Value]) -> Vec<u8> {
+        let numbers = numbers.iter().map(|number| number.as_f64().unwrap_or_default());
+        match self {
+            Element::Float32 => numbers.flat_map(|number| (number as f32).to_le_bytes()).collect(),
+            Element::Float64 => numbers.flat_map(f64::to_le_bytes).collect(),
+            Element::Float16 => numbers.flat_map(|number| f16::from_f32(number as f32).to_le_bytes()).collect(),
+            Element::BFloat16 => numbers.flat_map(|number| bf16::from_f32(number as f32).to_le_bytes()).collect(),
+            Element::Int8 | Element::UInt8 => numbers.map(|number| number as i16 as u8).collect(),
+        }
+    }
+
+    /// Rounds a distance to the precision that Redis has for this type.
+    pub(crate) fn round(self, distance: f64) -> f64 {
+        if self == Element::Float64 { distance } else { f64::from(distance as f32) }
+    }
+
+    /// The sum of the squared differences, or else of the products.
+    fn sum<const DIFFERENCES: bool>(self, left: &[u8], right: &[u8]) -> f64 {
+        match self {
+            Element::Float32 => sum::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
+            Element::Float64 => sum::<DIFFERENCES, _, _>(left, right, f64::from_le_bytes),
+            Element::Float16 => sum::<DIFFERENCES, _, _>(left, right, widen_f16),
+            Element::BFloat16 => {
+                sum::<DIFFERENCES, _, _>(left, right, |[low, high]| f32::from_le_bytes([0, 0, low, high]))
+            }
+            Element::Int8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte as i8)),
+            Element::UInt8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte)),
+        }
+    }
+}
+
+/// Like `f16::to_f32`, but without the branches that prevent vector instructions.
+fn widen_f16(bytes: [u8; 2]) -> f32 {
+    /// The difference between the biases of the exponents: 2 to the power of 127 - 15.
+    const SCALE: f32 = (1u128 << 112) as f32;
+    let bits = u32::from(u16::from_le_bytes(bytes));
+    let magnitude = f32::from_bits((bits & 0x7FFF) << 13) * SCALE;
+    let infinite = if bits & 0x7C00 == 0x7C00 { f32::INFINITY.to_bits() } else { 0 };
+    f32::from_bits(magnitude.to_bits() | infinite | (bits & 0x8000) << 16)
+}
+
+fn sum<const DIFFERENCES: bool, const BYTES: usize, T>(
+    left: &[u8],
+    right: &[u8],
+    decode: impl Fn([u8; BYTES]) -> T,
+) -> f64
+where
+    T: Copy + Default + Add<Output = T> + Sub<Output = T> + Mul<Output = T> + Into<f64>,
+{
+    let term = |left, right| {
+        let (left, right) = (decode(left), decode(right));
+        if DIFFERENCES { (left - right) * (left - right) } else { left * right }
+    };
+    let (left, left_rest) = left.as_chunks::<BYTES>().0.as_chunks::<LANES>();
+    let (right, right_rest) = right.as_chunks::<BYTES>().0.as_chunks::<LANES>();
+    let mut lanes = [T::default(); LANES];
+    for (left, right) in left.iter().zip(right) {
+        for lane in 0..LANES {
+            lanes[lane] = lanes[lane] + term(left[lane], right[lane]);
+        }
+    }
+    for ((lane, &left), &right) in lanes.iter_mut().zip(left_rest).zip(right_rest) {
+        *lane = *lane + term(left, right);
+    }
+    lanes.into_iter().fold(T::default(), T::add).into()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Metric {
+    /// The square of the Euclidean distance.
+    L2,
+    /// One minus the inner product.
+    InnerProduct,
+    /// One minus the cosine. NaN if a vector is zero.
+    Cosine,
+}
+
+impl Metric {
+    pub(crate) const ALL: [Metric; 3] = [Metric::L2, Metric::InnerProduct, Metric::Cosine];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Metric::L2 => "L2",
+            Metric::InnerProduct => "IP",
+            Metric::Cosine => "COSINE",
+        }
+    }
+}
+
+/// A vector in a document.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Vector<'a> {
+    Blob(&'a [u8]),
+    Numbers(&'a [Value]),
+}
+
+/// The vector of a query.
+#[derive(Clone, Debug)]
+pub(crate) struct Origin {
+    element: Element,
+    metric: Metric,
+    blob: bytes::Bytes,
+    norm: f64,
+}
+
+impl Origin {
+    pub(crate) fn new(element: Element, metric: Metric, blob: bytes::Bytes) -> Origin {
+        Origin { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
+    }
+
+    /// The work of one distance.
+    pub(crate) fn work(&self) -> usize {
+        30 + self.blob.len() / self.element.bytes_len()
+    }
+
+    /// Whether a distance is within a radius, at the precision of distances.
+    pub(crate) fn is_within(&self, distance: f64, radius: f64) -> bool {
+        distance <= self.element.round(radius)
+    }
+
+    /// The distance to a vector with as many elements.
+    pub(crate) fn distance(&self, vector: Vector<'_>) -> f64 {
+        let element = self.element;
+        let other = match vector {
+            Vector::Blob(blob) => blob,
+            Vector::Numbers(numbers) => &element.encode(numbers),
+        };
+        element.round(match self.metric {
+            Metric::L2 => element.sum::<true>(&self.blob, other),
+            Metric::InnerProduct => 1.0 - element.sum::<false>(&self.blob, other),
+            Metric::Cosine => {
+                let norms = self.norm * element.sum::<false>(other, other).sqrt();
+                1.0 - element.round(element.sum::<false>(&self.blob, other) / norms).clamp(-1.0, 1.0)
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_half_float_widens_as_in_the_library() {
+        for half in (0..=u16::MAX).map(f16::from_bits) {
+            let wide = widen_f16(half.to_le_bytes());
+            assert!(wide.to_bits() == half.to_f32().to_bits() || wide.is_nan() && half.is_nan(), "{half}");
+        }
+    }
+
+    #[test]
+    fn each_type_and_length_gives_the_distances_of_the_formulas() {
+        let json = |numbers: &[f64]| Value::parse(format!("{numbers:?}").as_bytes(), &dstore_json::Unlimited).unwrap();
+        let dot = |left: &[f64], right: &[f64]| left.iter().zip(right).map(|(a, b)| a * b).sum::<f64>();
+        for element in Element::ALL {
+            let lowest = if element == Element::UInt8 { 1 } else { -125 };
+            for length in 1..=3 * LANES as i32 {
+                let [a, b] =
+                    [37, 101].map(|step| Vec::from_iter((0..length).map(|at| f64::from(lowest + at * step % 251))));
+                let (aa, ab, bb) = (dot(&a, &a), dot(&a, &b), dot(&b, &b));
+                for (metric, expected) in
+                    Metric::ALL.into_iter().zip([aa + bb - 2.0 * ab, 1.0 - ab, 1.0 - ab / (aa * bb).sqrt()])
+                {
+                    let origin = Origin::new(element, metric, element.encode(json(&a).as_array().unwrap()).into());
+                    let distance = origin.distance(Vector::Numbers(json(&b).as_array().unwrap()));
+                    assert!((distance - expected).abs() < 1e-6, "{element:?} {metric:?} {length}: {distance}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_order_of_a_sum_is_fixed() {
+        let numbers = Vec::from_iter((1..1000).map(|number| 1.0 / number as f32));
+        let lane = |lane| numbers.iter().skip(lane).step_by(16).map(|number| number * number).sum::<f32>();
+        let blob = Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
+        assert_eq!(Element::Float32.sum::<false>(&blob, &blob), f64::from((0..16).map(lane).sum::<f32>()));
+    }
+}
