@@ -227,6 +227,13 @@ test-oracle: $(if $(PROGRAM),,build)
 	@scripts/need python3 python3-venv
 	python3 tests/oracle/compare.py --dstore $(DSTORE) $(ARGS)
 
+# The suites of redis-py, fakeredis and LangGraph for JSON and search, and examples of RedisVL, LangChain and others. ARGS: see --help.
+.PHONY: test-frameworks
+test-frameworks: $(if $(PROGRAM),,build)
+	@scripts/need python3 python3-venv
+	@command -v npm >/dev/null || scripts/need nodejs npm
+	python3 tests/frameworks/run.py --dstore $(DSTORE) --cache $(CARGO_TARGET_DIR)/frameworks $(if $(filter 1,$(CHURN)),--churn) $(ARGS)
+
 # UNITS names some of its units, such as "type/list sort".
 SUITE_SOURCE := $(CARGO_TARGET_DIR)/redis-source
 test-redis-suite: test-packages build
