@@ -44,9 +44,11 @@ mod text;
 mod values;
 mod vector;
 
+pub use aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
 pub use documents::{Budget, Content, Document, Documents, Visitor};
 pub use error::Error;
 pub use explain::{explain, explain_cli};
+pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
 pub use index::{DEFINITION_BYTES_MAX, Index};
 pub use info::{info, tag_values};
 pub use matches::indexed_keys;

@@ -1,12 +1,90 @@
-//! FT.AGGREGATE and its steps.
+//! FT.AGGREGATE: turns each matching document into a row, and sends the rows through a pipeline.
+//!
+//! A [`Request`] holds the clauses as the client wrote them. A [`Plan`] gives each property a *slot* in the rows, so that no name is looked
+//! up for a row. The pipeline takes one row at a time: only a sort keeps rows, and only its best ones; a grouping keeps one state for each
+//! group and reducer.
+
+mod collect;
+mod columns;
+mod group;
+mod input;
+mod pipeline;
+mod plan;
+mod reducer;
+mod reply;
+mod request;
+mod row;
+mod sort;
+#[cfg(test)]
+mod tests;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
-use crate::documents::Documents;
+use pipeline::Pipeline;
+use plan::Plan;
+use request::Request;
+pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
+
+use crate::documents::{Documents, Scope};
 use crate::error::{Error, refuse};
 use crate::index::Index;
+use crate::matches::for_each_match;
+use crate::query::Query;
 
-pub(crate) fn without_cursor(_: &Index, _: &[Bytes], _: ProtocolVersion, _: &dyn Documents) -> Result<Reply, Error> {
-    refuse("Aggregations are not supported")
+/// FT.AGGREGATE. After WITHCURSOR the reply is one page with all rows, and the cursor 0. The caller may cut it into pages by
+/// [`cursor_options`].
+///
+/// # Errors
+/// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
+pub fn aggregate(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    documents.spend(100 * args.len())?;
+    let request = Request::parse(args)?;
+    let rows = run(index, &request, protocol, documents)?;
+    Ok(if request.cursor.is_some() { Reply::Array(vec![rows, Reply::Integer(0)]) } else { rows })
+}
+
+/// The options of WITHCURSOR, if the arguments of FT.AGGREGATE are valid and have that clause.
+pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
+    args.iter().find(|word| word.eq_ignore_ascii_case(b"WITHCURSOR"))?;
+    Request::parse(args).ok()?.cursor
+}
+
+/// The aggregation of FT.PROFILE.
+pub(crate) fn without_cursor(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    if cursor_options(args).is_some() {
+        return refuse("FT.PROFILE does not support cursor");
+    }
+    aggregate(index, args, protocol, documents)
+}
+
+fn run(
+    index: &Index,
+    request: &Request<'_>,
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let query = Query::parse(index, request.query, &request.options, documents)?;
+    let plan = Plan::new(&index.schema, request, query.distance_names(), documents)?;
+    let mut pipeline = Pipeline::new(&plan, documents);
+    let visited = for_each_match(index, &query, request.adds_scores, documents, &mut |found| {
+        let scope = Scope::new(documents);
+        pipeline.push(input::read_row(&plan.inputs, &found, request.options.dialect, &scope)?)?;
+        if pipeline.is_satisfied() { Err(Error::Stopped) } else { Ok(()) }
+    });
+    if !pipeline.is_satisfied() {
+        visited?;
+    }
+    let (total, rows) = pipeline.finish()?;
+    Ok(reply::of_rows(total, rows, protocol))
 }

@@ -1,18 +1,66 @@
-//! The expressions of APPLY and FILTER.
+//! The expressions of APPLY and FILTER in FT.AGGREGATE, and of FILTER in FT.CREATE.
+//!
+//! An [`Expression`] lists the properties that it reads, and knows nothing of rows or documents. Its caller provides their values.
 
-use crate::documents::{Budget, Document};
-use crate::error::{Error, refuse};
-use crate::schema::Schema;
+mod evaluate;
+mod filter;
+mod functions;
+mod lexer;
+mod parse;
+mod strings;
+#[cfg(test)]
+mod tests;
+mod time;
+mod value;
+
+use bytes::Bytes;
+
+pub(crate) use filter::Filter;
+use functions::Function;
+pub(crate) use value::Value;
+
+/// The longest expression. It bounds the time to parse one.
+pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
+/// The most operands inside each other. It bounds the stack; a sequence such as `a || b || c` counts once.
+pub const EXPRESSION_DEPTH_MAX: usize = 128;
+
+/// The property that holds a document's key.
+pub(crate) const KEY: &[u8] = b"__key";
+/// The property that `matched_terms` reads. No expression can name it.
+pub(crate) const MATCHED_TERMS: &[u8] = b"(matched terms)";
 
 #[derive(Clone, Debug)]
-pub(crate) struct Filter;
+pub(crate) struct Expression {
+    root: Node,
+    /// The names of the properties, each once, in the order of their first use.
+    pub(crate) properties: Vec<Bytes>,
+}
 
-impl Filter {
-    pub(crate) fn parse(_: &[u8]) -> Result<Filter, Error> {
-        refuse("FILTER is not supported")
-    }
+#[derive(Clone, Debug)]
+enum Node {
+    Literal(Value),
+    /// A position in the expression's properties.
+    Property(usize),
+    Not(Box<Node>),
+    /// An operand, and operations on it from left to right.
+    Chain(Box<Node>, Vec<(Operator, Node)>),
+    Call(&'static Function, Vec<Node>),
+}
 
-    pub(crate) fn accepts(&self, _: &Schema, _: Document<'_>, _: &dyn Budget) -> Result<bool, Error> {
-        Ok(true)
-    }
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Operator {
+    And,
+    Or,
+    Equal,
+    NotEqual,
+    Less,
+    LessOrEqual,
+    Greater,
+    GreaterOrEqual,
+    Add,
+    Subtract,
+    Multiply,
+    Divide,
+    Remainder,
+    Power,
 }

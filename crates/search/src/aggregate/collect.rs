@@ -1,0 +1,90 @@
+//! The reducer COLLECT: some properties of the best rows of each group.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
+use super::columns::Columns;
+use super::request::bare;
+use super::row::{Row, Slot};
+use super::sort::{Direction, Sorter, Window, parse_order};
+use crate::arguments::Arguments;
+use crate::documents::{Budget, Scope};
+use crate::error::{Error, refuse};
+use crate::expression::Value;
+
+pub(super) struct Collect {
+    fields: Vec<(Bytes, Slot)>,
+    is_distinct: bool,
+    order: Vec<(Slot, Direction)>,
+    window: Window,
+}
+
+impl Collect {
+    pub(super) fn new(
+        args: &mut Arguments<'_>,
+        columns: &mut Columns<'_>,
+        budget: &dyn Budget,
+    ) -> Result<Collect, Error> {
+        if !args.accept("FIELDS") {
+            return refuse("Bad arguments for COLLECT: Expected FIELDS");
+        }
+        let names = if args.accept("*") { None } else { Some(args.counted().map_err(|bad| bad.of("FIELDS"))?) };
+        let mut collect = Collect { fields: Vec::new(), is_distinct: false, order: Vec::new(), window: Window::ALL };
+        loop {
+            if args.accept("DISTINCT") {
+                collect.is_distinct = true;
+            } else if args.accept("SORTBY") {
+                collect.order = columns.resolve_order(&parse_order(args)?)?;
+            } else if args.accept("LIMIT") {
+                collect.window = Window::parse(args)?;
+            } else {
+                break;
+            }
+        }
+        if let Some(names) = names.filter(|&names| names != ["*"]) {
+            for name in names.iter().map(bare) {
+                let slot = columns.require(&name, "not present in document or pipeline")?;
+                collect.fields.push((name, slot));
+            }
+        } else {
+            collect.fields = columns.properties().to_vec();
+        }
+        let bytes = size_of_val(&collect.fields[..]);
+        budget.spend(bytes)?;
+        budget.hold(bytes)?;
+        Ok(collect)
+    }
+
+    pub(super) fn start(&self) -> Collected<'_> {
+        // Any number of duplicates may come before the window.
+        let count = if self.is_distinct { usize::MAX } else { self.window.end() };
+        Collected { collect: self, sorter: Sorter::new(&self.order, Window { offset: 0, count }) }
+    }
+}
+
+/// The entries of one group so far. Each is a row with one map.
+pub(super) struct Collected<'p> {
+    collect: &'p Collect,
+    sorter: Sorter<'p>,
+}
+
+impl Collected<'_> {
+    pub(super) fn add(&mut self, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let entry = Value::Map(row.project(&self.collect.fields, &Scope::new(budget))?);
+        self.sorter.push(self.sorter.keys_of(row), Row::from(vec![entry]), budget)
+    }
+
+    pub(super) fn finish(self, budget: &dyn Budget) -> Result<Value, Error> {
+        let scope = Scope::new(budget);
+        let mut seen = BTreeSet::new();
+        let mut entries = Vec::new();
+        for entry in self.sorter.into_rows().filter_map(|row| row.get(0).cloned()) {
+            if !self.collect.is_distinct || seen.insert(entry.clone().held(&scope)?) {
+                entries.push(entry);
+            }
+        }
+        let Window { offset, count } = self.collect.window;
+        Ok(Value::List(entries.into_iter().skip(offset).take(count).collect()))
+    }
+}

@@ -1,0 +1,144 @@
+//! [`Columns`]: the properties that rows have at one point of the pipeline, and their slots.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::input::Input;
+use super::row::Slot;
+use super::sort::Direction;
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::{KEY, MATCHED_TERMS};
+use crate::schema::{Field, Locator, Schema, Source};
+
+/// The default has no properties, and is for the rows of groups.
+#[derive(Default)]
+pub(super) struct Columns<'s> {
+    /// The index's schema, while rows still stand for documents.
+    schema: Option<&'s Schema>,
+    /// In the order of replies.
+    properties: Vec<(Bytes, Slot)>,
+    /// The position in `properties` for each name.
+    positions: BTreeMap<Bytes, usize>,
+    /// The properties that hold a value for sorting. A LOAD replaces it with the document's own.
+    sortables: BTreeMap<Bytes, &'s Field>,
+    inputs: Vec<(Slot, Input<'s>)>,
+    loads_whole_hash: bool,
+    slots: usize,
+}
+
+impl<'s> Columns<'s> {
+    pub(super) fn of_documents(schema: &'s Schema) -> Columns<'s> {
+        Columns { schema: Some(schema), ..Columns::default() }
+    }
+
+    pub(super) fn properties(&self) -> &[(Bytes, Slot)] {
+        &self.properties
+    }
+
+    pub(super) fn has(&self, name: &[u8]) -> bool {
+        self.positions.contains_key(name)
+    }
+
+    /// Takes what must be read of each document, in the order of the slots.
+    pub(super) fn take_inputs(&mut self) -> Vec<(Slot, Input<'s>)> {
+        std::mem::take(&mut self.inputs)
+    }
+
+    fn new_slot(&mut self) -> Slot {
+        self.slots += 1;
+        self.slots - 1
+    }
+
+    /// Gives a property a new slot. A property that exists keeps its place in replies.
+    pub(super) fn define(&mut self, name: &Bytes) -> Slot {
+        let slot = self.new_slot();
+        self.sortables.remove(name);
+        let position = *self.positions.entry(name.clone()).or_insert(self.properties.len());
+        match self.properties.get_mut(position) {
+            Some((_, old)) => *old = slot,
+            None => self.properties.push((name.clone(), slot)),
+        }
+        slot
+    }
+
+    pub(super) fn define_input(&mut self, name: &Bytes, input: Input<'s>) -> Slot {
+        let slot = self.define(name);
+        if let Input::Sortable(field) = input {
+            self.sortables.insert(name.clone(), field);
+        }
+        self.inputs.push((slot, input));
+        slot
+    }
+
+    /// A slot without a property. It stays empty in the rows of groups.
+    fn hidden_input(&mut self, input: Input<'s>) -> Slot {
+        let slot = self.new_slot();
+        if self.schema.is_some() {
+            self.inputs.push((slot, input));
+        }
+        slot
+    }
+
+    /// LOAD of one field. It does not replace a property that is already loaded or computed.
+    pub(super) fn load(&mut self, identifier: &Bytes, name: &Bytes) {
+        let Some(schema) = self.schema else { return };
+        if self.has(name) && !self.sortables.contains_key(name) {
+            return;
+        }
+        let input = match schema.field(identifier) {
+            Some(field) => Input::Field(field),
+            None if identifier == KEY => Input::Key,
+            None => Input::Other(Locator::new(schema.source, identifier)),
+        };
+        self.define_input(name, input);
+    }
+
+    /// `LOAD *`.
+    pub(super) fn load_all(&mut self) {
+        if self.schema.is_some_and(|schema| schema.source == Source::Json) {
+            let root = Bytes::from_static(b"$");
+            return self.load(&root, &root);
+        }
+        self.loads_whole_hash = true;
+        for (name, field) in std::mem::take(&mut self.sortables) {
+            self.define_input(&name, Input::Verbatim(field));
+        }
+    }
+
+    /// A slot with all fields of the hash, if replies show them.
+    pub(super) fn whole_hash(&mut self) -> Option<Slot> {
+        self.loads_whole_hash.then(|| self.hidden_input(Input::Hash))
+    }
+
+    /// The slot of a property. A field of the schema needs no LOAD: its first use makes it a property.
+    pub(super) fn resolve(&mut self, name: &Bytes) -> Option<Slot> {
+        if name == MATCHED_TERMS {
+            return Some(self.hidden_input(Input::MatchedTerms));
+        }
+        if let Some(&position) = self.positions.get(name) {
+            return Some(self.properties[position].1);
+        }
+        let input = match self.schema?.field(name) {
+            Some(field) if self.loads_whole_hash => Input::Verbatim(field),
+            Some(field) if field.sortable => Input::Sortable(field),
+            Some(field) => Input::Field(field),
+            None if name == KEY => Input::Key,
+            None if self.loads_whole_hash => Input::Other(Locator::new(Source::Hash, name)),
+            None => return None,
+        };
+        Some(self.define_input(name, input))
+    }
+
+    /// The same, or an error that ends with `complaint`.
+    pub(super) fn require(&mut self, name: &Bytes, complaint: &str) -> Result<Slot, Error> {
+        self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {complaint}", excerpt(name))), Ok)
+    }
+
+    pub(super) fn resolve_order(&mut self, order: &[(Bytes, Direction)]) -> Result<Vec<(Slot, Direction)>, Error> {
+        order
+            .iter()
+            .map(|(name, direction)| Ok((self.require(name, "not loaded nor in schema")?, *direction)))
+            .collect()
+    }
+}

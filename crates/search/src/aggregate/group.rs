@@ -1,0 +1,120 @@
+//! GROUPBY: one row for each combination of values.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use bytes::Bytes;
+
+use super::columns::Columns;
+use super::reducer::{Accumulator, Reducer};
+use super::request::{Reduce, bare};
+use super::row::{Row, Slot};
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::Value;
+
+/// The memory of a group's entry in the tree.
+const GROUP_BYTES: usize = 128;
+
+/// A GROUPBY clause with its reducers.
+pub(super) struct Grouping {
+    keys: Vec<Slot>,
+    reducers: Vec<Reducer>,
+}
+
+impl Grouping {
+    /// Also returns the columns of the groups: first the keys, and then the reducers.
+    pub(super) fn new<'s>(
+        properties: &[Bytes],
+        reducers: &[Reduce<'_>],
+        columns: &mut Columns<'s>,
+        budget: &dyn Budget,
+    ) -> Result<(Grouping, Columns<'s>), Error> {
+        let mut of_groups = Columns::default();
+        let mut define = |name: Bytes| {
+            if of_groups.has(&name) {
+                return refuse(format!("Property `{}` specified more than once", excerpt(&name)));
+            }
+            of_groups.define(&name);
+            budget.hold(size_of::<Reducer>() + name.len())
+        };
+        let mut grouping = Grouping { keys: Vec::new(), reducers: Vec::new() };
+        for name in properties.iter().map(bare) {
+            let Some(slot) = columns.resolve(&name) else {
+                return refuse(format!("No such property `{}`", excerpt(&name)));
+            };
+            grouping.keys.push(slot);
+            define(name)?;
+        }
+        for reduce in reducers {
+            grouping.reducers.push(Reducer::new(reduce, columns, budget)?);
+            define(reduce.name.cloned().unwrap_or_else(|| generated_name(reduce)))?;
+        }
+        Ok((grouping, of_groups))
+    }
+}
+
+/// The name that Redis gives to a reducer without AS.
+fn generated_name(reduce: &Reduce<'_>) -> Bytes {
+    let args = reduce.args.iter().map(bare).collect::<Vec<_>>().join(&b',');
+    [b"__generated_alias", &reduce.function[..], &args].concat().to_ascii_lowercase().into()
+}
+
+/// The groups so far, in the order of their keys.
+pub(super) struct Groups<'p> {
+    grouping: &'p Grouping,
+    groups: BTreeMap<Vec<Value>, Vec<Accumulator<'p>>>,
+}
+
+impl<'p> Groups<'p> {
+    pub(super) fn new(grouping: &'p Grouping) -> Groups<'p> {
+        Groups { grouping, groups: BTreeMap::new() }
+    }
+
+    /// Adds a row to its group. A row with lists among its keys joins a group for each combination of their items.
+    pub(super) fn push(&mut self, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let choices_of = |&slot: &Slot| match row.get(slot) {
+            Some(Value::List(items)) if !items.is_empty() => &items[..],
+            Some(Value::List(_)) | None => &[Value::Null],
+            Some(value) => std::slice::from_ref(value),
+        };
+        let choices: Vec<&[Value]> = self.grouping.keys.iter().map(choices_of).collect();
+        // These count through the combinations like the digits of a number.
+        let mut chosen = vec![0; choices.len()];
+        loop {
+            self.add(choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone()).collect(), row, budget)?;
+            let Some(digit) = (0..chosen.len()).find(|&digit| chosen[digit] + 1 < choices[digit].len()) else {
+                return Ok(());
+            };
+            chosen[digit] += 1;
+            chosen[..digit].fill(0);
+        }
+    }
+
+    fn add(&mut self, key: Vec<Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let reducers = &self.grouping.reducers;
+        let key_bytes: usize = key.iter().map(Value::bytes_len).sum();
+        budget.spend(50 + key_bytes / 2 * (self.groups.len() + 4).ilog2() as usize)?;
+        let accumulators = match self.groups.entry(key) {
+            Entry::Occupied(group) => group.into_mut(),
+            Entry::Vacant(place) => {
+                budget.hold(GROUP_BYTES + key_bytes + reducers.len() * size_of::<Accumulator<'_>>())?;
+                place.insert(reducers.iter().map(Reducer::start).collect())
+            }
+        };
+        accumulators
+            .iter_mut()
+            .zip(reducers)
+            .try_for_each(|(accumulator, reducer)| accumulator.add(reducer.value_in(row), row, budget))
+    }
+
+    pub(super) fn into_rows(self, budget: &dyn Budget) -> impl ExactSizeIterator<Item = Result<Row, Error>> {
+        self.groups.into_iter().map(move |(mut values, accumulators)| {
+            budget.spend(100 + 30 * accumulators.len())?;
+            for accumulator in accumulators {
+                values.push(accumulator.finish(budget)?);
+            }
+            Ok(Row::from(values))
+        })
+    }
+}

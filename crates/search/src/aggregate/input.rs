@@ -1,0 +1,102 @@
+//! Makes the row of a matching document.
+//!
+//! All that any step needs of a document is read here, wherever its LOAD stands. So no document is kept, or read twice.
+
+use bytes::Bytes;
+
+use super::row::{Row, Slot};
+use crate::documents::{Budget, Content, Document};
+use crate::error::Error;
+use crate::expression::Value;
+use crate::matches::Match;
+use crate::schema::{Field, Kind, Locator};
+use crate::values::{Loaded, sort_value};
+
+/// The most terms that `matched_terms` returns, as in Redis.
+const MATCHED_TERMS_MAX: usize = 100;
+
+/// Where the value of a slot comes from.
+pub(super) enum Input<'s> {
+    Key,
+    Score,
+    MatchedTerms,
+    /// A position in the query's distances.
+    Distance(usize),
+    /// A field of the schema.
+    Field(&'s Field),
+    /// The same, but a number keeps its spelling, as after `LOAD *`.
+    Verbatim(&'s Field),
+    /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF.
+    Sortable(&'s Field),
+    /// A field or path outside the schema.
+    Other(Locator),
+    /// All fields of a hash, as a map.
+    Hash,
+}
+
+/// The budget holds the row's memory.
+pub(super) fn read_row(
+    inputs: &[(Slot, Input<'_>)],
+    found: &Match<'_>,
+    dialect: u8,
+    budget: &dyn Budget,
+) -> Result<Row, Error> {
+    budget.spend(50 + 20 * inputs.last().map_or(0, |(slot, _)| *slot))?;
+    let mut row = Row::default();
+    // The last slot comes first, so that the row grows once.
+    for (slot, input) in inputs.iter().rev() {
+        if let Some(value) = input.read(found, dialect, budget)? {
+            row.set(*slot, value.held(budget)?);
+        }
+    }
+    Ok(row)
+}
+
+impl Input<'_> {
+    fn read(&self, found: &Match<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+        let document = found.document;
+        let load = |locator| Value::load(locator, document, dialect, budget);
+        Ok(match (self, document.content) {
+            (Input::Key, _) => Some(Value::from_text(document.key)),
+            (Input::Score, _) => Some(Value::Number(found.score)),
+            (Input::MatchedTerms, _) => {
+                Some(Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect()))
+            }
+            (Input::Distance(at), _) => found.distances[*at].map(Value::Number),
+            (Input::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
+                sortable(field, document, dialect, budget)?
+            }
+            (Input::Field(field), Content::Json(_)) => load(&field.locator)?,
+            (Input::Field(field), Content::Hash(_)) => {
+                load(&field.locator)?.map(|text| number_in(field, &text).unwrap_or(text))
+            }
+            (Input::Verbatim(field), _) => load(&field.locator)?.map(|value| match (number_in(field, &value), value) {
+                (Some(number), Value::Text(text)) => Value::Printed(Box::new(number), text),
+                (_, value) => value,
+            }),
+            (Input::Sortable(field), _) => sortable(field, document, dialect, budget)?,
+            (Input::Other(locator), _) => load(locator)?,
+            (Input::Hash, Content::Hash(pairs)) => Some(Value::Map(
+                pairs.iter().map(|(name, value)| (Bytes::copy_from_slice(name), Value::from_text(value))).collect(),
+            )),
+            (Input::Hash, Content::Json(_)) => None,
+        })
+    }
+}
+
+fn number_in(field: &Field, text: &Value) -> Option<Value> {
+    if matches!(field.kind, Kind::Numeric) { text.to_number().map(Value::Number) } else { None }
+}
+
+/// The value by which a field sorts. From dialect 3 on, a field with several values shows all of them.
+fn sortable(field: &Field, document: Document<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+    if let (Content::Json(json), 3..) = (document.content, dialect)
+        && !matches!(field.locator.select(json, budget)?[..], [only] if only.as_array().is_none())
+    {
+        return Value::load(&field.locator, document, dialect, budget);
+    }
+    Ok(sort_value(field, document, budget)?.map(|value| match value {
+        Loaded::Number(number) => Value::Number(number),
+        Loaded::Text(text) => Value::Text(text),
+    }))
+}

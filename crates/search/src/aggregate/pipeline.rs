@@ -1,0 +1,111 @@
+//! [`Pipeline`]: runs the steps of a plan on one row at a time.
+
+use std::collections::VecDeque;
+
+use dstore_resp::Reply;
+
+use super::group::Groups;
+use super::plan::{Formula, Plan, Step};
+use super::reply;
+use super::row::{Row, Slot};
+use super::sort::{Sorter, Window};
+use crate::documents::{Budget, Scope};
+use crate::error::Error;
+
+/// A step with its state. A scope holds the memory of the state.
+enum Stage<'p> {
+    Apply(&'p Formula, Slot),
+    Filter(&'p Formula),
+    Limit { window: Window, seen: usize },
+    Sort(Sorter<'p>, Scope<'p>),
+    Group(Groups<'p>, Scope<'p>),
+}
+
+pub(super) struct Pipeline<'p> {
+    plan: &'p Plan<'p>,
+    budget: &'p dyn Budget,
+    /// The stages that can still get rows.
+    stages: VecDeque<Stage<'p>>,
+    /// The matches so far, or the groups of the last grouping, less the rows that a filter has dropped since.
+    total: usize,
+    is_satisfied: bool,
+    output: Vec<Reply>,
+}
+
+impl<'p> Pipeline<'p> {
+    pub(super) fn new(plan: &'p Plan<'p>, budget: &'p dyn Budget) -> Pipeline<'p> {
+        let stages = plan.steps.iter().map(|step| match step {
+            Step::Apply(formula, slot) => Stage::Apply(formula, *slot),
+            Step::Filter(formula) => Stage::Filter(formula),
+            Step::Limit(window) => Stage::Limit { window: *window, seen: 0 },
+            Step::Sort(order, window) => Stage::Sort(Sorter::new(order, *window), Scope::new(budget)),
+            Step::Group(grouping) => Stage::Group(Groups::new(grouping), Scope::new(budget)),
+        });
+        Pipeline { plan, budget, stages: stages.collect(), total: 0, is_satisfied: false, output: Vec::new() }
+    }
+
+    /// Whether a LIMIT has all its rows, so that further ones change nothing. A row that fails never makes this true.
+    pub(super) fn is_satisfied(&self) -> bool {
+        self.is_satisfied
+    }
+
+    /// Takes the row of a matching document.
+    pub(super) fn push(&mut self, row: Row) -> Result<(), Error> {
+        self.total += 1;
+        self.is_satisfied = self.pass(row)?;
+        Ok(())
+    }
+
+    /// Sends a row through the stages, until one keeps or drops it. Returns whether it was the last one that a LIMIT needs.
+    fn pass(&mut self, mut row: Row) -> Result<bool, Error> {
+        let scope = Scope::new(self.budget);
+        let mut is_last = false;
+        for stage in &mut self.stages {
+            match stage {
+                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, self.budget)?.held(&scope)?),
+                Stage::Filter(formula) => {
+                    if !formula.evaluate(&row, self.budget)?.is_true() {
+                        self.total -= 1;
+                        return Ok(is_last);
+                    }
+                }
+                Stage::Limit { window, seen } => {
+                    *seen += 1;
+                    if *seen <= window.offset || *seen > window.end() {
+                        return Ok(false);
+                    }
+                    is_last = *seen == window.end() && !self.plan.counts_all;
+                }
+                Stage::Sort(sorter, memory) => return sorter.push(sorter.keys_of(&row), row, memory).map(|()| is_last),
+                Stage::Group(groups, memory) => return groups.push(&row, memory).map(|()| is_last),
+            }
+        }
+        self.output.push(reply::of_row(&row, self.plan, self.budget)?);
+        Ok(is_last)
+    }
+
+    /// Empties each stage into the following ones. Returns the total, and a map for each row.
+    pub(super) fn finish(mut self) -> Result<(usize, Vec<Reply>), Error> {
+        while let Some(stage) = self.stages.pop_front() {
+            match stage {
+                Stage::Apply(..) | Stage::Filter(_) | Stage::Limit { .. } => {}
+                Stage::Sort(sorter, _memory) => self.pass_all(sorter.into_rows().map(Ok))?,
+                Stage::Group(groups, memory) => {
+                    let rows = groups.into_rows(&memory);
+                    self.total = rows.len();
+                    self.pass_all(rows)?;
+                }
+            }
+        }
+        Ok((self.total, self.output))
+    }
+
+    fn pass_all(&mut self, rows: impl Iterator<Item = Result<Row, Error>>) -> Result<(), Error> {
+        for row in rows {
+            if self.pass(row?)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,106 @@
+//! [`Plan`]: the clauses of a request, checked against an index, with slots in place of names.
+
+use bytes::Bytes;
+
+use super::columns::Columns;
+use super::group::Grouping;
+use super::input::Input;
+use super::request::{Arrangement, Clause, Request};
+use super::row::{Row, Slot};
+use super::sort::{Direction, Window};
+use crate::documents::Budget;
+use crate::error::Error;
+use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
+use crate::schema::Schema;
+
+/// The work and the memory to parse one byte of an expression or a path, at worst.
+const COST_OF_PARSED_BYTE: usize = 64;
+
+pub(super) struct Plan<'s> {
+    pub(super) inputs: Vec<(Slot, Input<'s>)>,
+    pub(super) steps: Vec<Step>,
+    /// The properties after the last step.
+    pub(super) columns: Columns<'s>,
+    /// The slot with the further fields that `LOAD *` adds to replies.
+    pub(super) whole_hash: Option<Slot>,
+    pub(super) counts_all: bool,
+}
+
+pub(super) enum Step {
+    Apply(Formula, Slot),
+    Filter(Formula),
+    Limit(Window),
+    Sort(Vec<(Slot, Direction)>, Window),
+    Group(Grouping),
+}
+
+/// An expression, with the slot of each of its properties.
+pub(super) struct Formula {
+    expression: Expression,
+    slots: Vec<Slot>,
+}
+
+impl Formula {
+    fn new(text: &[u8], columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<Formula, Error> {
+        pay_for_parsing(text, budget)?;
+        let expression = Expression::parse(text)?;
+        let slots = expression.properties.iter().map(|name| columns.require(name, "not loaded nor in pipeline"));
+        Ok(Formula { slots: slots.collect::<Result<_, _>>()?, expression })
+    }
+
+    pub(super) fn evaluate(&self, row: &Row, budget: &dyn Budget) -> Result<Value, Error> {
+        self.expression.evaluate(&|position| row.get(self.slots[position]), budget)
+    }
+}
+
+fn pay_for_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
+    // The parsers refuse longer texts at once.
+    let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
+    budget.spend(cost)?;
+    budget.hold(cost)
+}
+
+impl<'s> Plan<'s> {
+    pub(super) fn new(
+        schema: &'s Schema,
+        request: &Request<'_>,
+        distance_names: &[Bytes],
+        budget: &dyn Budget,
+    ) -> Result<Plan<'s>, Error> {
+        let mut columns = Columns::of_documents(schema);
+        for (at, name) in distance_names.iter().enumerate() {
+            columns.define_input(name, Input::Distance(at));
+        }
+        if request.adds_scores {
+            columns.define_input(&Bytes::from_static(b"__score"), Input::Score);
+        }
+        let mut inputs = Vec::new();
+        let mut steps = Vec::new();
+        for clause in &request.clauses {
+            match clause {
+                Clause::LoadAll => columns.load_all(),
+                Clause::Load { identifier, name } => {
+                    pay_for_parsing(identifier, budget)?;
+                    columns.load(identifier, name);
+                }
+                Clause::Apply { expression, name } => {
+                    steps.push(Step::Apply(Formula::new(expression, &mut columns, budget)?, columns.define(name)));
+                }
+                Clause::Filter(expression) => steps.push(Step::Filter(Formula::new(expression, &mut columns, budget)?)),
+                Clause::Arrange(Arrangement { order: Some(order), window }) => {
+                    steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(Window::OF_SORT)));
+                }
+                Clause::Arrange(Arrangement { order: None, window }) => steps.extend(window.map(Step::Limit)),
+                Clause::Group { properties, reducers } => {
+                    let (grouping, of_groups) = Grouping::new(properties, reducers, &mut columns, budget)?;
+                    steps.push(Step::Group(grouping));
+                    inputs.extend(columns.take_inputs());
+                    columns = of_groups;
+                }
+            }
+        }
+        let whole_hash = columns.whole_hash();
+        inputs.extend(columns.take_inputs());
+        Ok(Plan { inputs, steps, columns, whole_hash, counts_all: request.counts_all })
+    }
+}

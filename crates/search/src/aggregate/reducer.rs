@@ -1,0 +1,231 @@
+//! The functions of REDUCE. All are exact, also those that Redis estimates.
+
+use std::collections::BTreeSet;
+
+use super::collect::{Collect, Collected};
+use super::columns::Columns;
+use super::request::{Reduce, bare, unknown_argument};
+use super::row::{Row, Slot};
+use super::sort::{Direction, SortKey};
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::best::rank_of;
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::Value;
+
+/// The largest RANDOM_SAMPLE, as in Redis.
+const SAMPLE_SIZE_MAX: usize = 1000;
+/// The memory of the first node of a set.
+const SET_BYTES: usize = 12 * size_of::<Value>();
+
+/// A REDUCE clause.
+pub(super) struct Reducer {
+    function: Function,
+    /// The property that it reduces. COUNT and COLLECT have none.
+    slot: Option<Slot>,
+}
+
+enum Function {
+    Count,
+    /// A function of the values that are numbers.
+    Statistic(fn(&Statistics) -> f64),
+    Quantile(f64),
+    /// A function of the distinct values.
+    Distinct(fn(BTreeSet<Value>) -> Value),
+    First(Option<(Slot, Direction)>),
+    Sample(usize),
+    Collect(Collect),
+}
+
+impl Reducer {
+    pub(super) fn new(reduce: &Reduce<'_>, columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<Reducer, Error> {
+        let name = excerpt(reduce.function);
+        let args = &mut Arguments::new(reduce.args);
+        let mut property = |args: &mut Arguments<'_>| match args.next() {
+            Some(property) => columns.require(&bare(property), "not present in document or pipeline"),
+            None => refuse(format!("Missing arguments for {name}")),
+        };
+        let (slot, function) = match keyword(reduce.function).as_str() {
+            "COUNT" if reduce.args.is_empty() => (None, Function::Count),
+            "COUNT" => return refuse("Count accepts 0 values only"),
+            "SUM" => (Some(property(args)?), Function::Statistic(Statistics::sum)),
+            "AVG" => (Some(property(args)?), Function::Statistic(|all| all.sum / all.count)),
+            "MIN" => (Some(property(args)?), Function::Statistic(|all| all.min)),
+            "MAX" => (Some(property(args)?), Function::Statistic(|all| all.max)),
+            "STDDEV" => (Some(property(args)?), Function::Statistic(Statistics::deviation)),
+            "QUANTILE" => (Some(property(args)?), Function::Quantile(parse_quantile(args, &name)?)),
+            "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => {
+                (Some(property(args)?), Function::Distinct(|all| all.len().into()))
+            }
+            "TOLIST" => (Some(property(args)?), Function::Distinct(|all| Value::List(Vec::from_iter(all)))),
+            "RANDOM_SAMPLE" => (Some(property(args)?), Function::Sample(parse_sample_size(args)?)),
+            "FIRST_VALUE" => {
+                let slot = property(args)?;
+                let by = if args.accept("BY") { Some((property(args)?, parse_direction(args))) } else { None };
+                (Some(slot), Function::First(by))
+            }
+            "COLLECT" => (None, Function::Collect(Collect::new(args, columns, budget)?)),
+            _ => return refuse(format!("No such reducer: {name}")),
+        };
+        match args.peek() {
+            Some(word) => unknown_argument(word, reduce.args.len() - args.rest().len(), &name),
+            None => Ok(Reducer { function, slot }),
+        }
+    }
+
+    pub(super) fn value_in<'r>(&self, row: &'r Row) -> Option<&'r Value> {
+        row.get(self.slot?)
+    }
+
+    pub(super) fn start(&self) -> Accumulator<'_> {
+        match &self.function {
+            Function::Count => Accumulator::Count(0),
+            Function::Statistic(result) => Accumulator::Statistic(Statistics::EMPTY, *result),
+            Function::Quantile(quantile) => Accumulator::Quantile(Vec::new(), *quantile),
+            Function::Distinct(result) => Accumulator::Distinct(BTreeSet::new(), *result),
+            Function::First(by) => Accumulator::First { by: *by, best: None },
+            Function::Sample(size) => Accumulator::Sample { size: *size, seen: 0, sample: Vec::new() },
+            Function::Collect(collect) => Accumulator::Collect(collect.start()),
+        }
+    }
+}
+
+fn parse_quantile(args: &mut Arguments<'_>, name: &str) -> Result<f64, Error> {
+    let quantile = args.float().map_err(|_| Bad::Type.of(name))?;
+    if !(0.0..=1.0).contains(&quantile) {
+        return refuse("Percentage must be between 0.0 and 1.0");
+    }
+    // Redis takes the resolution of its estimate here.
+    if args.peek().is_some() && args.positive().is_err() {
+        return refuse("Invalid resolution");
+    }
+    Ok(quantile)
+}
+
+fn parse_sample_size(args: &mut Arguments<'_>) -> Result<usize, Error> {
+    let size = args.unsigned().map_err(|bad| bad.of("<sample size>"))?;
+    if size > SAMPLE_SIZE_MAX { refuse("Sample size too large") } else { Ok(size) }
+}
+
+fn parse_direction(args: &mut Arguments<'_>) -> Direction {
+    if !args.accept("ASC") && args.accept("DESC") { Direction::Descending } else { Direction::Ascending }
+}
+
+/// The state of one reducer in one group.
+pub(super) enum Accumulator<'p> {
+    Count(usize),
+    Statistic(Statistics, fn(&Statistics) -> f64),
+    Quantile(Vec<f64>, f64),
+    Distinct(BTreeSet<Value>, fn(BTreeSet<Value>) -> Value),
+    First { by: Option<(Slot, Direction)>, best: Option<Box<(SortKey, Value)>> },
+    Sample { size: usize, seen: usize, sample: Vec<Value> },
+    Collect(Collected<'p>),
+}
+
+impl Accumulator<'_> {
+    /// Adds a row, whose reduced property has this value.
+    pub(super) fn add(&mut self, value: Option<&Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
+        let bytes = value.map_or(0, Value::bytes_len);
+        budget.spend(10 + bytes)?;
+        match self {
+            Accumulator::Count(count) => *count += 1,
+            Accumulator::Statistic(statistics, _) => {
+                if let Some(number) = value.and_then(Value::to_number) {
+                    statistics.add(number);
+                }
+            }
+            Accumulator::Quantile(numbers, _) => {
+                budget.hold(2 * size_of::<f64>())?;
+                numbers.extend(value.and_then(Value::to_number));
+            }
+            Accumulator::Distinct(values, _) => {
+                budget.spend(bytes / 2 * (values.len() + 1).ilog2() as usize)?;
+                if value.is_some_and(|value| values.insert(value.clone())) {
+                    budget.hold(bytes + if values.len() == 1 { SET_BYTES } else { size_of::<Value>() })?;
+                }
+            }
+            Accumulator::First { by, best } => {
+                let key = by.map_or(SortKey::Missing, |(slot, direction)| SortKey::new(row.get(slot), direction));
+                budget.spend(key.bytes_len())?;
+                if best.as_deref().is_none_or(|(best_key, _)| key < *best_key) {
+                    budget.hold(key.bytes_len())?;
+                    let value = value.cloned().unwrap_or(Value::Null).held(budget)?;
+                    if let Some((key, value)) = best.replace(Box::new((key, value))).as_deref() {
+                        budget.release(key.bytes_len() + value.bytes_len());
+                    }
+                }
+            }
+            // Reservoir sampling: Vitter's algorithm R.
+            Accumulator::Sample { size, seen, sample } => {
+                let Some(value) = value else { return Ok(()) };
+                *seen += 1;
+                if sample.len() < *size {
+                    sample.push(value.clone().held(budget)?);
+                } else if let Some(place) = sample.get_mut(pseudorandom_below(*seen)) {
+                    budget.release(std::mem::replace(place, value.clone().held(budget)?).bytes_len());
+                }
+            }
+            Accumulator::Collect(collected) => collected.add(row, budget)?,
+        }
+        Ok(())
+    }
+
+    pub(super) fn finish(self, budget: &dyn Budget) -> Result<Value, Error> {
+        Ok(match self {
+            Accumulator::Count(count) => count.into(),
+            Accumulator::Statistic(statistics, result) => Value::Number(result(&statistics)),
+            Accumulator::Quantile(numbers, _) if numbers.is_empty() => Value::Number(f64::NAN),
+            Accumulator::Quantile(mut numbers, quantile) => {
+                let rank = ((quantile * numbers.len() as f64).ceil() as usize).clamp(1, numbers.len());
+                let (_, number, _) = numbers.select_nth_unstable_by_key(rank - 1, |&number| rank_of(number));
+                Value::Number(*number)
+            }
+            Accumulator::Distinct(values, result) => result(values),
+            Accumulator::First { best, .. } => best.map_or(Value::Null, |best| best.1),
+            Accumulator::Sample { sample, .. } => Value::List(sample),
+            Accumulator::Collect(collected) => collected.finish(budget)?,
+        })
+    }
+}
+
+/// Output number `bound` of SplitMix64, reduced. A command may be evaluated twice, so a sample must depend only on the rows.
+fn pseudorandom_below(bound: usize) -> usize {
+    let mut bits = (bound as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    (bits ^ bits >> 31) as usize % bound
+}
+
+pub(super) struct Statistics {
+    count: f64,
+    sum: f64,
+    min: f64,
+    max: f64,
+    /// The running mean and the sum of squared deviations from it, by Welford's method.
+    mean: f64,
+    squares: f64,
+}
+
+impl Statistics {
+    const EMPTY: Statistics =
+        Statistics { count: 0.0, sum: 0.0, min: f64::INFINITY, max: f64::NEG_INFINITY, mean: 0.0, squares: 0.0 };
+
+    fn add(&mut self, number: f64) {
+        self.count += 1.0;
+        self.sum += number;
+        self.min = self.min.min(number);
+        self.max = self.max.max(number);
+        let deviation = number - self.mean;
+        self.mean += deviation / self.count;
+        self.squares += deviation * (number - self.mean);
+    }
+
+    fn sum(&self) -> f64 {
+        if self.count == 0.0 { f64::NAN } else { self.sum }
+    }
+
+    /// The standard deviation of a sample.
+    fn deviation(&self) -> f64 {
+        if self.count < 2.0 { 0.0 } else { (self.squares / (self.count - 1.0)).sqrt() }
+    }
+}

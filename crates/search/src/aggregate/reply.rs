@@ -1,0 +1,71 @@
+//! The reply of an aggregation, in both protocols.
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use super::plan::Plan;
+use super::row::Row;
+use crate::documents::Budget;
+use crate::error::Error;
+use crate::expression::Value;
+use crate::numbers::shown;
+
+/// The memory around a row: its place in a list that grows, and its frame in RESP3.
+const ROW_BYTES: usize = 6 * size_of::<Reply>();
+
+/// The map of a row's properties. The budget holds its memory.
+pub(super) fn of_row(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
+    let mut pairs = row.project(plan.columns.properties(), budget)?;
+    if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {
+        for (name, value) in fields.iter().filter(|(name, _)| !plan.columns.has(name)) {
+            budget.hold(size_of::<Reply>() + name.len())?;
+            pairs.push((name.clone(), value.clone().held(budget)?));
+        }
+    }
+    budget.hold(ROW_BYTES)?;
+    of_pairs(pairs, budget)
+}
+
+fn of_pairs(pairs: Vec<(Bytes, Value)>, budget: &dyn Budget) -> Result<Reply, Error> {
+    budget.spend(50)?;
+    let mut map = Vec::with_capacity(pairs.len());
+    for (name, value) in pairs {
+        map.push((Reply::Bulk(name), of_value(value, budget)?));
+    }
+    Ok(Reply::Map(map))
+}
+
+fn of_value(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
+    Ok(match value {
+        Value::Null => Reply::Null,
+        Value::Number(number) => {
+            let text = shown(number);
+            budget.spend(30 * text.len())?;
+            budget.hold(text.capacity())?;
+            Reply::Bulk(text.into())
+        }
+        Value::Text(text) | Value::Printed(_, text) => Reply::Bulk(text),
+        Value::List(items) => {
+            Reply::Array(items.into_iter().map(|item| of_value(item, budget)).collect::<Result<_, _>>()?)
+        }
+        Value::Map(pairs) => of_pairs(pairs, budget)?,
+    })
+}
+
+pub(super) fn of_rows(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
+    let total = Reply::Integer(total as i64);
+    if protocol == ProtocolVersion::Resp2 {
+        rows.insert(0, total);
+        return Reply::Array(rows);
+    }
+    let empty = |name| (Reply::Simple(name), Reply::Array(Vec::new()));
+    let framed =
+        rows.into_iter().map(|row| Reply::Map(vec![(Reply::Simple("extra_attributes"), row), empty("values")]));
+    Reply::Map(vec![
+        empty("attributes"),
+        (Reply::Simple("total_results"), total),
+        (Reply::Simple("format"), Reply::Simple("STRING")),
+        (Reply::Simple("results"), Reply::Array(framed.collect())),
+        empty("warning"),
+    ])
+}

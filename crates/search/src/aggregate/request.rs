@@ -1,0 +1,187 @@
+//! [`Request`]: the arguments of FT.AGGREGATE, split into clauses. This needs no index.
+
+use bytes::Bytes;
+
+use super::sort::{Direction, Window, parse_order};
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::error::{Error, excerpt, refuse};
+use crate::query::QueryOptions;
+
+/// The most arguments of an aggregation. It bounds the time to split them into clauses.
+pub const AGGREGATION_ARGUMENTS_MAX: usize = 16_384;
+/// The most GROUPBY clauses. Each can wrap values in lists, so this bounds the depth of values and replies.
+pub const GROUPINGS_MAX: usize = 8;
+/// Redis's defaults. The idle time is also its limit.
+const CURSOR_DEFAULTS: CursorOptions = CursorOptions { count: 1000, idle_ms_max: 300_000 };
+
+/// The options of WITHCURSOR.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CursorOptions {
+    /// The rows of a page; at least 1.
+    pub count: usize,
+    /// How long the cursor lives without being read; at most five minutes.
+    pub idle_ms_max: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Request<'a> {
+    pub(super) query: &'a [u8],
+    pub(super) options: QueryOptions,
+    pub(super) clauses: Vec<Clause<'a>>,
+    pub(super) cursor: Option<CursorOptions>,
+    pub(super) adds_scores: bool,
+    /// WITHCOUNT: the total also counts the rows after a LIMIT.
+    pub(super) counts_all: bool,
+    /// The position in `clauses` of the arrangement after the last GROUPBY.
+    arrangement_at: Option<usize>,
+    groupings: usize,
+}
+
+pub(super) enum Clause<'a> {
+    LoadAll,
+    Load { identifier: Bytes, name: Bytes },
+    Apply { expression: &'a Bytes, name: &'a Bytes },
+    Filter(&'a Bytes),
+    Group { properties: &'a [Bytes], reducers: Vec<Reduce<'a>> },
+    Arrange(Arrangement),
+}
+
+pub(super) struct Reduce<'a> {
+    pub(super) function: &'a Bytes,
+    pub(super) args: &'a [Bytes],
+    pub(super) name: Option<&'a Bytes>,
+}
+
+/// As in Redis, all SORTBY and LIMIT clauses between two groupings are one step, at the place of the first.
+#[derive(Default)]
+pub(super) struct Arrangement {
+    pub(super) order: Option<Vec<(Bytes, Direction)>>,
+    pub(super) window: Option<Window>,
+}
+
+/// The name of a property without its optional `@`.
+pub(super) fn bare(property: &Bytes) -> Bytes {
+    property.slice(usize::from(property.starts_with(b"@"))..)
+}
+
+pub(super) fn unknown_argument<T>(word: &[u8], position: usize, clause: &str) -> Result<T, Error> {
+    refuse(format!("Unknown argument `{}` at position {position} for {clause}", excerpt(word)))
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
+        if all.len() > AGGREGATION_ARGUMENTS_MAX {
+            return refuse(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
+        }
+        let args = &mut Arguments::new(all);
+        let Some(query) = args.next() else { return refuse("No query string provided") };
+        let mut request = Request { query, ..Request::default() };
+        loop {
+            while request.options.accept(args)? {}
+            let Some(word) = args.next() else { return Ok(request) };
+            match keyword(word).as_str() {
+                "LOAD" => request.load(args)?,
+                "APPLY" => request.apply(args)?,
+                "FILTER" => request.clauses.push(Clause::Filter(args.value().map_err(|bad| bad.of("APPLY/FILTER"))?)),
+                "GROUPBY" => request.group(args)?,
+                "SORTBY" => request.sort(args)?,
+                "LIMIT" => request.arrangement().window = Some(Window::parse(args)?),
+                "WITHCURSOR" => request.cursor = Some(parse_cursor(args)?),
+                "ADDSCORES" => request.adds_scores = true,
+                "WITHCOUNT" => request.counts_all = true,
+                "WITHOUTCOUNT" => request.counts_all = false,
+                "FORMAT" if args.accept("STRING") => {}
+                "FORMAT" => return refuse("FT.AGGREGATE supports only FORMAT STRING"),
+                name @ ("RETURN" | "SUMMARIZE" | "HIGHLIGHT") => {
+                    return refuse(format!("{name} is not supported on FT.AGGREGATE"));
+                }
+                _ => return unknown_argument(word, all.len() - args.rest().len() - 1, "<main>"),
+            }
+        }
+    }
+
+    fn load(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+        if self.groupings > 0 {
+            return refuse("LOAD cannot be applied after projectors or reducers");
+        }
+        if args.accept("*") {
+            self.clauses.push(Clause::LoadAll);
+            return Ok(());
+        }
+        let mut fields = Arguments::new(args.counted().map_err(|bad| bad.of("LOAD"))?);
+        while let Some(identifier) = fields.next().map(bare) {
+            let name = if fields.accept("AS") { fields.next().cloned() } else { Some(identifier.clone()) };
+            let Some(name) = name else { return refuse("LOAD path AS name - must be accompanied with NAME") };
+            self.clauses.push(Clause::Load { identifier, name });
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+        let expression = args.value().map_err(|bad| bad.of("APPLY/FILTER"))?;
+        let name = if args.accept("AS") { args.value().or_else(|_| refuse("AS needs argument"))? } else { expression };
+        self.clauses.push(Clause::Apply { expression, name });
+        Ok(())
+    }
+
+    fn group(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+        if self.groupings == GROUPINGS_MAX {
+            return refuse(format!("An aggregation is limited to {GROUPINGS_MAX} GROUPBY steps"));
+        }
+        let properties = args.counted().map_err(|bad| bad.of("GROUPBY"))?;
+        if let Some(name) = properties.iter().find(|name| !name.starts_with(b"@")) {
+            return refuse(format!(
+                "Bad arguments for GROUPBY: Unknown property `{0}`. Did you mean `@{0}`?",
+                excerpt(name)
+            ));
+        }
+        let mut reducers = Vec::new();
+        while args.accept("REDUCE") {
+            let function = args.value().map_err(|bad| bad.of("REDUCE"))?;
+            let counted = args.counted().map_err(|bad| bad.of(&excerpt(function)))?;
+            let name = args.accept("AS").then(|| args.value()).transpose().map_err(|bad| bad.of("AS"))?;
+            reducers.push(Reduce { function, args: counted, name });
+        }
+        self.clauses.push(Clause::Group { properties, reducers });
+        self.groupings += 1;
+        self.arrangement_at = None;
+        Ok(())
+    }
+
+    fn sort(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+        let arrangement = self.arrangement();
+        if arrangement.order.is_some() {
+            return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
+        }
+        arrangement.order = Some(parse_order(args)?);
+        if args.accept("MAX") {
+            let max = args.unsigned().map_err(|_| Bad::Type.of("MAX"))?;
+            arrangement.window.get_or_insert(Window::OF_SORT).count =
+                if max == 0 { Window::OF_SORT.count } else { max };
+        }
+        Ok(())
+    }
+
+    fn arrangement(&mut self) -> &mut Arrangement {
+        let at = *self.arrangement_at.get_or_insert_with(|| {
+            self.clauses.push(Clause::Arrange(Arrangement::default()));
+            self.clauses.len() - 1
+        });
+        let Clause::Arrange(arrangement) = &mut self.clauses[at] else { unreachable!("clauses do not move") };
+        arrangement
+    }
+}
+
+fn parse_cursor(args: &mut Arguments<'_>) -> Result<CursorOptions, Error> {
+    let mut options = CURSOR_DEFAULTS;
+    loop {
+        if args.accept("COUNT") {
+            options.count = args.positive().map_err(|bad| bad.of("COUNT"))?;
+        } else if args.accept("MAXIDLE") {
+            let idle_ms = args.positive().map_err(|bad| bad.of("MAXIDLE"))?;
+            options.idle_ms_max = CURSOR_DEFAULTS.idle_ms_max.min(idle_ms as u64);
+        } else {
+            return Ok(options);
+        }
+    }
+}

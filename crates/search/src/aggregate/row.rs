@@ -1,0 +1,53 @@
+//! [`Row`]: the values of one document or group.
+
+use bytes::Bytes;
+
+use crate::documents::Budget;
+use crate::error::Error;
+use crate::expression::Value;
+
+/// The place of a value in a row. Each is written at most once: a property that changes gets a new slot.
+pub(super) type Slot = usize;
+
+#[derive(Default)]
+pub(super) struct Row(Vec<Option<Value>>);
+
+impl Row {
+    pub(super) fn get(&self, slot: Slot) -> Option<&Value> {
+        self.0.get(slot)?.as_ref()
+    }
+
+    pub(super) fn set(&mut self, slot: Slot, value: Value) {
+        if self.0.len() <= slot {
+            self.0.resize(slot + 1, None);
+        }
+        self.0[slot] = Some(value);
+    }
+
+    pub(super) fn bytes_len(&self) -> usize {
+        self.0.capacity() * size_of::<Value>() + self.0.iter().flatten().map(Value::bytes_len).sum::<usize>()
+    }
+
+    /// Copies the properties that have a value, and holds their memory.
+    pub(super) fn project(
+        &self,
+        properties: &[(Bytes, Slot)],
+        budget: &dyn Budget,
+    ) -> Result<Vec<(Bytes, Value)>, Error> {
+        budget.spend(20 * properties.len())?;
+        let mut pairs = Vec::new();
+        for (name, slot) in properties {
+            if let Some(value) = self.get(*slot) {
+                budget.hold(size_of::<Value>() + name.len())?;
+                pairs.push((name.clone(), value.clone().held(budget)?));
+            }
+        }
+        Ok(pairs)
+    }
+}
+
+impl From<Vec<Value>> for Row {
+    fn from(values: Vec<Value>) -> Row {
+        Row(values.into_iter().map(Some).collect())
+    }
+}

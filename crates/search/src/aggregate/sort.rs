@@ -1,0 +1,119 @@
+//! SORTBY and LIMIT: an order of rows, and a window in it.
+
+use std::cmp::Reverse;
+
+use bytes::Bytes;
+
+use super::row::{Row, Slot};
+use crate::arguments::{Arguments, keyword};
+use crate::best::Best;
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::Value;
+
+/// The most properties of an order, as in Redis.
+const SORT_KEYS_MAX: usize = 8;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Direction {
+    Ascending,
+    Descending,
+}
+
+/// Reads the counted arguments of SORTBY.
+pub(super) fn parse_order(args: &mut Arguments<'_>) -> Result<Vec<(Bytes, Direction)>, Error> {
+    let mut order = Vec::new();
+    for word in args.counted().map_err(|bad| bad.of("SORTBY"))? {
+        match (keyword(word).as_str(), order.last_mut()) {
+            ("ASC", Some((_, direction))) => *direction = Direction::Ascending,
+            ("DESC", Some((_, direction))) => *direction = Direction::Descending,
+            _ if word.starts_with(b"@") => order.push((word.slice(1..), Direction::Ascending)),
+            _ => return refuse(format!("MISSING ASC or DESC after sort field ({})", excerpt(word))),
+        }
+        if order.len() > SORT_KEYS_MAX {
+            return refuse(format!("Cannot sort by more than {SORT_KEYS_MAX} fields"));
+        }
+    }
+    Ok(order)
+}
+
+/// The rows that LIMIT keeps.
+#[derive(Clone, Copy)]
+pub(super) struct Window {
+    pub(super) offset: usize,
+    pub(super) count: usize,
+}
+
+impl Window {
+    pub(super) const ALL: Window = Window { offset: 0, count: usize::MAX };
+    /// The rows that Redis keeps of a SORTBY without MAX and LIMIT.
+    pub(super) const OF_SORT: Window = Window { offset: 0, count: 10 };
+
+    pub(super) fn parse(args: &mut Arguments<'_>) -> Result<Window, Error> {
+        if args.rest().len() < 2 {
+            return refuse("LIMIT requires two arguments");
+        }
+        match (args.unsigned(), args.unsigned()) {
+            (Ok(1..), Ok(0)) => refuse("The `offset` of the LIMIT must be 0 when `num` is 0"),
+            (Ok(offset), Ok(count)) => Ok(Window { offset, count }),
+            _ => refuse("LIMIT needs two numeric arguments"),
+        }
+    }
+
+    pub(super) fn end(self) -> usize {
+        self.offset.saturating_add(self.count)
+    }
+}
+
+/// A value as it sorts. A missing one is last in both directions.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SortKey {
+    Ascending(Value),
+    Descending(Reverse<Value>),
+    Missing,
+}
+
+impl SortKey {
+    pub(super) fn new(value: Option<&Value>, direction: Direction) -> SortKey {
+        match (value, direction) {
+            (Some(value), Direction::Ascending) => SortKey::Ascending(value.plain().clone()),
+            (Some(value), Direction::Descending) => SortKey::Descending(Reverse(value.plain().clone())),
+            (None, _) => SortKey::Missing,
+        }
+    }
+
+    pub(super) fn bytes_len(&self) -> usize {
+        match self {
+            SortKey::Ascending(value) | SortKey::Descending(Reverse(value)) => value.bytes_len(),
+            SortKey::Missing => size_of::<SortKey>(),
+        }
+    }
+}
+
+/// Keeps the rows up to the end of a window. Equal rows keep their order, or reverse it if the last direction is descending.
+pub(super) struct Sorter<'p> {
+    order: &'p [(Slot, Direction)],
+    offset: usize,
+    best: Best<(Vec<SortKey>, i64), Row>,
+    tie_breaker: i64,
+}
+
+impl<'p> Sorter<'p> {
+    pub(super) fn new(order: &'p [(Slot, Direction)], window: Window) -> Sorter<'p> {
+        Sorter { order, offset: window.offset, best: Best::new(window.end()), tie_breaker: 0 }
+    }
+
+    pub(super) fn keys_of(&self, row: &Row) -> Vec<SortKey> {
+        self.order.iter().map(|&(slot, direction)| SortKey::new(row.get(slot), direction)).collect()
+    }
+
+    pub(super) fn push(&mut self, keys: Vec<SortKey>, row: Row, budget: &dyn Budget) -> Result<(), Error> {
+        self.tie_breaker += if matches!(self.order.last(), Some((_, Direction::Descending))) { -1 } else { 1 };
+        let bytes = row.bytes_len() + keys.iter().map(SortKey::bytes_len).sum::<usize>();
+        self.best.offer((keys, self.tie_breaker), row, bytes, budget)
+    }
+
+    pub(super) fn into_rows(self) -> impl Iterator<Item = Row> {
+        self.best.into_sorted().skip(self.offset).map(|(_, row)| row)
+    }
+}

@@ -1,0 +1,128 @@
+//! Computes the value of an expression.
+
+use std::cmp::Ordering;
+
+use super::functions::{Body, Call, Function, quoted};
+use super::{Expression, Node, Operator, Value, time};
+use crate::documents::{Budget, Scope};
+use crate::error::{Error, excerpt, refuse};
+
+/// Gives the value of the property at a position of [`Expression::properties`], if it has one.
+type Properties<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
+
+impl Expression {
+    /// The caller must hold the memory of the result.
+    pub(crate) fn evaluate(&self, properties: Properties<'_, '_>, budget: &dyn Budget) -> Result<Value, Error> {
+        Evaluator { expression: self, properties, budget }.value_of(&self.root)
+    }
+}
+
+struct Evaluator<'a, 'v> {
+    expression: &'a Expression,
+    properties: Properties<'a, 'v>,
+    budget: &'a dyn Budget,
+}
+
+impl Evaluator<'_, '_> {
+    fn value_of(&self, node: &Node) -> Result<Value, Error> {
+        let value = match node {
+            Node::Literal(value) => value.clone(),
+            Node::Property(position) => (self.properties)(*position).ok_or_else(|| self.missing(*position))?.clone(),
+            Node::Not(operand) => Value::from(!self.value_of(operand)?.is_true()),
+            Node::Chain(first, rest) => self.chain(first, rest)?,
+            Node::Call(function, arguments) => self.call(function, arguments)?,
+        };
+        // This also pays for one pass over the value by the operator or function that gets it.
+        self.budget.spend(value.bytes_len())?;
+        Ok(value)
+    }
+
+    fn missing(&self, position: usize) -> Error {
+        let name = excerpt(&self.expression.properties[position]);
+        Error::Refused(format!("{name}: has no value, consider using EXISTS if applicable"))
+    }
+
+    fn chain(&self, first: &Node, rest: &[(Operator, Node)]) -> Result<Value, Error> {
+        let scope = Scope::new(self.budget);
+        scope.spend(5 * rest.len())?;
+        let mut left = self.value_of(first)?.held(&scope)?;
+        for (operator, right) in rest {
+            left = match (operator, left.is_true()) {
+                (Operator::And, decided @ false) | (Operator::Or, decided @ true) => decided.into(),
+                _ => operate(*operator, left.plain(), self.value_of(right)?.plain())?,
+            };
+        }
+        Ok(left)
+    }
+
+    fn call(&self, function: &Function, arguments: &[Node]) -> Result<Value, Error> {
+        let number = |at: usize| self.value_of(&arguments[at]).map(|value| value.to_number());
+        Ok(match function.body {
+            Body::Math(compute) => Value::Number(number(0)?.map_or(f64::NAN, compute)),
+            Body::Calendar(part) => time::calendar(number(0)?, part),
+            Body::General(compute) => {
+                let scope = Scope::new(self.budget);
+                let mut values = Vec::new();
+                for argument in arguments {
+                    values.push(self.value_of(argument)?.held(&scope)?);
+                }
+                compute(&Call { name: function.name, values: &values, budget: &scope })?
+            }
+            Body::Case => self.value_of(&arguments[if self.value_of(&arguments[0])?.is_true() { 1 } else { 2 }])?,
+            Body::Exists => match &arguments[0] {
+                Node::Property(position) => (self.properties)(*position).is_some().into(),
+                other => self.value_of(other).map(|_| true.into())?,
+            },
+            Body::MatchedTerms => {
+                let wanted = if arguments.len() > 1 { number(1)?.filter(|&count| count >= 1.0) } else { None };
+                let count = wanted.map_or(usize::MAX, |count| count as usize);
+                let Node::Property(position) = arguments[0] else { unreachable!("the parser adds the property") };
+                match (self.properties)(position) {
+                    Some(Value::List(terms)) if !terms.is_empty() => {
+                        Value::List(terms.iter().take(count).cloned().collect())
+                    }
+                    _ => Value::Null,
+                }
+            }
+        })
+    }
+}
+
+fn operate(operator: Operator, left: &Value, right: &Value) -> Result<Value, Error> {
+    let arithmetic = |compute: fn(f64, f64) -> f64| match left.to_number().zip(right.to_number()) {
+        Some((left, right)) => Ok(Value::Number(compute(left, right))),
+        None => refuse("Could not convert value to a number"),
+    };
+    let order = |test: fn(Ordering) -> bool| match compare(left, right) {
+        Ok(ordering) => Ok(test(ordering).into()),
+        Err(value) => refuse(format!("Error converting string {} to number", quoted(value))),
+    };
+    match operator {
+        Operator::And | Operator::Or => Ok(right.is_true().into()),
+        Operator::Equal => Ok((compare(left, right) == Ok(Ordering::Equal)).into()),
+        Operator::NotEqual => Ok((compare(left, right) != Ok(Ordering::Equal)).into()),
+        Operator::Less => order(Ordering::is_lt),
+        Operator::LessOrEqual => order(Ordering::is_le),
+        Operator::Greater => order(Ordering::is_gt),
+        Operator::GreaterOrEqual => order(Ordering::is_ge),
+        Operator::Add => arithmetic(|left, right| left + right),
+        Operator::Subtract => arithmetic(|left, right| left - right),
+        Operator::Multiply => arithmetic(|left, right| left * right),
+        Operator::Divide => arithmetic(|left, right| if right == 0.0 { f64::NAN } else { left / right }),
+        Operator::Remainder => arithmetic(|left, right| left.trunc() % right.trunc()),
+        Operator::Power => arithmetic(f64::powf),
+    }
+}
+
+/// Compares as Redis's operators do: NaN equals every number, and a list counts by its first item. Fails with the value that is compared
+/// with a number, and is none.
+fn compare<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
+    Ok(match (left, right) {
+        (Value::Null, _) | (_, Value::Null) => left.cmp(right),
+        (Value::Number(_), _) | (_, Value::Number(_)) => {
+            left.to_number().ok_or(left)?.partial_cmp(&right.to_number().ok_or(right)?).unwrap_or(Ordering::Equal)
+        }
+        (Value::List(left), Value::List(right)) => left.first().cmp(&right.first()),
+        _ => left.as_text().map_or(&[][..], |text| text).cmp(right.as_text().map_or(&[], |text| text)),
+    })
+}

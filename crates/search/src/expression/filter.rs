@@ -1,0 +1,35 @@
+//! [`Filter`]: the expression that chooses the documents of an index.
+
+use super::{Expression, KEY, Value};
+use crate::documents::{Budget, Document, Scope};
+use crate::error::Error;
+use crate::schema::{Locator, Schema, Source};
+
+#[derive(Clone, Debug)]
+pub(crate) struct Filter(Expression);
+
+impl Filter {
+    pub(crate) fn parse(text: &[u8]) -> Result<Filter, Error> {
+        Expression::parse(text).map(Filter)
+    }
+
+    /// Whether the expression is true for a document. An error, such as a missing field, keeps the document out of the index.
+    pub(crate) fn accepts(&self, schema: &Schema, document: Document<'_>, budget: &dyn Budget) -> Result<bool, Error> {
+        let scope = Scope::new(budget);
+        let mut values = Vec::new();
+        for name in &self.0.properties {
+            scope.spend(50 + name.len())?;
+            let value = match schema.field(name) {
+                _ if name == KEY => Some(Value::from_text(document.key)),
+                Some(field) => Value::load(&field.locator, document, 1, budget)?,
+                None => Value::load(&Locator::new(Source::Hash, name), document, 1, budget)?,
+            };
+            values.push(value.map(|value| value.held(&scope)).transpose()?);
+        }
+        match self.0.evaluate(&|position| values[position].as_ref(), budget) {
+            Ok(value) => Ok(value.is_true()),
+            Err(Error::Refused(_)) => Ok(false),
+            Err(Error::Stopped) => Err(Error::Stopped),
+        }
+    }
+}

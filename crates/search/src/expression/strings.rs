@@ -1,0 +1,89 @@
+//! The functions on texts. As in Redis, they count bytes, not characters.
+
+use bytes::Bytes;
+use memchr::memmem::Finder;
+
+use super::Value;
+use super::functions::Call;
+use crate::error::{Error, refuse};
+
+/// Converts a text, and gives null for any other value.
+pub(super) fn map(call: &Call<'_>, convert: fn(&[u8]) -> Vec<u8>) -> Value {
+    call.values[0].as_text().map_or(Value::Null, |text| Value::Text(convert(text).into()))
+}
+
+/// Counts occurrences, which may overlap.
+pub(super) fn contains(call: &Call<'_>) -> Result<Value, Error> {
+    let (mut text, part) = (call.text(0)?, call.text(1)?);
+    if part.is_empty() {
+        return Ok((text.len() + 1).into());
+    }
+    let finder = Finder::new(part);
+    let mut count = 0;
+    while let Some(at) = finder.find(text) {
+        call.budget.spend(20 + part.len())?;
+        count += 1;
+        text = &text[at + 1..];
+    }
+    Ok(Value::from(count))
+}
+
+/// A negative offset counts from the end. A negative length leaves out that many bytes at the end.
+pub(super) fn substring(call: &Call<'_>) -> Result<Value, Error> {
+    fn split(text: &[u8], at: i64) -> Option<(&[u8], &[u8])> {
+        let at = usize::try_from(if at < 0 { at + text.len() as i64 } else { at }).ok()?;
+        Some(text.split_at(at.min(text.len())))
+    }
+    let (text, offset, len) = (call.text(0)?, call.integer(1)?, call.integer(2)?);
+    let (_, rest) = split(text, offset).unwrap_or_default();
+    let (part, _) = split(rest, len).unwrap_or_default();
+    Ok(Value::from_text(part))
+}
+
+pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
+    let mut pattern = call.text(0)?.iter();
+    let mut values = call.values[1..].iter();
+    call.budget.hold(call.values.iter().map(Value::bytes_len).sum())?;
+    call.budget.spend(100 * call.values.len())?;
+    let mut text = Vec::new();
+    while let Some(&byte) = pattern.next() {
+        if byte != b'%' {
+            text.push(byte);
+            continue;
+        }
+        match pattern.next() {
+            None => return refuse("Bad format string!"),
+            Some(b'%') => text.push(b'%'),
+            Some(specifier) => match values.next().map(Value::plain) {
+                None => return refuse("Not enough arguments for format"),
+                Some(_) if *specifier != b's' => return refuse("Unknown format specifier passed"),
+                Some(Value::Null) => text.extend_from_slice(b"(null)"),
+                Some(value) => text.extend_from_slice(&value.to_text()),
+            },
+        }
+    }
+    Ok(Value::Text(Bytes::from(text.into_boxed_slice())))
+}
+
+/// Splits at any of some bytes, strips others from both ends of each piece, and drops empty pieces.
+pub(super) fn split(call: &Call<'_>) -> Result<Value, Error> {
+    let text = call.text(0)?;
+    let (is_separator, is_stripped) = (any_of(call.text_or(1, ",")?), any_of(call.text_or(2, " ")?));
+    let mut pieces = Vec::new();
+    for piece in text.split(is_separator) {
+        let is_kept = |byte| !is_stripped(byte);
+        if let Some((first, last)) = piece.iter().position(is_kept).zip(piece.iter().rposition(is_kept)) {
+            pieces.push(Value::from_text(&piece[first..=last]).held(call.budget)?);
+        }
+    }
+    Ok(Value::List(pieces))
+}
+
+/// A test for some bytes that takes constant time.
+fn any_of(bytes: &[u8]) -> impl Fn(&u8) -> bool {
+    let mut table = [false; 256];
+    for &byte in bytes {
+        table[usize::from(byte)] = true;
+    }
+    move |&byte| table[usize::from(byte)]
+}

@@ -1,0 +1,71 @@
+//! The functions on Unix times. All are in UTC, and end with the year 9999.
+
+use jiff::Timestamp;
+use jiff::civil::Date;
+use jiff::fmt::strtime::{BrokenDownTime, Config, PosixCustom};
+use jiff::tz::TimeZone;
+
+use super::Value;
+use super::functions::Call;
+use crate::error::{Error, refuse};
+
+const DEFAULT_FORMAT: &str = "%FT%TZ";
+/// It bounds the result too, although a specifier may ask for padding.
+pub(super) const FORMAT_BYTES_MAX: usize = 1024;
+const DAY_S: i64 = 86_400;
+
+/// Computes a number from a Unix time and its date.
+pub(super) type Part = fn(i64, Date) -> i64;
+
+fn timestamp(seconds: f64) -> Option<Timestamp> {
+    Timestamp::from_second(seconds as i64).ok().filter(|_| !seconds.is_nan())
+}
+
+/// The Unix time at which a day begins.
+pub(super) fn midnight(date: Date) -> i64 {
+    date.duration_since(jiff::civil::date(1970, 1, 1)).as_secs()
+}
+
+pub(super) fn calendar(seconds: Option<f64>, part: Part) -> Value {
+    let Some(time) = seconds.filter(|&seconds| seconds >= 0.0).and_then(timestamp) else { return Value::Null };
+    Value::Number(part(time.as_second(), TimeZone::UTC.to_datetime(time).date()) as f64)
+}
+
+fn format_of<'c>(call: &'c Call<'_>) -> Result<&'c [u8], Error> {
+    let format = call.text_or(1, DEFAULT_FORMAT)?;
+    if format.len() > FORMAT_BYTES_MAX {
+        return refuse(format!("A format of times is limited to {FORMAT_BYTES_MAX} bytes"));
+    }
+    call.budget.spend(200 + 30 * format.len())?;
+    Ok(format)
+}
+
+pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
+    let format = format_of(call)?;
+    let Some(time) = call.values[0].to_number().and_then(timestamp) else { return Ok(Value::Null) };
+    let config = Config::new().custom(PosixCustom::new()).lenient(true);
+    let text = BrokenDownTime::from(&time.to_zoned_datetime(TimeZone::UTC)).to_string_with_config(&config, format);
+    Ok(text.ok().filter(|text| !text.is_empty()).map_or(Value::Null, |text| Value::Text(text.into())))
+}
+
+pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {
+    let text = call.text(0)?;
+    let seconds = BrokenDownTime::parse_prefix(format_of(call)?, text).ok().and_then(|(time, _)| seconds_of(&time));
+    Ok(seconds.map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
+}
+
+/// As C's `timegm` does, this ignores an offset, and takes missing parts from day 0 of January 1900.
+fn seconds_of(time: &BrokenDownTime) -> Option<i64> {
+    if let Some(timestamp) = time.timestamp() {
+        return Some(timestamp.as_second());
+    }
+    let part = |part: Option<i8>| i64::from(part.unwrap_or(0));
+    let day_start = match time.to_date() {
+        Ok(date) => midnight(date),
+        Err(_) => {
+            let month = Date::new(time.year().unwrap_or(1900), time.month().unwrap_or(1), 1).ok()?;
+            midnight(month) + (part(time.day()) - 1) * DAY_S
+        }
+    };
+    Some(day_start + part(time.hour()) * 3600 + part(time.minute()) * 60 + part(time.second()))
+}

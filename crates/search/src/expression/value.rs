@@ -1,0 +1,173 @@
+//! [`Value`]: what a property holds, and what an expression computes.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use dstore_json::Value as Json;
+
+use crate::best::rank_of;
+use crate::documents::{Budget, Content, Document};
+use crate::error::Error;
+use crate::numbers::{parse_float, shown};
+use crate::schema::Locator;
+use crate::values::{load, show_json};
+
+/// Its `Ord` is the total order of sorting and grouping: null, numbers, texts, lists, maps. Operators compare in another way.
+#[derive(Clone, Debug)]
+pub(crate) enum Value {
+    Null,
+    Number(f64),
+    Text(Bytes),
+    List(Vec<Value>),
+    Map(Vec<(Bytes, Value)>),
+    /// A scalar that replies show as another text, such as the array of all values at a path.
+    Printed(Box<Value>, Bytes),
+}
+
+impl Value {
+    /// Reads the field of a hash, or the first value at a path.
+    pub(crate) fn load(
+        locator: &Locator,
+        document: Document<'_>,
+        dialect: u8,
+        budget: &dyn Budget,
+    ) -> Result<Option<Value>, Error> {
+        let selected = match document.content {
+            Content::Json(json) if locator.identifier.starts_with(b"$") => locator.select(json, budget)?,
+            Content::Json(_) | Content::Hash(_) => {
+                return Ok(load(locator, document, dialect, budget)?.map(Value::Text));
+            }
+        };
+        let Some(mut first) = selected.first().copied() else { return Ok(None) };
+        if dialect >= 3 {
+            first = first.as_array().and_then(<[Json]>::first).unwrap_or(first);
+        }
+        let value = match first {
+            Json::Bool(truth) => Value::from(*truth),
+            Json::Number(number) => Value::Number(number.as_f64()),
+            other => show_json(&[other], 1, budget)?.map_or(Value::Null, Value::Text),
+        };
+        if dialect < 3 {
+            return Ok(Some(value));
+        }
+        Ok(show_json(&selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
+    }
+
+    /// Copies a text. A slice would keep more memory than [`Value::bytes_len`] counts.
+    pub(crate) fn from_text(text: &[u8]) -> Value {
+        Value::Text(Bytes::copy_from_slice(text))
+    }
+
+    /// The value to compute with.
+    pub(crate) fn plain(&self) -> &Value {
+        if let Value::Printed(value, _) = self { value } else { self }
+    }
+
+    pub(crate) fn as_text(&self) -> Option<&Bytes> {
+        if let Value::Text(text) = self.plain() { Some(text) } else { None }
+    }
+
+    /// A number, or a text that spells one. The empty text is 0, as in Redis.
+    pub(crate) fn to_number(&self) -> Option<f64> {
+        match self {
+            Value::Number(number) => Some(*number),
+            Value::Text(text) if text.is_empty() => Some(0.0),
+            Value::Text(text) if text.eq_ignore_ascii_case(b"nan") => Some(f64::NAN),
+            Value::Text(text) => parse_float(text.trim_ascii_start()),
+            Value::Printed(value, _) => value.to_number(),
+            Value::Null | Value::List(_) | Value::Map(_) => None,
+        }
+    }
+
+    /// Empty for all but numbers and texts.
+    pub(super) fn to_text(&self) -> Bytes {
+        match self {
+            Value::Number(number) => shown(*number).into(),
+            Value::Text(text) => text.clone(),
+            Value::Printed(value, _) => value.to_text(),
+            Value::Null | Value::List(_) | Value::Map(_) => Bytes::new(),
+        }
+    }
+
+    pub(crate) fn is_true(&self) -> bool {
+        match self {
+            Value::Null => false,
+            Value::Number(number) => *number != 0.0,
+            Value::Text(text) => !text.is_empty(),
+            Value::List(items) => !items.is_empty(),
+            Value::Map(pairs) => !pairs.is_empty(),
+            Value::Printed(value, _) => value.is_true(),
+        }
+    }
+
+    /// About its memory. This also bounds the work to copy it, compare it, or read it once.
+    pub(crate) fn bytes_len(&self) -> usize {
+        let inside = match self {
+            Value::Null | Value::Number(_) => 0,
+            Value::Text(text) => size_of::<Bytes>() + text.len(),
+            Value::List(items) => items.iter().map(Value::bytes_len).sum(),
+            Value::Map(pairs) => {
+                pairs.iter().map(|(name, value)| size_of::<Bytes>() + name.len() + value.bytes_len()).sum()
+            }
+            Value::Printed(value, text) => value.bytes_len() + text.len(),
+        };
+        size_of::<Value>() + inside
+    }
+
+    /// Charges a budget for making and keeping the value.
+    pub(crate) fn held(self, budget: &dyn Budget) -> Result<Value, Error> {
+        let bytes = self.bytes_len();
+        budget.spend(bytes)?;
+        budget.hold(bytes)?;
+        Ok(self)
+    }
+
+    fn rank_of_type(&self) -> u8 {
+        match self {
+            Value::Null => 0,
+            Value::Number(_) => 1,
+            Value::Text(_) => 2,
+            Value::List(_) => 3,
+            Value::Map(_) => 4,
+            Value::Printed(value, _) => value.rank_of_type(),
+        }
+    }
+}
+
+impl From<bool> for Value {
+    fn from(truth: bool) -> Value {
+        Value::Number(truth.into())
+    }
+}
+
+impl From<usize> for Value {
+    fn from(count: usize) -> Value {
+        Value::Number(count as f64)
+    }
+}
+
+impl Ord for Value {
+    fn cmp(&self, other: &Value) -> Ordering {
+        match (self.plain(), other.plain()) {
+            (Value::Number(one), Value::Number(other)) => rank_of(*one).cmp(&rank_of(*other)),
+            (Value::Text(one), Value::Text(other)) => one.cmp(other),
+            (Value::List(one), Value::List(other)) => one.cmp(other),
+            (Value::Map(one), Value::Map(other)) => one.cmp(other),
+            (one, other) => one.rank_of_type().cmp(&other.rank_of_type()),
+        }
+    }
+}
+
+impl PartialOrd for Value {
+    fn partial_cmp(&self, other: &Value) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Value) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Value {}
