@@ -1,6 +1,7 @@
 //! The words of a line of an ACL file, as people have it.
 
 use bytes::Bytes;
+use dstore_resp::{Categories, CommandSpec};
 
 /// The categories of the modules that come with Redis 8, and the prefixes of their commands.
 const MODULES: [(&str, &str); 8] = [
@@ -14,7 +15,7 @@ const MODULES: [(&str, &str); 8] = [
     ("@tdigest", "tdigest."),
 ];
 
-/// The words before a comment, without rules about modules.
+/// The words before a comment, without rules about those parts of modules that DSTORE lacks.
 pub(crate) fn words(line: &[u8]) -> Vec<Bytes> {
     let line = line.trim_ascii();
     let words = as_listed(line).unwrap_or(line).split(|byte| *byte == b' ').flat_map(split_at_other_spaces);
@@ -42,10 +43,14 @@ fn split_at_other_spaces(word: &[u8]) -> Vec<&[u8]> {
     }
 }
 
-/// Of a rule about a module, only the parentheses of a selector stay.
+/// Of such a rule, only the parentheses of a selector stay.
 fn without_module(word: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(word).to_ascii_lowercase();
     let name = text.trim_matches(['(', ')']).strip_prefix(['+', '-']).unwrap_or_default();
     let is_module = MODULES.iter().any(|(category, prefix)| name == *category || name.starts_with(prefix));
-    word.iter().copied().filter(|byte| !is_module || b"()".contains(byte)).collect()
+    let is_known = match name.strip_prefix('@') {
+        Some(category) => Categories::named(category.as_bytes()).is_some(),
+        None => name.split('|').next().is_some_and(|command| CommandSpec::lookup_full(command.as_bytes()).is_some()),
+    };
+    word.iter().copied().filter(|byte| !is_module || is_known || b"()".contains(byte)).collect()
 }

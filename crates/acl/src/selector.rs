@@ -256,7 +256,7 @@ impl Selector {
                 return Err(Denied::Key(at));
             }
             let ends = spec.span_ends(args);
-            if !ends.is_empty() && !self.reads_span(ends) {
+            if !ends.is_empty() && !self.allows_span(ends, READ) {
                 return Err(Denied::Key(1));
             }
         }
@@ -277,12 +277,23 @@ impl Selector {
         self.keys.iter().any(|known| known.rights & rights == rights && glob_matches(&known.pattern, key))
     }
 
-    /// Whether it may read every key between these, because they share a prefix that a pattern `prefix*` allows.
-    fn reads_span(&self, ends: &[Bytes]) -> bool {
+    pub(crate) fn reads_key(&self, key: &[u8]) -> bool {
+        self.all_keys || self.allows_key(key, READ)
+    }
+
+    /// Whether it may read and write every key that begins with a prefix.
+    pub(crate) fn owns_prefix(&self, prefix: &Bytes) -> bool {
+        self.all_keys || self.allows_span(std::slice::from_ref(prefix), READ | WRITE)
+    }
+
+    /// Whether it has these rights on every key between the ends, because they share a prefix that a pattern `prefix*` allows.
+    fn allows_span(&self, ends: &[Bytes], rights: u8) -> bool {
         let is_special = |byte: &u8| matches!(byte, b'*' | b'?' | b'[' | b'\\');
         self.keys.iter().any(|known| {
             let Some(prefix) = known.pattern.strip_suffix(b"*") else { return false };
-            known.rights & READ != 0 && !prefix.iter().any(is_special) && ends.iter().all(|end| end.starts_with(prefix))
+            known.rights & rights == rights
+                && !prefix.iter().any(is_special)
+                && ends.iter().all(|end| end.starts_with(prefix))
         })
     }
 

@@ -237,6 +237,17 @@ impl User {
         Err(furthest)
     }
 
+    /// Whether a request may read a key that it does not name. One selector must allow both.
+    pub fn may_read_key(&self, spec: &CommandSpec, args: &[Bytes], db: u8, key: &[u8]) -> bool {
+        self.all_selectors().any(|selector| selector.reads_key(key) && selector.check(spec, args, db).is_ok())
+    }
+
+    /// Whether a request may read and write all keys with these prefixes.
+    pub fn owns_prefixes(&self, spec: &CommandSpec, args: &[Bytes], db: u8, prefixes: &[Bytes]) -> bool {
+        let mut allowing = self.all_selectors().filter(|selector| selector.check(spec, args, db).is_ok());
+        allowing.any(|selector| prefixes.iter().all(|prefix| selector.owns_prefix(prefix)))
+    }
+
     /// The error reply for a SORT whose options may read any key of `db`, if this user may not. Ask after [`User::check`].
     pub fn refuses_options(&self, spec: &CommandSpec, args: &[Bytes], db: u8) -> Option<Reply> {
         if self.is_unrestricted {

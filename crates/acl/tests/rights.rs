@@ -236,7 +236,7 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
             "user default on nopass sanitize-payload ~* &* alldbs +@all",
             "user default on nopass sanitize-payload ~* &* +@all",
         ),
-        ("user a +@all -@json -FT.search -arset -cluster|meet (+json.get ~k +get +@search)", "user a +@all (~k +get)"),
+        ("user a +@all -@bloom -FT.sugadd -arset -cluster|meet (+ts.get ~k +get +@topk)", "user a +@all (~k +get)"),
         ("user\ta\u{a0}on ~k\t+get # reads", "user a on ~k +get"),
         (" 1) \"user a on\"\n10) \"user b off\"", "user a on\nuser b"),
     ] {
@@ -245,6 +245,8 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
     let users = Users::parse("user a on >x\u{a0}y ~* +@all -xackdel -@array".as_bytes()).unwrap();
     let (user, request) = (users.get(b"a").unwrap(), words("XACKDEL s g IDS 1 1-1"));
     assert!(user.accepts("x\u{a0}y".as_bytes()) && user.check(resolve(&request).unwrap(), &request, 0).is_err());
+    let users = Users::parse(b"user a on +@all -@json -FT.search").unwrap();
+    assert_eq!(users.get(b"a").unwrap().line(), "user a on resetchannels +@all -@json -ft.search");
     let users = Users::parse(b"user a on db=1,0 +@all").unwrap();
     assert_eq!(users.get(b"a").unwrap().line(), "user a on resetchannels db=0,1 +@all");
     assert!(Users::parse(b"\xFF\xFEu\0").unwrap_err().contains("UTF-16"));

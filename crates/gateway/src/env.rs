@@ -169,6 +169,8 @@ pub struct ClientStats<'a> {
     pub is_cut_off: bool,
     /// The version of Redis whose commands work.
     pub redis_version: &'static str,
+    /// The lines of the section Modules.
+    pub module_lines: Vec<String>,
     /// The hosts and ports of as many other nodes as WAIT can count, if this node calls itself the primary.
     pub replicas: Vec<(String, u16)>,
     /// The lines of INFO's `hotkeys`.

@@ -3,8 +3,8 @@
 use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::eval::evaluation::Handler;
-use crate::keyspace;
 use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, zset};
+use crate::{keyspace, search};
 
 /// The implementation of a command, if it can be evaluated.
 pub(crate) fn handler(id: CommandId) -> Option<Handler> {
@@ -29,6 +29,7 @@ static HANDLERS: [Option<Handler>; COMMAND_COUNT] = {
             string::handlers::handler(id),
             zset::handlers::handler(id),
             keyspace::handlers::handler(id),
+            search::handlers::handler(id),
         ];
         let mut at = 0;
         while at < groups.len() {

@@ -36,6 +36,7 @@
 //! | `eval/` | what every command works with: the view, the context, changes, the cluster's settings |
 //! | `types/` | one folder for each type, with its records, its commands and its `handlers.rs` |
 //! | `keyspace/` | commands on keys of any type; expiry, eviction and events |
+//! | `search/` | indexes, and searches over their documents |
 //! | `script/` | scripts and functions, which call all other commands |
 //!
 //! Read [`Outcome`] and [`View`] first. Then follow GET and SET through `evaluate.rs`, `types/string/commands.rs`,
@@ -47,6 +48,7 @@ mod handlers;
 mod keyspace;
 mod run;
 mod script;
+mod search;
 mod types;
 
 pub use dstore_call::{CallCount, Caller, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers};

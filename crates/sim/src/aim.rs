@@ -24,6 +24,9 @@ impl Bug {
         if matches!(self, Bug::Core(CoreBug::EvictLocked | CoreBug::KeepExpiringCounts)) {
             habits.flooders = 4;
         }
+        if matches!(self, Bug::Core(CoreBug::StaleSearch | CoreBug::SkipSearchedKeys)) {
+            habits.searchers = 3;
+        }
         if self == Bug::Core(CoreBug::ForgetDetachedPages) {
             habits.trimmers = 1;
         }

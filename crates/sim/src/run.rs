@@ -299,6 +299,7 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.trimmers = usize::from(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 5 | 6));
     habits.contenders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 7 | 8) { 4 } else { 0 };
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
+    habits.searchers = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19) { 3 } else { 0 };
     if has_producers(options) && habits.clear_permille == 0 {
         (habits.workers, habits.producers) = (5, 2);
     }

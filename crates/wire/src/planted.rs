@@ -97,6 +97,8 @@ planted_bugs! {
     StaleIncrement,
     /// KV.RANGE within a block misses the block's own changes.
     StaleRange,
+/// FT.SEARCH within a block misses the block's own changes.
+StaleSearch,
     /// The overlay does not hide records within a deleted key range.
     MissDeletedRange,
     /// Cached records are kept although their key range was deleted.
@@ -236,7 +238,9 @@ planted_bugs! {
     FinishOnlyBatches,
     /// A client with NOLOOP does not hear of a key that it and another member of its batch have changed.
     SilenceAllWriters,
-    /// A transaction keeps its holds while it waits behind long work.
+    /// The leaders do not validate the documents that an aggregation has read.
+SkipSearchedKeys,
+/// A transaction keeps its holds while it waits behind long work.
     KeepHoldsWhileQueued,
     /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.
     NeverRevoke,

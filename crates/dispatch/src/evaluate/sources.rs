@@ -239,6 +239,11 @@ impl Sources {
             return Ok(Evaluated::Done(evaluation));
         }
         let mut reads = read.into_keys();
+        if planted!(self, SkipSearchedKeys)
+            && matches!(&first.work, Work::One(it) if it.spec.full_name == "ft.aggregate")
+        {
+            reads = KeySet::default();
+        }
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
         let skipped =
@@ -429,7 +434,7 @@ pub(super) fn needs_library_version(change: &Change) -> bool {
     key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
 }
 
-/// Whether changes flush the scripts, or remove or replace a function. A range that missed this would go on running the old code.
+/// Whether changes flush the scripts, or remove or replace a function or an index. A range that missed this would go on using the old one.
 fn removes_code(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
     for change in changes.iter().filter(|change| needs_library_version(change)) {
         if let Change::Sub { key, record } = change

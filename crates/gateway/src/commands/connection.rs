@@ -1,7 +1,7 @@
 //! Connection commands: PING, HELLO, AUTH, SELECT. None of them reads data.
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, ProtocolVersion, Reply, parse_i64};
+use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, parse_i64};
 use dstore_wire::Command;
 
 use crate::auth::{Auth, Refusal, audit, brings_password};
@@ -21,6 +21,36 @@ const NAME_BYTES_MAX: usize = 1024;
 /// The version that clients are told. They choose their commands by it, so it rises only when all nodes have those of Redis 8.
 pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
     if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
+}
+
+/// The version that the modules have in Redis 8.8.
+const MODULE_VERSION: i64 = 80_800;
+
+/// The modules of Redis whose commands work. Libraries look for them before they use JSON or search.
+fn modules(env: Env<'_>) -> impl Iterator<Item = &'static str> {
+    let specs = [CommandId::FtSearch, CommandId::JsonSet].map(CommandSpec::of);
+    specs.into_iter().filter(move |spec| !env.node.lacks_level(spec.level())).filter_map(CommandSpec::module)
+}
+
+/// MODULE LIST
+pub(crate) fn module_list(env: Env<'_>) -> Reply {
+    let describe = |name| {
+        let fields = [
+            ("name", Reply::bulk_static(name)),
+            ("ver", Reply::Integer(MODULE_VERSION)),
+            ("path", Reply::bulk_static("")),
+            ("args", Reply::Array(Vec::new())),
+        ];
+        Reply::Map(fields.map(|(field, value)| (Reply::bulk_static(field), value)).into())
+    };
+    Reply::Array(modules(env).map(describe).collect())
+}
+
+/// The section Modules of INFO.
+pub(crate) fn module_lines(env: Env<'_>) -> Vec<String> {
+    modules(env)
+        .map(|name| format!("module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]"))
+        .collect()
 }
 
 /// PING [message]
@@ -55,7 +85,7 @@ pub(crate) fn authenticate(
         Ok(Reply::OK)
     };
     let reply = match args {
-        _ if command.spec.id == CommandId::Hello => hello(session, args, redis_version(env), is_replica, log_in),
+        _ if command.spec.id == CommandId::Hello => hello(session, args, env, is_replica, log_in),
         [_, _] if needs_no_password => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
@@ -74,7 +104,7 @@ pub(crate) fn authenticate(
 fn hello(
     session: &mut Session,
     args: &[Bytes],
-    redis_version: &'static str,
+    env: Env<'_>,
     is_replica: bool,
     mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,
 ) -> OrError {
@@ -115,12 +145,12 @@ fn hello(
     let field = |name: &'static str, value: Reply| (Reply::bulk_static(name), value);
     Ok(Reply::Map(vec![
         field("server", Reply::bulk_static("redis")),
-        field("version", Reply::bulk_static(redis_version)),
+        field("version", Reply::bulk_static(redis_version(env))),
         field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
         field("id", Reply::Integer(session.id().client().cast_signed())),
         field("mode", Reply::bulk_static("standalone")),
         field("role", Reply::bulk_static(if is_replica { "replica" } else { "master" })),
-        field("modules", Reply::Array(Vec::new())),
+        field("modules", module_list(env)),
     ]))
 }
 

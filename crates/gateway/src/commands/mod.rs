@@ -8,6 +8,7 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 pub(crate) mod connection;
 pub(crate) mod contact;
+pub(crate) mod cursors;
 pub(crate) mod discovery;
 pub(crate) mod hosts;
 pub(crate) mod inquiries;

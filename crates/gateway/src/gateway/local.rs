@@ -171,6 +171,7 @@ impl Gateway {
             CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
                 joined(&self.pubsub.unsubscribe(id, spec.id, &args[1..]), session.client.resp)
             }
+            CommandId::FtCursor => self.cursors.command(env.now.mono, session.user().name(), command)?,
             CommandId::PubSub => self.pubsub.command(spec.id, args),
             CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
                 self.maintenance.switch(session, &args[2..])?
@@ -210,7 +211,11 @@ impl Gateway {
                 let (replica_of, told) = (topology.replica_of(client), self.leaders.figures().clone());
                 let replicas = if replica_of.is_none() { topology.replicas(client, ranges) } else { Vec::new() };
                 let (is_cut_off, stats) = (self.is_cut_off(), self.stats.report(self.client_view(), settings, id));
-                let stats = ClientStats { hot_key_lines: self.hot_keys.info_lines(), ..stats };
+                let stats = ClientStats {
+                    hot_key_lines: self.hot_keys.info_lines(),
+                    module_lines: connection::module_lines(env),
+                    ..stats
+                };
                 let stats = ClientStats { replica_of, is_cut_off, redis_version, replicas, told, ..stats };
                 env.node.describe(env.now, spec.id, args, &stats)
             }
@@ -232,7 +237,7 @@ impl Gateway {
             CommandId::Role => topology.role(ranges, client),
             CommandId::ReplicaOf | CommandId::SlaveOf => server::replica_of(args)?,
             CommandId::ReplConf => server::replica_handshake(args)?,
-            CommandId::Module if spec.id == CommandId::ModuleList => Reply::Array(Vec::new()),
+            CommandId::Module if spec.id == CommandId::ModuleList => connection::module_list(env),
             CommandId::Module => help(CommandId::Module),
             // Every acknowledged write is on disk, and the log is truncated all the time.
             CommandId::LastSave => Reply::Integer((env.now.wall_us / 1_000_000).cast_signed()),

@@ -27,6 +27,7 @@ use crate::auth::{Attempt, Auth, DENIED, LogIn, Unwelcome, Viewer};
 use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::contact::Contact;
+use crate::commands::cursors::Cursors;
 use crate::commands::hosts::Hosts;
 use crate::commands::inquiries::Inquiries;
 use crate::commands::leaders::Leaders;
@@ -76,6 +77,7 @@ pub struct Gateway {
     stats: Stats,
     monitors: Monitors,
     hot_keys: HotKeys,
+    cursors: Cursors,
     queries: ClientQueries,
     inquiries: Inquiries,
     sentinel: Sentinel,
@@ -102,6 +104,7 @@ impl Gateway {
             stats: Stats::default(),
             monitors: Monitors::default(),
             hot_keys: HotKeys::default(),
+            cursors: Cursors::new(identity.node.0.wrapping_add(now.wall_us)),
             queries: ClientQueries::default(),
             inquiries: Inquiries::default(),
             sentinel: Sentinel::default(),
@@ -287,6 +290,7 @@ impl Gateway {
         self.dispatcher.sender.set_default_order(&env.node.shared().order_by_key);
         self.collect_from_threads();
         self.stats.sample(now);
+        self.cursors.expire(now.mono);
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);

@@ -178,6 +178,10 @@ impl Gateway {
                 reply
             }
             (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
+            (Expects::Rows, Done::Reply(reply)) => self
+                .cursors
+                .open(env.now.mono, session.user().name(), &work.commands()[0], reply)
+                .unwrap_or_else(|error| error),
             (Expects::Versions { transaction }, outcome) => session.transaction.end_watch(
                 transaction,
                 || self.dispatcher.sender.is_unsent(id, transaction),

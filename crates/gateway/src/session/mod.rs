@@ -189,6 +189,8 @@ pub(crate) enum Expects {
     Reply,
     /// The reply of a blocking command.
     Unblocked,
+    /// The rows of an aggregation, which may open a cursor.
+    Rows,
     /// The result of a change of users, and the request without its passwords, for the audit log.
     Users { what: String },
     /// The result of a change of the cluster's settings.
@@ -204,7 +206,7 @@ impl Expects {
     fn is_barrier(&self) -> bool {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
-            Expects::Unblocked | Expects::Users { .. } | Expects::Setting => true,
+            Expects::Rows | Expects::Unblocked | Expects::Users { .. } | Expects::Setting => true,
             Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
         }
     }

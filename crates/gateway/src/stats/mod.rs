@@ -205,6 +205,7 @@ impl Stats {
             replica_of: None,
             is_cut_off: false,
             redis_version: dstore_resp::REDIS_VERSION,
+            module_lines: Vec::new(),
             replicas: Vec::new(),
             hot_key_lines: Vec::new(),
             told: Default::default(),

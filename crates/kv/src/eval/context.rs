@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
+use dstore_acl::User;
 use dstore_call::{Limits, Message};
 use dstore_resp::{CommandFlags, CommandSpec, Reply};
 use dstore_storage::layout::Stamp;
@@ -31,13 +33,26 @@ pub struct Context<'a> {
     pub cursors: &'a mut dyn CursorTable,
     /// Limits how much may be read.
     pub meter: &'a Meter<'a>,
-    /// The user whose rights a blocking command or the commands of a script need; none if everything is allowed.
+    /// The user whose rights a search, a blocking command or the commands of a script need; none if everything is allowed.
     pub user: Option<&'a [u8]>,
     /// An empty list for the changes. That of an earlier outcome saves an allocation.
     pub spare: Changes,
 }
 
 impl Context<'_> {
+    /// The rights of [`Context::user`]. A user that was deleted meanwhile has none.
+    pub(crate) fn restricted_user(&self) -> Option<Arc<User>> {
+        let name = self.user?;
+        Some(
+            self.state
+                .shared
+                .users
+                .get(name)
+                .cloned()
+                .unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name)))),
+        )
+    }
+
     /// The same context for a nested command.
     pub(crate) fn borrowed(&mut self) -> Context<'_> {
         let Context { db, mode, now_ms, limits, state, ref mut cursors, meter, user, ref mut spare } = *self;

@@ -40,6 +40,11 @@ pub(crate) struct Slot {
 }
 
 impl Slot {
+    /// The slot of a record that a walk has found, and that is not expired.
+    pub(crate) fn of_live(data_key: &[u8], record: Record) -> Slot {
+        Slot { data_key: data_key.into(), stored: Some(record), live: true }
+    }
+
     /// The record, unless it is expired.
     pub(crate) fn live(&self) -> Option<&Record> {
         self.stored.as_ref().filter(|_| self.live)

@@ -1,6 +1,7 @@
 //! What every command works with: the view of the data, the context, the changes, and common arguments. It knows no command.
 
 pub(crate) mod block;
+pub(crate) mod catalog;
 pub(crate) mod change;
 pub(crate) mod context;
 pub(crate) mod copies;

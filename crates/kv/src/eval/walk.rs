@@ -35,7 +35,12 @@ impl Entry<'_> {
         if self.head.chunked.is_none() {
             return Ok(copies.of(&self.stored[self.head.encoded_len()..]));
         }
-        Record::new(self.head, Bytes::copy_from_slice(self.stored), self.data_key).into_value(view)
+        self.record().into_value(view)
+    }
+
+    /// A copy of the head record.
+    pub(crate) fn record(&self) -> Record {
+        Record::new(self.head, Bytes::copy_from_slice(self.stored), self.data_key)
     }
 }
 

@@ -31,7 +31,8 @@ pub(crate) fn setting(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     Ok(Reply::OK)
 }
 
-fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), Stop> {
+/// Stores a setting of the cluster, given as its name and its value.
+pub(crate) fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), Stop> {
     let [name, value] = pair else { return Err(Stop::error(errors::SYNTAX)) };
     let name = String::from_utf8_lossy(name).to_ascii_lowercase();
     let checked = Shared::default().set(&name, value);
@@ -45,7 +46,10 @@ fn put_setting(evaluation: &mut Evaluation<'_>, pair: &[Bytes]) -> Result<(), St
     if !evaluation.context.state.features.has_quotas && Shared::needs_quotas(&name, value) {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
-    if name == "order-by-key" && !evaluation.context.state.features.has_default_order {
+    let features = evaluation.context.state.features;
+    if (name == "order-by-key" && !features.has_default_order)
+        || (name == Shared::SEARCH_DIALECT && !features.has_documents)
+    {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
     let key = key(Table::Settings, Tuning::name_of(&name).unwrap_or(&name).as_bytes());

@@ -2,6 +2,7 @@
 
 use dstore_resp::Reply;
 
+use crate::eval::catalog;
 use crate::eval::change::Change;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
@@ -45,6 +46,9 @@ pub(crate) fn dbsize(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<
 pub(crate) fn flushdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     check_flush_option(command)?;
     evaluation.changes.push(Change::Emptied { db: Some(evaluation.context.db) });
+    if evaluation.context.db == catalog::INDEXED_DB {
+        catalog::clear(evaluation)?;
+    }
     Ok(Reply::OK)
 }
 
@@ -52,6 +56,7 @@ pub(crate) fn flushdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 pub(crate) fn flushall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     check_flush_option(command)?;
     evaluation.changes.push(Change::Emptied { db: None });
+    catalog::clear(evaluation)?;
     Ok(Reply::OK)
 }
 

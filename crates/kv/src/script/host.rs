@@ -62,12 +62,7 @@ const CHANGES_BYTES_MAX: usize = 72 << 20;
 impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
     pub(super) fn new(evaluation: &'a mut Evaluation<'e>, flags: Flags) -> ScriptHost<'a, 'e> {
         let (view, db) = (evaluation.view, evaluation.context.db);
-        // A user that was deleted meanwhile has no rights any more.
-        let find = |name| {
-            let known = evaluation.context.state.shared.users.get(name);
-            known.cloned().unwrap_or_else(|| Arc::new(User::new(Bytes::copy_from_slice(name))))
-        };
-        let user = evaluation.context.user.map(find);
+        let user = evaluation.context.restricted_user();
         let (block, written) = (Block::with_meter(view, evaluation.context.meter), DatabaseSet::NONE);
         ScriptHost { evaluation, block, db, written, flags, user, caller: None, compiled: 0, stopped_by: None }
     }

@@ -44,7 +44,7 @@ const SECTIONS: &[(&str, bool, bool, Lines)] = &[
     (TRANSACTIONS, true, true, |info| info.transactions.clone()),
     ("CPU", true, true, cpu_lines),
     ("Hotkeys", true, true, |info| info.clients.hot_key_lines.clone()),
-    ("Modules", true, false, |_| Vec::new()),
+    ("Modules", true, false, |info| info.clients.module_lines.clone()),
     ("Commandstats", false, true, |info| info.clients.command_lines.clone()),
     ("Errorstats", true, true, |info| info.clients.error_lines.clone()),
     ("Latencystats", false, true, |info| info.clients.latency_lines.clone()),

@@ -169,7 +169,8 @@ impl<'a> Evaluator<'a> {
         let mut replies = Vec::with_capacity(commands.len());
         let mut reply_bytes = 0;
         for command in commands {
-            let is_stale = planted!(self, StaleRange) && command.spec.full_name == "kv.range";
+            let is_stale = (planted!(self, StaleRange) && command.spec.full_name == "kv.range")
+                || (planted!(self, StaleSearch) && command.spec.full_name == "ft.search");
             let reply = match is_stale {
                 true => self.one(command, view, mode).map(|outcome| outcome.reply),
                 false => {

@@ -1,8 +1,8 @@
 //! [`Ownership`]: which data a range may read by itself, when the key space is split. The node's engine also has that of other ranges.
 //!
 //! Every range reads scripts, functions and users from the node's replica of the metadata range, which stores this *library*. That is safe because a
-//! change of the library is a transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions skip a
-//! range that is down. So a missing script or function proves nothing.
+//! change of the library is a transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions and indexes skip a
+//! range that is down. So a missing script, function or index proves nothing.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -131,6 +131,7 @@ pub fn is_of_script(key: &[u8]) -> bool {
 /// Whether a record of the library may exist although the version of a range does not have it.
 pub fn is_of_code(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
+        || library::catalog::name(key).is_some()
 }
 
 impl Ownership {

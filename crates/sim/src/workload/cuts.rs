@@ -7,7 +7,7 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, contender, flooder, trimmer, watcher};
+use super::{banker, cacher, contender, flooder, searcher, trimmer, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -69,6 +69,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.contenders > 0 {
         workloads.push(between(contender::KEYS.into_iter().map(|name| (contender::DB, name.to_owned()))));
+    }
+    if habits.searchers > 0 {
+        workloads.insert(0, between((0..2 * searcher::PAIRS).map(|at| (0, searcher::key(at % 2, at / 2)))));
     }
     if habits.flooders > 0 {
         workloads.insert(0, between(flooder::GROUPS.into_iter().map(|group| (flooder::DB, group.to_owned()))));

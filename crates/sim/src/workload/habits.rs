@@ -66,6 +66,8 @@ pub struct Habits {
     pub bankers: usize,
     /// Number of clients that remove members in bulk.
     pub trimmers: usize,
+    /// Number of clients that search.
+    pub searchers: usize,
     /// Number of clients that compete by the commands of Redis 8.
     pub contenders: usize,
     /// Number of clients that revoke rights, or try to get in by them.
@@ -138,6 +140,7 @@ impl Habits {
             publishers: 0,
             bankers: 0,
             trimmers: 0,
+            searchers: 0,
             contenders: 0,
             wardens: 0,
             flooders: 0,

@@ -8,7 +8,7 @@
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
 //! [`Flooder`]s overfill a cache database. [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
-//! [`Prober`]s time their requests during an outage. Their results are checked separately.
+//! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -30,6 +30,7 @@ mod publisher;
 mod recorder;
 mod request;
 mod scan;
+mod searcher;
 mod sightings;
 mod tenures;
 mod trimmer;
@@ -53,6 +54,7 @@ pub use prober::{Probe, Prober, Reach};
 pub use producer::{Produce, Producer};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
+pub use searcher::{Search, Searcher};
 pub use sightings::Sightings;
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;

@@ -36,8 +36,8 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller, Probe,
-    Prober, Produce, Producer, Publish, Publisher, Recorder, Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher,
-    Work, Worker,
+    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Trim, Trimmer, Visitor, Ward, Warden,
+    Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -144,14 +144,26 @@ impl World {
 }
 
 /// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 10] {
+fn visitor_counts(habits: &Habits) -> [usize; 11] {
     let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
-    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, habits.flooders, habits.producers]
+    [
+        workers,
+        watchers,
+        cachers,
+        publishers,
+        bankers,
+        trimmers,
+        contenders,
+        wardens,
+        habits.flooders,
+        habits.producers,
+        habits.searchers,
+    ]
 }
 
 /// The clients whose results are checked separately.
 fn visitors(
-    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, producers]: [usize; 10],
+    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, producers, searchers]: [usize; 11],
     founders: &[MachineId],
     cache: fn() -> Cache,
     random: &mut Random,
@@ -178,6 +190,8 @@ fn visitors(
     others.extend((0..flooders).map(|_| flooder(random.fork())));
     let producer = |random: Random| Connected::new(Producer::new(random, founders.to_vec(), Produce::default()));
     others.extend((0..producers).map(|_| producer(random.fork())));
+    let searcher = |random: Random| Connected::new(Searcher::new(random, founders.to_vec(), Search::default()));
+    others.extend((0..searchers).map(|_| searcher(random.fork())));
     others
 }
 

@@ -1,4 +1,4 @@
-//! Scripts, functions, cluster-wide settings and users.
+//! Scripts, functions, cluster-wide settings, users and the definitions of indexes.
 //!
 //! ```text
 //! 0x05 | 0x00                     number of scripts that came with EVAL alone (u32)
@@ -10,6 +10,9 @@
 //! 0x05 | 0x05 | name              a setting of the whole cluster, as CONFIG SET takes it
 //! 0x05 | 0x06 | name              a user: its rules, separated by newlines
 //! 0x05 | 0x07                     how often users were changed (u64)
+//! 0x05 | 0x08 | 0x00              the number of indexes and aliases (u64), if there are any
+//! 0x05 | 0x08 | 0x01 | name       the definition of an index
+//! 0x05 | 0x08 | 0x02 | name       an alias: the name of its index
 //! ```
 //!
 //! SHA-1 values are stored as 40 hexadecimal digits, as clients send them.
@@ -65,6 +68,41 @@ pub fn is_setting(key: &[u8]) -> bool {
 /// The name at the end of a key.
 pub fn name(key: &[u8]) -> &[u8] {
     key.get(2..).unwrap_or_default()
+}
+
+/// The records about indexes for search.
+pub mod catalog {
+    use super::{Bytes, Range, tag};
+
+    const TABLE: u8 = 8;
+
+    /// The key of the number of names.
+    pub const COUNT_KEY: [u8; 3] = [tag::LIBRARY, TABLE, 0];
+
+    /// What a name stands for.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Names {
+        /// Indexes.
+        Indexes = 1,
+        /// Aliases of indexes.
+        Aliases = 2,
+    }
+
+    /// The key of a record by its name.
+    pub fn key(names: Names, name: &[u8]) -> Bytes {
+        [&span(names).start[..], name].concat().into()
+    }
+
+    /// The key span of all such names.
+    pub fn span(names: Names) -> Range<[u8; 3]> {
+        [tag::LIBRARY, TABLE, names as u8]..[tag::LIBRARY, TABLE, names as u8 + 1]
+    }
+
+    /// The name in a key; none unless the key is that of an index or an alias.
+    pub fn name(key: &[u8]) -> Option<&[u8]> {
+        if let [tag::LIBRARY, TABLE, 1..=u8::MAX, name @ ..] = key { Some(name) } else { None }
+    }
 }
 
 #[cfg(test)]

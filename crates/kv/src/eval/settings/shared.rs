@@ -35,6 +35,8 @@ pub struct Shared {
     pub protected_mode: Option<bool>,
     /// `order-by-key`: the users whose connections begin as after `KV.ORDER KEY`, separated by spaces; `*` for all.
     pub order_by_key: String,
+    /// `search-default-dialect`, if it was set.
+    pub search_dialect: Option<u8>,
     /// Whether CONFIG SET has ever removed the password of `default`.
     pub has_removed_password: bool,
     /// The users, except `default` as long as nobody has changed it.
@@ -47,6 +49,9 @@ impl Shared {
     /// The settings that nodes of all releases know, by their names in Redis.
     pub const NAMES_OF_ALL_RELEASES: [&str; 4] =
         ["notify-keyspace-events", "maxmemory", "maxmemory-policy", "acl-pubsub-default"];
+
+    /// The name of [`Shared::search_dialect`].
+    pub const SEARCH_DIALECT: &str = "search-default-dialect";
 
     /// The record of [`Shared::has_removed_password`].
     pub(crate) const REMOVED_PASSWORD: &str = "removed-password";
@@ -61,6 +66,7 @@ impl Shared {
             "protected-mode",
             "maxmemory-db",
             "order-by-key",
+            Shared::SEARCH_DIALECT,
         ]) {
             if let Some(value) = view.get(&key(Table::Settings, name.as_bytes()))? {
                 // A value from a later version may be invalid here: ignore it.
@@ -168,6 +174,13 @@ impl Shared {
                     Ok(())
                 }
                 _ => Err("argument must be * or names of users, and at most 4096 bytes"),
+            }),
+            Shared::SEARCH_DIALECT => Some(match value {
+                [digit @ b'1'..=b'4'] => {
+                    self.search_dialect = Some(digit - b'0');
+                    Ok(())
+                }
+                _ => Err("argument must be between 1 and 4 inclusive"),
             }),
             "protected-mode" => Some(match value.to_ascii_lowercase().as_slice() {
                 word @ (b"yes" | b"no") => {

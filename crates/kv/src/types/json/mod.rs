@@ -24,7 +24,6 @@ use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 
 /// The whole document of a record.
-#[allow(dead_code, reason = "for search")]
 pub(crate) fn load(evaluation: &Evaluation<'_>, record: &Record) -> Result<Value, Stop> {
     let work = Work::new(evaluation);
     let (root, parts) = stored::open(&work, record.data_key(), record)?;

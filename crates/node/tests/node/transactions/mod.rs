@@ -35,6 +35,7 @@ mod outlasting;
 mod protocol;
 mod reads;
 mod reshape;
+mod search;
 mod spread;
 mod tracking;
 

@@ -18,6 +18,8 @@ mod large;
 mod outlasting;
 #[path = "protocol.rs"]
 mod protocol;
+#[path = "search.rs"]
+mod search;
 #[path = "tracking.rs"]
 mod tracking;
 

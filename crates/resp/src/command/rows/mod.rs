@@ -30,4 +30,5 @@ groups! {
     redis_8,
     hot_keys,
     json,
+    search,
 }

@@ -1,0 +1,85 @@
+//! The names of indexes and their aliases, as records of the library. A flush removes them, so this module is below the commands.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+use dstore_storage::Direction;
+use dstore_storage::layout::library::catalog::{COUNT_KEY, Names, key, name, span};
+use dstore_storage::layout::local::{decode_count, encode_count};
+
+use crate::eval::change::Change;
+use crate::eval::evaluation::Evaluation;
+use crate::eval::stop::Stop;
+
+/// As in Redis, only this database has indexes.
+pub(crate) const INDEXED_DB: u8 = 0;
+
+/// A flush deletes all names in one log entry.
+const NAMES_MAX: u64 = 10_000;
+const NAME_BYTES_MAX: usize = 256;
+
+/// The record of a name, as the selected database sees it.
+pub(crate) fn get(evaluation: &Evaluation<'_>, names: Names, name: &[u8]) -> Result<Option<Bytes>, Stop> {
+    if evaluation.context.db != INDEXED_DB || name.len() > NAME_BYTES_MAX {
+        return Ok(None);
+    }
+    Ok(evaluation.view.get(&key(names, name))?)
+}
+
+/// The names whose records pass a test, in order.
+pub(crate) fn list(
+    evaluation: &Evaluation<'_>,
+    names: Names,
+    test: impl Fn(&[u8]) -> bool,
+) -> Result<Vec<Bytes>, Stop> {
+    let (span, mut found) = (span(names), Vec::new());
+    evaluation.view.scan(&span.start[..]..&span.end[..], Direction::Forward, &mut |key, record| {
+        found.extend(name(key).filter(|_| test(record)).map(Bytes::copy_from_slice));
+        ControlFlow::Continue(())
+    })?;
+    Ok(found)
+}
+
+/// Stores or replaces the record of a name. A command may call this or [`remove`] once.
+pub(crate) fn put(evaluation: &mut Evaluation<'_>, names: Names, name: &[u8], record: Bytes) -> Result<(), Stop> {
+    let refuse = |why: String| Err(Stop::Reply(Reply::error(why)));
+    if name.len() > NAME_BYTES_MAX {
+        return refuse(format!("ERR the name of an index or alias may have {NAME_BYTES_MAX} bytes"));
+    }
+    if get(evaluation, names, name)?.is_none() {
+        match count(evaluation)? {
+            NAMES_MAX.. => return refuse(format!("ERR there may be {NAMES_MAX} indexes and aliases")),
+            count => set_count(evaluation, count + 1),
+        }
+    }
+    evaluation.changes.push(Change::Sub { key: key(names, name), record: Some(record) });
+    Ok(())
+}
+
+/// Removes indexes and aliases that exist.
+pub(crate) fn remove(evaluation: &mut Evaluation<'_>, indexes: &[Bytes], aliases: &[Bytes]) -> Result<(), Stop> {
+    set_count(evaluation, count(evaluation)?.saturating_sub((indexes.len() + aliases.len()) as u64));
+    for (names, all) in [(Names::Indexes, indexes), (Names::Aliases, aliases)] {
+        evaluation.changes.extend(all.iter().map(|name| Change::Sub { key: key(names, name), record: None }));
+    }
+    Ok(())
+}
+
+/// Removes all names. Without any it reads only their count, for which a transaction does not need the metadata range.
+pub(crate) fn clear(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
+    if count(evaluation)? == 0 {
+        return Ok(());
+    }
+    let [indexes, aliases] = [Names::Indexes, Names::Aliases].map(|names| list(evaluation, names, |_| true));
+    remove(evaluation, &indexes?, &aliases?)
+}
+
+fn count(evaluation: &Evaluation<'_>) -> Result<u64, Stop> {
+    Ok(evaluation.view.get(&COUNT_KEY)?.and_then(|stored| decode_count(&stored)).unwrap_or(0))
+}
+
+fn set_count(evaluation: &mut Evaluation<'_>, count: u64) {
+    let record = (count > 0).then(|| encode_count(count));
+    evaluation.changes.push(Change::Sub { key: Bytes::from_static(&COUNT_KEY), record });
+}
