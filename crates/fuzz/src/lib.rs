@@ -11,6 +11,7 @@
 mod data;
 #[path = "../../resp/tests/common/feed.rs"]
 mod feed;
+mod queries;
 #[path = "../../rdb/tests/suite/hostile.rs"]
 mod rdb;
 mod requests;
@@ -47,6 +48,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "steps", run: transactions::envelope, samples: transactions::envelopes },
     Target { name: "transactions", run: transactions::record, samples: transactions::records },
     Target { name: "spans", run: transactions::span, samples: transactions::spans },
+    Target { name: "queries", run: queries::run, samples: queries::samples },
     Target { name: "restore", run: values::restore, samples: values::payloads },
     Target { name: "files", run: values::file, samples: values::files },
     Target {

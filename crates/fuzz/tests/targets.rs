@@ -81,6 +81,11 @@ fn changed_spans_are_refused_or_encode_to_the_same_bytes() {
 }
 
 #[test]
+fn changed_definitions_and_queries_are_refused_or_answered() {
+    changed_samples("queries", 5_000);
+}
+
+#[test]
 fn changed_values_are_refused_or_can_be_dumped_again() {
     changed_samples("restore", 20_000);
 }

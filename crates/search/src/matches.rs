@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::best::{Best, rank_of};
-use crate::documents::{Budget, Document, Documents, Scope};
+use crate::documents::{Budget, Document, Documents, Scope, Visitor};
 use crate::error::Error;
 use crate::index::Index;
 use crate::matcher::{Detail, Distances, Hit, Matcher, Terms};
@@ -49,11 +49,7 @@ pub(crate) struct MatchedKey<'a> {
 }
 
 impl MatchedKey<'_> {
-    pub(crate) fn with_document(
-        &self,
-        documents: &dyn Documents,
-        each: &mut crate::documents::Visitor<'_>,
-    ) -> Result<(), Error> {
+    pub(crate) fn with_document(&self, documents: &dyn Documents, each: &mut Visitor<'_>) -> Result<(), Error> {
         match self.document {
             Some(document) => each(document),
             None => documents.load(self.key, each),

@@ -1,6 +1,6 @@
 //! The scorers. Their formulas are those that Redis prints for EXPLAINSCORE.
 
-use crate::matcher::{Detail, Hit, Terms};
+use crate::matcher::{Detail, GroupKind, Hit, Terms};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 use crate::summary::Summary;
 
@@ -85,10 +85,10 @@ impl Scoring<'_> {
         let is_standard = matches!(scorer, Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh);
         let all = self.totals.documents as f64;
         let (frequency, rarity) = match hit {
-            Hit::Group { is_union, weight, hits } => {
+            Hit::Group { kind, weight, hits } => {
                 let parts = hits.iter().map(|hit| self.sum(hit, length));
-                return weight
-                    * if *is_union && scorer == Scorer::DisMax { parts.fold(0.0, f64::max) } else { parts.sum() };
+                let takes_best = matches!((kind, scorer), (GroupKind::Pattern, _) | (GroupKind::Union, Scorer::DisMax));
+                return weight * if takes_best { parts.fold(0.0, f64::max) } else { parts.sum() };
             }
             Hit::Unscored => return 0.0,
             Hit::Value if is_standard => return 0.0,

@@ -63,6 +63,8 @@ impl<'a> Analyzer<'a> {
                     position = position.saturating_add(VALUE_DISTANCE - 1);
                 }
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
+                // As in Redis, an empty text takes a position even if it is not indexed.
+                position = position.saturating_add((text.is_empty() && !field.indexes_empty).into());
                 for word in words(text).chain(empty) {
                     let Some(forms) = self.forms(&text[word], summary.language, options, terms)? else { continue };
                     position = position.saturating_add(1);

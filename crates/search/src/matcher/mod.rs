@@ -15,7 +15,7 @@ use crate::index::Index;
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, Kind, TextOptions};
 use crate::summary::{Item, Summary};
-use crate::text::Language;
+use crate::text::{Language, PatternKind};
 
 /// The named distances of a document, in the order of the query's names.
 pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
@@ -34,10 +34,18 @@ pub(crate) enum Hit {
     /// Of a condition that adds nothing to any score.
     Unscored,
     Group {
-        is_union: bool,
+        kind: GroupKind,
         weight: f64,
         hits: Vec<Hit>,
     },
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum GroupKind {
+    Intersection,
+    Union,
+    /// The terms of one pattern. As in Redis, only one of them counts for the score.
+    Pattern,
 }
 
 impl Hit {
@@ -137,7 +145,7 @@ impl<'a> Matcher<'a> {
 
     /// How far apart the parts of a hit are in the current document: at least 1.
     pub(crate) fn spread(&self, hit: &Hit) -> Result<u32, Error> {
-        let Hit::Group { hits, .. } = hit else { return Ok(1) };
+        let Hit::Group { kind: GroupKind::Intersection | GroupKind::Union, hits, .. } = hit else { return Ok(1) };
         proximity::spread(hits, &self.terms, self.budget)
     }
 }
@@ -154,12 +162,16 @@ struct Test<'a, 'd> {
 impl Test<'_, '_> {
     fn node(&mut self, node: &Node) -> Result<Option<Hit>, Error> {
         self.budget.spend(20)?;
-        let group =
-            |is_union, hits: Vec<Hit>| (!hits.is_empty()).then_some(Hit::Group { is_union, weight: node.weight, hits });
+        let group = |kind, hits: Vec<Hit>| (!hits.is_empty()).then_some(Hit::Group { kind, weight: node.weight, hits });
         Ok(match &node.condition {
             Condition::Everything => Some(Hit::Everything),
             Condition::Nothing => None,
-            Condition::Probe(probe) => group(true, self.terms.hits(*probe, node.fields, self.budget)?),
+            Condition::Probe(probe) => {
+                let is_pattern =
+                    matches!(&self.query.probes[*probe].patterns[..], [pattern] if pattern.kind != PatternKind::Exact);
+                let kind = if is_pattern { GroupKind::Pattern } else { GroupKind::Union };
+                group(kind, self.terms.hits(*probe, node.fields, self.budget)?)
+            }
             Condition::Numeric { field, interval } => {
                 self.any_item(*field, 2, |item| matches!(item, Item::Number(number) if interval.contains(*number)))?
             }
@@ -168,10 +180,12 @@ impl Test<'_, '_> {
             }
             Condition::Near { clause, radius } => self.is_near(clause, Some(*radius))?.then_some(Hit::Unscored),
             Condition::Missing { field } => self.summary.is_missing(*field).then_some(Hit::Unscored),
-            Condition::And(children, proximity) => group(false, self.all(children, *proximity)?),
-            Condition::Or(children) => group(true, self.any(children)?),
+            Condition::And(children, proximity) => group(GroupKind::Intersection, self.all(children, *proximity)?),
+            Condition::Or(children) => group(GroupKind::Union, self.any(children)?),
             Condition::Not(child) => self.node(child)?.is_none().then_some(Hit::Unscored),
-            Condition::Optional(child) => group(true, Vec::from_iter(self.node(child)?)).or(Some(Hit::Unscored)),
+            Condition::Optional(child) => {
+                group(GroupKind::Union, Vec::from_iter(self.node(child)?)).or(Some(Hit::Unscored))
+            }
         })
     }
 

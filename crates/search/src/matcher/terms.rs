@@ -7,7 +7,7 @@ use crate::documents::{Budget, Scope};
 use crate::error::Error;
 use crate::query::Probe;
 use crate::schema::FieldMask;
-use crate::text::{Pattern, PatternKind};
+use crate::text::{Pattern, PatternKind, SOUND_MARK, SYNONYM_MARK};
 
 /// Clients choose the keys, so the hash has a random seed. Nothing iterates over such a table, and so the seed never shows.
 pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
@@ -120,7 +120,8 @@ impl<'a> Terms<'a> {
             return Ok(Some(id));
         }
         let mut probes = Vec::new();
-        for (probe, pattern) in &dictionary.patterns {
+        let is_code = tag_field.is_none() && matches!(text, [SOUND_MARK | SYNONYM_MARK, ..]);
+        for (probe, pattern) in if is_code { &[][..] } else { &dictionary.patterns } {
             if pattern.matches(text, self.budget)? {
                 probes.push(*probe);
             }

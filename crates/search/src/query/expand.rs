@@ -11,8 +11,15 @@ use crate::text::{Language, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM
 pub(super) const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
+/// Comparing a term with a pattern takes the product of their lengths, and cannot be interrupted.
+const PATTERN_BYTES_MAX: usize = 1024;
+
 pub(super) fn expand(index: &Index, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
     let Query { root, probes, options, .. } = query;
+    let is_too_long = |pattern: &Pattern| pattern.kind != PatternKind::Exact && pattern.text.len() > PATTERN_BYTES_MAX;
+    if probes.iter().flat_map(|probe| &probe.patterns).any(is_too_long) {
+        return refuse(format!("A pattern is limited to {PATTERN_BYTES_MAX} bytes"));
+    }
     let masks = options.in_fields.iter().map(|name| index.schema.field(name).map_or(0, |field| field.mask));
     let fields = masks.reduce(|all, mask| all | mask).unwrap_or(FieldMask::MAX);
     let mut expander = Expander {

@@ -121,10 +121,12 @@ impl<'a> Projection<'a> {
         match document.content {
             Content::Json(json) if field.is_some() || locator.identifier.starts_with(b"$") => {
                 let selected = locator.select(json, self.budget)?;
+                let is_sortable = field.is_some_and(|field| field.sortable);
                 let dialect = match selected[..] {
                     [] => return Ok(None),
+                    [Value::Null] if is_sortable && self.dialect >= 3 => return Ok(None),
                     // Redis has its own copy of a sortable value, which is never an array.
-                    [Value::String(_) | Value::Number(_)] if field.is_some_and(|field| field.sortable) => 2,
+                    [Value::String(_) | Value::Number(_)] if is_sortable => 2,
                     _ => self.dialect,
                 };
                 Ok(Some(show_json(&selected, dialect, self.budget)?.map_or(Reply::Null, Reply::Bulk)))

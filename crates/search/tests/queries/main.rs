@@ -1,0 +1,8 @@
+//! Definitions and searches, where the recorded replies of Redis cannot judge: limits, budgets, models and deliberate differences.
+
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on stops")]
+
+mod behaviour;
+mod limits;
+mod properties;
+mod support;

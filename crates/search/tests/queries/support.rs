@@ -1,0 +1,80 @@
+//! An index with documents, and replies as short texts.
+
+use bytes::Bytes;
+use dstore_json::{Unlimited, Value};
+use dstore_resp::{ProtocolVersion, Reply};
+use dstore_search::{Documents, Error, Index, MemoryDocuments, search};
+
+type Command = fn(&Index, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>;
+
+pub(crate) fn words(text: &str) -> Vec<Bytes> {
+    text.split(' ').filter(|word| !word.is_empty()).map(|word| word.to_owned().into()).collect()
+}
+
+/// Why a definition is refused. Empty if it is not.
+pub(crate) fn refusal(definition: &str) -> String {
+    Index::create(b"i", &words(definition)).err().map(|error| error.to_string()).unwrap_or_default()
+}
+
+pub(crate) struct Fixture {
+    pub(crate) index: Index,
+    pub(crate) documents: MemoryDocuments,
+    pub(crate) work_max: usize,
+    pub(crate) bytes_max: usize,
+}
+
+impl Fixture {
+    pub(crate) fn new(definition: &str) -> Fixture {
+        let index = Index::create(b"i", &words(definition)).unwrap();
+        Fixture { index, documents: MemoryDocuments::default(), work_max: usize::MAX, bytes_max: usize::MAX }
+    }
+
+    /// Hashes with the keys `a`, `b` and so on, each with a field `t`.
+    pub(crate) fn with(definition: &str, values: &[&str]) -> Fixture {
+        let mut fixture = Fixture::new(definition);
+        for (key, value) in ('a'..).zip(values) {
+            fixture.set(&key.to_string(), &[("t", value)]);
+        }
+        fixture
+    }
+
+    pub(crate) fn set(&mut self, key: &str, pairs: &[(&str, &str)]) {
+        let pairs = pairs.iter().map(|&(name, value)| (name.to_owned().into(), value.to_owned().into()));
+        self.documents.set_hash(key.as_bytes(), pairs.collect());
+    }
+
+    pub(crate) fn set_json(&mut self, key: &str, text: &str) {
+        self.documents.set_json(key.as_bytes(), Value::parse(text.as_bytes(), &Unlimited).unwrap());
+    }
+
+    /// The scalars of the reply with spaces between them, or the error.
+    pub(crate) fn run(&self, command: Command, first: &str, options: &str) -> String {
+        let args = [vec![first.to_owned().into()], words(options)].concat();
+        let documents = self.documents.within(&self.index, self.work_max, self.bytes_max);
+        command(&self.index, &args, ProtocolVersion::Resp2, &documents)
+            .map_or_else(|error| error.to_string(), |reply| show(&reply))
+    }
+
+    pub(crate) fn search(&self, query: &str, options: &str) -> String {
+        self.run(search, query, &format!("DIALECT 2 {options}"))
+    }
+
+    /// The count, and all matching keys in their order.
+    pub(crate) fn keys(&self, query: &str) -> String {
+        self.search(query, "SCORER DOCSCORE NOCONTENT LIMIT 0 1000")
+    }
+}
+
+fn show(reply: &Reply) -> String {
+    match reply {
+        Reply::Simple(text) => (*text).into(),
+        Reply::Bulk(text) | Reply::Status(text) => String::from_utf8_lossy(text).into(),
+        Reply::Integer(number) => number.to_string(),
+        Reply::Double(number) => format!("{number:.4}"),
+        Reply::Array(items) | Reply::Set(items) => Vec::from_iter(items.iter().map(show)).join(" "),
+        Reply::Map(pairs) => {
+            Vec::from_iter(pairs.iter().map(|(name, value)| show(name) + "=" + &show(value))).join(" ")
+        }
+        other => format!("{other:?}"),
+    }
+}

@@ -1,0 +1,181 @@
+"""FT.SEARCH, FT.EXPLAIN, FT.INFO and FT.TAGVALS on random indexes of hashes and JSON."""
+
+import math
+import re
+from collections.abc import Iterator
+from random import Random
+
+from generators._corpus import NUMERIC_FIELDS, TAG_FIELDS, TEXT_FIELDS, Corpus
+from generators._queries import Query
+from wire import Reply, Request
+
+QUERIES = 120
+# The default scorer of Redis 8 is not the oracle's.
+UNSCORED = ["SCORER", "DOCSCORE"]
+ALL_KEYS = ["NOCONTENT", "LIMIT", 0, 99]
+INFO_ENTRIES = {"index_name", "index_options", "index_definition", "attributes", "num_docs", "hash_indexing_failures"}
+MISTAKES = [
+    *("LIMIT -1 1", "LIMIT 0 9999999", "SORTBY nothing", "RETURN 2 title AS", "DIALECT 5", "PARAMS 1 a", "TIMEOUT x"),
+    *("SLOP x", "SCORER x", "LANGUAGE x", "FILTER price x 1", "GEOFILTER place 1 x 3 m", "SUMMARIZE LEN x", "WRONG"),
+]
+BAD_QUERIES = [
+    "(dog",
+    "dog)",
+    "dog |",
+    "@title:",
+    "@colour:{}",
+    "@price:[1 2 3]",
+    "%dog",
+    "$x",
+    "dog=>{$slop: x}",
+    "* dog",
+]
+
+
+def matching(query: Query) -> Request:
+    keys = " ".join(query.corpus.random.sample(query.corpus.keys, 3))
+    options = query.corpus.some(0.06, "VERBATIM", "LANGUAGE german", f"INKEYS 3 {keys}", "INFIELDS 1 body")
+    text = query.tree(3, query.clause)
+    return [text, *options, *UNSCORED, *ALL_KEYS]
+
+
+def filtering(query: Query) -> Request:
+    option = query.pick(["FILTER price (0 10", "FILTER year -inf 2", f"GEOFILTER place {query.circle()}"])
+    return [query.pick(["*", query.tags()]), *option.split(), *UNSCORED, *ALL_KEYS]
+
+
+def nearness(query: Query) -> Request:
+    """VERBATIM, because inside an intersection the oracle loses some forms of a word."""
+    slop, in_order = query.pick([0, 1, 3, 10, 99]), query.chance(0.5)
+    if query.chance(0.5):
+        return [f"({query.words()})=>{{$slop: {slop}; $inorder: {in_order}}}", "VERBATIM", *UNSCORED, *ALL_KEYS]
+    return [query.words(), "SLOP", slop, *["INORDER"] * in_order, "VERBATIM", *UNSCORED, *ALL_KEYS]
+
+
+def scoring(query: Query) -> Request:
+    # The oracle counts a vector as a word for TFIDF.
+    others = ["DISMAX", "BM25", "TFIDF.DOCNORM", "HAMMING"] + ["TFIDF"] * (not query.corpus.has_vectors)
+    scorer = "BM25STD" if query.chance(0.5) else query.pick(others)
+    first, second, *_ = query.words().split()
+    choices = [[first], [f"{first} {second}", "VERBATIM"]]
+    if scorer in ("BM25STD", "DISMAX"):
+        clauses = [query.exact_clause() for _ in range(query.pick([1, 2, 3]))]
+        choices += [["*"], [f"({first} {second})=>{{$weight: 2.5}}", "VERBATIM"], [f"{first} ~{second}", "VERBATIM"]]
+        choices += [
+            [" | ".join(sorted(clauses, key=lambda clause: "@" not in clause))],
+            [" ".join(clauses), "VERBATIM"],
+        ] * 3
+    return [*query.pick(choices), "SCORER", scorer, "PAYLOAD", "ab", "WITHSCORES", *ALL_KEYS]
+
+
+def shaping(query: Query) -> Request:
+    corpus, fields = query.corpus, TEXT_FIELDS + TAG_FIELDS + NUMERIC_FIELDS
+    options = [*corpus.some(0.2, "WITHSCORES", "WITHPAYLOADS"), "LIMIT", *query.pick([(0, 0), (0, 3), (2, 2)])]
+    field = query.pick(fields)
+    if not corpus.has_arrays and query.chance(0.8):
+        options += ["SORTBY", field, *corpus.some(0.5, "DESC", "WITHSORTKEYS" * ("SORTABLE" in corpus.fields[field]))]
+    if query.chance(0.8):
+        returned = corpus.some(
+            0.2, *fields, "note", "$.note", "$.price AS cost", "title AS name", "place", "$.colour[*]"
+        )
+        options += ["RETURN", len(returned), *returned]
+    return [query.pick(["*", query.clause()]), *options, *UNSCORED]
+
+
+def marking(query: Query) -> Request:
+    # After an empty text, the oracle marks the wrong words.
+    if query.corpus.is_json or query.corpus.has_empty_values:
+        return shaping(query)
+    if query.chance(0.5):
+        options = ["HIGHLIGHT", *query.corpus.some(0.5, "FIELDS 1 body", "TAGS [ ]"), "RETURN", 2, *TEXT_FIELDS]
+        return [query.words().replace(" ", "|"), *options, *UNSCORED, "LIMIT", 0, 3]
+    options = ["SUMMARIZE", "LEN", query.pick([1, 2, 5, 20]), *query.corpus.some(0.5, "SEPARATOR |", "HIGHLIGHT")]
+    return [f"@body:{query.word()}", *options, "RETURN", 1, "body", *UNSCORED, "LIMIT", 0, 3]
+
+
+def nearest(query: Query) -> Request:
+    if not query.corpus.has_vectors or query.dialect == 1:
+        return matching(query)
+    vector = query.parameter(query.corpus.blob())
+    if query.chance(0.3):
+        text = f"@vector:[VECTOR_RANGE {query.pick([0.7, 1.1, 9, 50])} {vector}]=>{{$yield_distance_as: d}}"
+        text += query.pick(["", " " + query.numeric(), " | " + query.tags()])
+    else:
+        # Before KNN, the oracle loses documents that match a union. The forms of a word are a union too.
+        clauses = " ".join(query.exact_clause() for _ in range(query.pick([0, 1, 1, 2]))) or "*"
+        text = f"({clauses})=>[KNN {query.pick([1, 3, 20])} @vector {vector} AS d]"
+    return [text, "VERBATIM", *query.corpus.some(0.7, "SORTBY d"), "RETURN", 2, "year", "d", *UNSCORED]
+
+
+def mistaken(query: Query) -> Request:
+    return ["dog", *query.pick(MISTAKES).split()] if query.chance(0.5) else [query.pick(BAD_QUERIES)]
+
+
+def episode(random: Random) -> Iterator[Request]:
+    corpus = Corpus(random)
+    yield from corpus.setup()
+    yield from (["FT.INFO", "i"], ["FT.SYNDUMP", "i"], ["FT.TAGVALS", "i", "colour"])
+    kinds = {matching: 30, scoring: 20, shaping: 15, nearest: 20, nearness: 6, marking: 6, filtering: 2, mistaken: 1}
+    for kind in random.choices(list(kinds), list(kinds.values()), k=QUERIES):
+        query = Query(corpus, random.choice([1, 1, 2, 2, 2, 3]))
+        if corpus.chance(0.07):
+            text = query.tree(2, query.clause_without_tags)
+            yield [random.choice(["FT.EXPLAIN", "FT.EXPLAINCLI"]), "i", text, *query.options()]
+        else:
+            yield ["FT.SEARCH", "i", *kind(query), *query.options()]
+
+
+def is_read(request: Request) -> bool:
+    return request[0] not in ("FT.CREATE", "FT.ALTER", "FT.SYNUPDATE", "HSET", "JSON.SET")
+
+
+class About(float):
+    """A score or distance. Its last digits depend on the order of a sum in single precision."""
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, float) and math.isclose(self, other, rel_tol=1e-6, abs_tol=1e-6)
+
+    __hash__ = None
+
+
+def rows(request: Request, reply: Reply) -> tuple[Reply, list[dict[str, Reply]]]:
+    """The count and the rows of a search, with the names that RESP3 has for their parts."""
+    if reply.kind == "%":
+        return reply.pairs()["total_results"], [row.pairs() for row in reply.pairs()["results"].items]
+    total, *rest = reply.items
+    names = ["id", *(name for name in ("score", "payload", "sortkey") if f"WITH{name.upper()}S" in request)]
+    names += ["extra_attributes"] * any(item.kind == "*" for item in rest)
+    return total, [dict(zip(names, rest[at:], strict=False)) for at in range(0, len(rest), len(names))]
+
+
+def comparable(request: Request, reply: Reply) -> object:
+    if reply.kind == "-" or not reply.items:
+        return reply
+    if request[0] == "FT.INFO":
+        return [(name, value if name in INFO_ENTRIES else value.kind) for name, value in reply.pairs().items()]
+    if request[0] == "FT.SYNDUMP":
+        return reply.pairs()
+    if request[0] == "FT.TAGVALS":
+        return reply.kind, sorted(reply.items)
+    if request[0] != "FT.SEARCH":
+        return reply
+    total, found = rows(request, reply)
+    for row in found:
+        if "score" in row:
+            row["score"] = About(row["score"].text)
+        if "extra_attributes" in row:
+            values = row["extra_attributes"].pairs().items()
+            row["extra_attributes"] = {name: About(value.text) if name == "d" else value for name, value in values}
+    if "PAYLOAD" in request:
+        # Scores that differ only in their last digits may be in any order.
+        return total, [row["score"] for row in found], {row["id"]: row for row in found}
+    return total, found
+
+
+def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
+    """For `x -y`, the oracle may lack a document that it finds both for `x` and for `-y`."""
+    if request[0] != "FT.SEARCH" or "-" in (expected.kind, actual.kind) or "NOCONTENT" not in request:
+        return None
+    theirs, ours = ({row["id"] for row in rows(request, reply)[1]} for reply in (expected, actual))
+    has_negation = re.search(r"(^|[ (:])-(?!\d|inf)|!=", str(request[2]))
+    return "the oracle loses documents in an intersection with a negation" if has_negation and theirs < ours else None
