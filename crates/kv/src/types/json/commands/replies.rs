@@ -1,7 +1,7 @@
 //! JSON values as replies.
 
 use bytes::Bytes;
-use dstore_json::{Number, Value};
+use dstore_json::{Number, Type, Value};
 use dstore_resp::Reply;
 
 use crate::eval::stop::Stop;
@@ -17,7 +17,7 @@ pub(super) enum Style {
     Brackets,
     /// FORMAT EXPAND: arrays, maps and booleans of RESP3.
     Expanded,
-    /// FORMAT EXPAND1: arrays and objects stay text.
+    /// FORMAT EXPAND1: strings, arrays and objects stay text.
     Scalars,
 }
 
@@ -38,7 +38,8 @@ pub(super) fn number(number: Number) -> Reply {
 
 /// A value in a style, or else as compact text.
 pub(super) fn value(Found { item, parts }: Found<'_>, style: Option<Style>) -> Result<Reply, Stop> {
-    let Some(style) = style.filter(|style| *style != Style::Scalars || !item.type_of().is_container()) else {
+    let is_short = matches!(item.type_of(), Type::Null | Type::Bool | Type::Number);
+    let Some(style) = style.filter(|style| *style != Style::Scalars || is_short) else {
         let mut text = Vec::new();
         parts.work.fill(REPLY_BYTES)?;
         item.print(parts, &mut text)?;

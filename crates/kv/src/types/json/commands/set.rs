@@ -69,6 +69,9 @@ pub(crate) fn mset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
             work.fill(size_of::<Document<'_>>())?;
             documents.push(Document::open(evaluation, work, key)?);
         }
+        if !documents[at].exists() && !is_root(path) {
+            return Err(Stop::error(NOT_AT_ROOT));
+        }
         put(&mut documents[at], path, value, Options::default(), work)?;
     }
     documents.into_iter().try_for_each(|document| document.store(evaluation))?;
