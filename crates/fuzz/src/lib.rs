@@ -12,6 +12,8 @@ mod data;
 #[path = "../../resp/tests/common/feed.rs"]
 mod feed;
 mod queries;
+#[path = "../../json/tests/suite/hostile.rs"]
+mod json;
 #[path = "../../rdb/tests/suite/hostile.rs"]
 mod rdb;
 mod requests;
@@ -50,6 +52,8 @@ pub const TARGETS: &[Target] = &[
     Target { name: "spans", run: transactions::span, samples: transactions::spans },
     Target { name: "queries", run: queries::run, samples: queries::samples },
     Target { name: "restore", run: values::restore, samples: values::payloads },
+    Target { name: "json", run: json::text, samples: json::texts },
+    Target { name: "paths", run: json::path, samples: json::paths },
     Target { name: "files", run: values::file, samples: values::files },
     Target {
         name: "scripts",

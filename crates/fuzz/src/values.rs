@@ -1,7 +1,7 @@
 //! Values in Redis's formats: what RESTORE is given, and `.rdb` files.
 
 use bytes::Bytes;
-use dstore_rdb::seal_payload;
+use dstore_rdb::{dump_json, seal_payload};
 use dstore_resp::Reply;
 
 use crate::rdb::{events, is_readable};
@@ -41,7 +41,9 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
     let payloads = text.lines().filter_map(|line| line.strip_prefix("> "));
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
     // The last ten bytes are version and checksum.
-    payloads.map(|hex| hex.as_bytes()[..hex.len() - 20].chunks(2).map(byte).collect()).collect()
+    let document = dump_json(br#"{"a":[1,2.5,"x"],"b":null}"#);
+    let values = payloads.map(|hex| hex.as_bytes()[..hex.len() - 20].chunks(2).map(byte).collect());
+    values.chain([document[..document.len() - 10].to_vec()]).collect()
 }
 
 /// Reads a file, whole and in pieces.

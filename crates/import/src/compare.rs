@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Event, FileReader, Kind, RdbError};
+use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, json_text, may_be_json};
 use dstore_resp::Reply;
 
 use crate::applier::MARK;
@@ -245,7 +245,10 @@ fn add_piece(
             reader
         }
         None => match FileReader::of_value(version_for(piece[0]), piece, string_bytes_max) {
-            Ok(new) => reader.insert(new),
+            Ok(mut new) => {
+                new.value_bytes().push(piece[0]);
+                reader.insert(new)
+            }
             Err(_) => {
                 digest.set_foreign();
                 return Ok(true);
@@ -254,8 +257,19 @@ fn add_piece(
     };
     loop {
         match reader.next()? {
+            Some(Event::Element(Element::Module(_))) => match json_text(reader.value_bytes(), string_bytes_max)? {
+                Some(text) => digest.add_document(&text),
+                None => digest.set_foreign(),
+            },
             Some(Event::Element(element)) => digest.add(element),
-            event => return Ok(event.is_some()),
+            Some(_) => return Ok(true),
+            None => {
+                // Only the bytes of a document are needed. Of other values a zero stays, which no document begins with.
+                if !may_be_json(reader.value_bytes()) {
+                    *reader.value_bytes() = vec![0];
+                }
+                return Ok(false);
+            }
         }
     }
 }

@@ -83,6 +83,11 @@ impl Digest {
         }
     }
 
+    /// Adds the text of a JSON document. It counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
+    pub(crate) fn add_document(&mut self, text: &[u8]) {
+        self.add_any(Kind::String, text);
+    }
+
     /// Adds a field of an entry of a stream.
     pub(crate) fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
         self.add_next(Kind::Stream, (id, name, value));

@@ -115,6 +115,7 @@ impl<'a> Pages<'a> {
                     }
                 }
             }
+            b"ReJSON-RL" => digest.add_document(&string(&self.call(&key.command("JSON.GET", &[]))?)?),
             b"stream" => self.digest_stream(digest)?,
             _ => {}
         }

@@ -89,8 +89,9 @@ impl Report {
         let (line, mut state) = (format!("{command}: {why}"), self.state());
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
-        let is_about_keys =
-            !command.args[0].contains(&b'.') && command.written_keys().is_some_and(|keys| !keys.is_empty());
+        let is_json = command.args[0].to_ascii_uppercase().starts_with(b"JSON.");
+        let is_about_keys = (is_json || !command.args[0].contains(&b'.'))
+            && command.written_keys().is_some_and(|keys| !keys.is_empty());
         if is_about_keys {
             state.repairable.push(line);
         } else {

@@ -127,6 +127,13 @@ pub(crate) fn tell_not_copied(
     if field(&info, "number_of_cached_scripts").is_some_and(|count| count != "0") {
         report.tell("not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart");
     }
+    if info.contains("module:name=search") {
+        let indexes = |side: &mut Connection| side.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings);
+        let ours = indexes(cluster)?;
+        for name in indexes(source)?.iter().filter(|name| !ours.contains(name)) {
+            report.tell(&format!("not copied: the search index {}. Create it with FT.CREATE", shown(name)));
+        }
+    }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {
         if let Some(value) = source.setting(name)?
             && cluster.setting(name)?.is_some_and(|ours| ours != value)

@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use anyhow::bail;
-use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, StreamPart, seal_payload};
+use dstore_rdb::{
+    Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, is_json, json_text, may_be_json, seal_payload,
+};
 
 use crate::applier::{Applier, MARK};
 use crate::command::{Command, Key};
@@ -14,6 +16,8 @@ use crate::pieces::Pieces;
 const LARGE_BYTES: usize = 4 << 20;
 /// What an element takes in a payload besides its strings, at most.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
+
+const BINARY_JSON: &str = "it is JSON in a binary encoding; copy it with JSON.GET and JSON.SET";
 
 /// Gives a reader its next bytes.
 pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
@@ -37,7 +41,11 @@ impl Value<'_> {
         feed: &mut Feed<'_>,
         applier: &mut Applier,
     ) -> anyhow::Result<Option<Command>> {
-        if self.kind == Kind::Module || self.key.database == 0 && self.key.name == MARK {
+        let is_mark = self.key.database == 0 && self.key.name == MARK;
+        if !is_mark && may_be_json(reader.value_bytes()) {
+            return self.copy_document(reader, feed, applier);
+        }
+        if is_mark || self.kind == Kind::Module {
             return self.skip(reader, feed, applier).map(|()| None);
         }
         let large_bytes = LARGE_BYTES.min(applier.value_bytes_max() / 2);
@@ -59,23 +67,57 @@ impl Value<'_> {
                 bytes = 0;
             }
         }
-        let deadline = self.deadline_ms.map(|ms| self.deadlines.of_key(ms).to_string());
+
         if large.is_some() {
             let (mut elements, pieces) = self.take_pieces(large, reader, applier)?;
             pieces.finish(elements.take_stream_extras(), &mut |command| applier.put(command))?;
         } else if !is_set {
-            let mut payload = std::mem::take(reader.value_bytes());
-            seal_payload(&mut payload, self.version);
-            let payload = self.deadlines.of_payload(&payload, applier.value_bytes_max())?.unwrap_or(payload);
-            let mut command = self.key.command("RESTORE", &[deadline.as_deref().unwrap_or("0").as_bytes()]);
-            command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);
+            let command = self.restore(std::mem::take(reader.value_bytes()), applier)?;
             // Redis also leaves out a collection without elements.
             return Ok((bytes > 0).then_some(command));
         }
-        if let Some(deadline) = deadline {
+        if let Some(deadline) = self.deadline_ms.map(|ms| self.deadlines.of_key(ms).to_string()) {
             applier.put(self.key.command("PEXPIREAT", &[deadline.as_bytes()]))?;
         }
         Ok(None)
+    }
+
+    /// Reads the value of a module, which is copied only if it is a JSON document as text.
+    fn copy_document(
+        &self,
+        reader: &mut FileReader,
+        feed: &mut Feed<'_>,
+        applier: &Applier,
+    ) -> anyhow::Result<Option<Command>> {
+        let mut why = String::new();
+        loop {
+            match next(reader)? {
+                None => {
+                    if !may_be_json(reader.value_bytes()) {
+                        return self.skip(reader, feed, applier).map(|()| None);
+                    }
+                    feed(reader)?;
+                }
+                Some(Event::Element(Element::Module(name))) => why = foreign(name),
+                Some(_) => break,
+            }
+        }
+        let payload = std::mem::take(reader.value_bytes());
+        if json_text(&payload, applier.string_bytes_max())?.is_some() {
+            return self.restore(payload, applier).map(Some);
+        }
+        applier.report().refuse(&self.key.command("RESTORE", &[]), if is_json(&payload) { BINARY_JSON } else { &why });
+        Ok(None)
+    }
+
+    /// The RESTORE for the bytes of a value.
+    fn restore(&self, mut payload: Vec<u8>, applier: &Applier) -> anyhow::Result<Command> {
+        seal_payload(&mut payload, self.version);
+        let payload = self.deadlines.of_payload(&payload, applier.value_bytes_max())?.unwrap_or(payload);
+        let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.of_key(ms)).to_string();
+        let mut command = self.key.command("RESTORE", &[deadline.as_bytes()]);
+        command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);
+        Ok(command)
     }
 
     fn skip(&self, reader: &mut FileReader, feed: &mut Feed<'_>, applier: &Applier) -> anyhow::Result<()> {
@@ -83,9 +125,7 @@ impl Value<'_> {
         loop {
             match next(reader)? {
                 None => feed(reader)?,
-                Some(Event::Element(Element::Module(name))) => {
-                    why = format!("the cluster has no values of the type {name}")
-                }
+                Some(Event::Element(Element::Module(name))) => why = foreign(name),
                 Some(Event::Element(_)) => {}
                 Some(_) => break,
             }
@@ -122,6 +162,10 @@ impl Value<'_> {
         }
         Ok((elements, pieces))
     }
+}
+
+fn foreign(name: ModuleName) -> String {
+    format!("the cluster has no values of the type {name}")
 }
 
 fn next(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> {

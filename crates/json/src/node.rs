@@ -1,5 +1,7 @@
 //! [`Node`]: what a path needs of a document.
 
+use std::borrow::Cow;
+
 use crate::budget::Stopped;
 use crate::value::{Type, Value};
 
@@ -27,7 +29,7 @@ pub trait Node<'a>: Copy {
     fn each_child(self, visit: &mut dyn FnMut(Step<'a>, Self) -> Result<(), Stopped>) -> Result<(), Stopped>;
 
     /// The whole value.
-    fn value(self) -> Result<&'a Value, Stopped>;
+    fn value(self) -> Result<Cow<'a, Value>, Stopped>;
 }
 
 impl<'a> Node<'a> for &'a Value {
@@ -65,7 +67,7 @@ impl<'a> Node<'a> for &'a Value {
         }
     }
 
-    fn value(self) -> Result<&'a Value, Stopped> {
-        Ok(self)
+    fn value(self) -> Result<Cow<'a, Value>, Stopped> {
+        Ok(Cow::Borrowed(self))
     }
 }

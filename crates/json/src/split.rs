@@ -49,6 +49,17 @@ pub fn unescaped_len(inside: &[u8]) -> usize {
     inside.len().saturating_sub(escapes(inside, inside.len()).map(|escape| escape.len() - 1).sum())
 }
 
+/// Whether a name at any depth has an escape.
+pub fn has_escaped_name(mut text: &[u8]) -> bool {
+    while let Some(end) = memchr::memchr(b'\\', text).and_then(|escape| closing_quote(text, escape)) {
+        text = &text[end + 1..];
+        if text.first() == Some(&b':') {
+            return true;
+        }
+    }
+    false
+}
+
 /// The escapes that begin before `end`.
 fn escapes(text: &[u8], end: usize) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut at = 0;

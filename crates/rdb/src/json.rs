@@ -16,8 +16,8 @@ const STRING_PART: u8 = 5;
 const MODULE_ID: u64 = 0x45E2_5238_DF91_2C00;
 const VERSION_MASK: u64 = 0x3FF;
 
-/// So many bytes of a value tell whether it is a document.
-pub const JSON_PREFIX_BYTES: usize = 10;
+/// The type and the module id.
+const PREFIX_BYTES: usize = 10;
 
 /// The payload of a document with this text.
 pub fn dump_json(text: &[u8]) -> Vec<u8> {
@@ -36,6 +36,11 @@ pub fn is_json(value: &[u8]) -> bool {
     version(value).is_some()
 }
 
+/// Whether a value that begins with these bytes can be a document.
+pub fn may_be_json(start: &[u8]) -> bool {
+    is_json(start) || (start.len() < PREFIX_BYTES && start.first() == Some(&MODULE_TYPE))
+}
+
 fn version(value: &[u8]) -> Option<u64> {
     let id = u64::from_be_bytes(*value.strip_prefix(&[MODULE_TYPE, 0x81])?.first_chunk()?);
     (id & !VERSION_MASK == MODULE_ID).then_some(id & VERSION_MASK)
@@ -49,7 +54,7 @@ pub fn json_text(value: &[u8], string_bytes_max: usize) -> Result<Option<Vec<u8>
     if !matches!(version(value), Some(2 | 3)) {
         return Ok(None);
     }
-    let bytes = value[JSON_PREFIX_BYTES..].strip_prefix(&[STRING_PART]);
+    let bytes = value[PREFIX_BYTES..].strip_prefix(&[STRING_PART]);
     let mut input =
         Input { bytes: bytes.ok_or(RdbError::Malformed("a JSON document without text"))?, string_bytes_max };
     match input.string() {

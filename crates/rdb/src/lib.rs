@@ -41,7 +41,7 @@ pub use functions::{dump_functions, functions_in};
 pub use hash::{REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
 pub use integer::{Decimal, parse_i64};
 pub use intset::{Intset, IntsetBuf, IntsetError};
-pub use json::{JSON_PREFIX_BYTES, dump_json, is_json, json_text};
+pub use json::{dump_json, is_json, json_text, may_be_json};
 pub use listpack::edit::ListpackBuf;
 pub use listpack::{Entries, Entry, Listpack, ListpackError, Position, Text};
 pub use payload::{PayloadReader, dump_string, seal_payload};

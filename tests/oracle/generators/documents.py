@@ -9,7 +9,8 @@ from random import Random
 
 from wire import Reply, Request, to_bytes
 
-NAMES = ["a", "b", "c", "d"] * 6 + ["", "a b", "é", 'q"', "\\", "0", "$", "x-y", "\n"]
+# No name begins with another, and none looks like an index: the oracle confuses those when it writes.
+NAMES = ["a", "b", "c", "d"] * 6 + ["x y", "é", 'q"', "\\", "70", "$", "x-y", "\n"]
 STRINGS = ["", "a", "b", "ab", "Ab", "é€😀", 'q"\\', "\n\x01\x7f", ",:]}", "1"]
 NUMBERS = [0, 1, 2, 3, -1, -7, 100, 0.0, 1.0, 2.5, -0.5, 1e-7, 1e16, 0.1]
 SPELLINGS = ["-0", "1E2", " 1 ", "18446744073709551616", '{"a":1,"b":2,"\\u0061":3}', '"\\/"', "[ ]", "1.50"]
@@ -25,8 +26,7 @@ if type(r)=='table' and r.err then redis.call('RENAME',KEYS[2],KEYS[1]) return '
 GROW = """local t={} for i=1,ARGV[2] do t[i]=ARGV[3]:gsub('#',i) end
 return redis.pcall('JSON.SET',KEYS[1],ARGV[1],ARGV[4]..table.concat(t,',')..ARGV[5])"""
 DIGEST = "return redis.sha1hex(redis.call('JSON.GET',KEYS[1]) or '')"
-# A recording begins with seed 0, and would grow too much with the replies about large documents.
-LARGE_SHARE = 0.02
+LARGE_SHARE = 0.05
 
 Steps = list[str | int]
 
@@ -78,7 +78,7 @@ def segment(random: Random, step: str | int, is_single: bool) -> str:
     if random.random() < 0.08:
         step = random.choice([*NAMES[18:], -9, -2, -1, 0, 1, 7])
     inside = str(step) if isinstance(step, int) else quoted(random, step)
-    is_plain = step in ("a", "b", "c", "d", "0", "x-y") and random.random() < 0.8
+    is_plain = step in ("a", "b", "c", "d", "70", "x-y") and random.random() < 0.8
     if is_single or random.random() < 0.4:
         return f".{step}" if is_plain else f"[{inside}]"
     choices = [".*", "[*]", "..*", f"..{step}" if is_plain else f"..[{inside}]", *[f"[?({condition(random)})]"] * 2]
@@ -98,6 +98,12 @@ def path(random: Random, document: object, name: str, is_single: bool) -> str:
     if name.endswith(("SET", "MERGE")) and random.random() < 0.3:
         steps = [*steps, random.choice(NAMES)]
     rest = "".join(segment(random, step, is_single) for step in steps)
+    if name in WRITES:
+        # The oracle cannot write through a filter on an object: see `filtered_write`.
+        rest = rest.partition("[?")[0]
+    if name.endswith(("SET", "MERGE")) and ".." in rest:
+        # The oracle can crash if it has replaced an object around the next selected value.
+        rest = rest.replace("..[", "[").replace("..", ".")
     if name in WRITES and "\\" in rest:
         # The oracle does not undo the escapes in a name when it writes.
         rest = ".a"
@@ -118,7 +124,7 @@ def arguments(random: Random, name: str, document: object) -> Request:
         "SET": [[values[0], *more] for more in [[], [], ["NX"], ["xx"]] * 5 + [["NX", "XX"], ["FORMAT", "JSON"]]],
         "MSET": [values[:1], [values[0], "other", "$", values[-1]]],
         "MERGE": [values[:1], [json.dumps({random.choice(NAMES): None, "b": {"a": None, "c": value(random, 1)}})]],
-        "STRAPPEND": [values[:1], *([json.dumps(string)] for string in STRINGS)],
+        "STRAPPEND": [["[1, 2]"], ["x"], *([json.dumps(string)] for string in STRINGS)],
         "NUMINCRBY": [values[:1], *([number] for number in NUMBERS)],
         "NUMMULTBY": [values[:1], *([number] for number in NUMBERS)],
         "NUMPOWBY": [[0], [1], [2], [2.0]],
@@ -131,8 +137,10 @@ def arguments(random: Random, name: str, document: object) -> Request:
     return random.choice(choices.get(name, [[]]))
 
 
-def command(random: Random, name: str, document: object) -> Request:
+def command(random: Random, name: str, document: object, is_large: bool) -> Request:
     key, is_single = random.choice(["k"] * 30 + ["missing", "string"]), random.random() < 0.45
+    # The oracle takes element 10 for a part of element 1.
+    is_single |= is_large and name in ("DEL", "FORGET")
     before = {"DEBUG": ["MEMORY", key], "MGET": [key, "other", "string"]}.get(name, [key])
     if name in ("GET", "ARRPOP") and random.random() < 0.2:
         before += ["FORMAT", random.choice(["EXPAND", "EXPAND1", "STRINGS", "STRING"])]
@@ -144,16 +152,28 @@ def command(random: Random, name: str, document: object) -> Request:
     return request
 
 
+def filtered_write(random: Random, document: object) -> Request:
+    """A write to the elements of arrays that pass a filter, or to values at any depth."""
+    name = random.choice([name for name in WRITES if name != "ARRINSERT"])
+    arrays = [steps for steps, inner in places(document, []) if isinstance(inner, list) and "\\" not in repr(steps)]
+    if not arrays or random.random() < 0.2:
+        return ["JSON.SET", "k", random.choice(["$..a", "..b", "$..[0]"]), random.choice(NUMBERS)]
+    array = "".join(f"[{step!r}]" for step in random.choice(arrays))
+    selected = f"${array}[?({condition(random)})]" + random.choice(["", "", ".a", ".*"])
+    return [f"JSON.{name}", "k", selected, *arguments(random, name, document)]
+
+
 def episode(random: Random) -> Iterator[Request]:
     yield ["SET", "string", "1"]
     document, is_large = value(random, 3), random.random() < LARGE_SHARE
     for _ in range(3):
         yield ["JSON.SET", "k", "$", json.dumps(document)]
+        yield filtered_write(random, document)
         for _ in range(3 * is_large):
-            pattern = random.choice([('"item number #"', *"[]"), ('"name #":{"a":#}', *"{}"), ("é and a word #", *'""')])
+            pattern = random.choice([('"item number #"', *"[]"), ('"name #.":{"a":#}', *"{}"), ("é and a word #", *'""')])
             yield ["EVAL", GROW, 1, "k", path(random, document, "CLEAR", True), 1100, *pattern]
         for name in random.choices(READS + WRITES, k=15):
-            yield command(random, name, document)
+            yield command(random, name, document, is_large)
             if name in WRITES and random.random() < 0.3:
                 yield ["EVAL", DIGEST, 1, "k"]
         yield ["JSON.GET", "k"]
@@ -176,6 +196,10 @@ def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
         return "a syntax error in a path has other details"
     if expected.kind == actual.kind == "-" and to_bytes(expected.text) == actual.text.encode("latin-1", "replace"):
         return "the oracle's errors are not UTF-8"
+    if request[0] == "JSON.MSET" and expected.kind == actual.kind == "-":
+        return "JSON.MSET names another of several mistakes"
+    if request[0] in ("JSON.ARRLEN", "JSON.OBJKEYS", "JSON.OBJLEN", "JSON.STRLEN") and "\\" in str(request[-1]):
+        return "the oracle does not find a name with escapes"
     if request[0] == "JSON.DEBUG" and expected.kind == actual.kind != "-" and len(expected.items) == len(actual.items):
         return "JSON.DEBUG MEMORY gives the length of the text"
     return None

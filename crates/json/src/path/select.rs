@@ -1,5 +1,6 @@
 //! Evaluates a path, depth first. Only filters recurse, so the stack does not grow with the document or the length of the path.
 
+use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::ops::ControlFlow;
 
@@ -56,9 +57,9 @@ impl<'a: 'p, 'p, N: Node<'a>> Term<'p, N> {
         }
     }
 
-    fn value(self) -> Result<&'p Value, Stopped> {
+    fn value(self) -> Result<Cow<'p, Value>, Stopped> {
         match self {
-            Term::Literal(value) => Ok(value),
+            Term::Literal(value) => Ok(Cow::Borrowed(value)),
             Term::Selected(node) => node.value(),
         }
     }
@@ -178,7 +179,7 @@ impl<'a, 'b, N: Node<'a>> Selection<'b, N> {
             Filter::Exists(operand) => Ok(self.term(operand, current)?.is_some()),
             Filter::Compare(left, operator, right) => match (self.term(left, current)?, self.term(right, current)?) {
                 (Some(left), Some(right)) if left.type_of() == right.type_of() => {
-                    self.compare(left.value()?, *operator, right.value()?)
+                    self.compare(&*left.value()?, *operator, &*right.value()?)
                 }
                 _ => Ok(*operator == Operator::NotEqual),
             },

@@ -15,6 +15,8 @@ mod differential_streams;
 mod events;
 mod failures;
 mod golden;
+mod json;
+mod json_model;
 mod loops;
 mod meter;
 mod model;

@@ -229,7 +229,7 @@ fn list(filter: &[Bytes]) -> Reply {
         return Reply::error("ERR syntax error");
     }
     match kind.to_ascii_lowercase().as_slice() {
-        b"module" => Reply::Array(Vec::new()),
+        b"module" => names(&|spec| spec.module().is_some_and(|module| module.as_bytes() == value)),
         b"aclcat" => {
             let category = Categories::named(value);
             names(&|spec| category.is_some_and(|category| spec.categories().has(category)))

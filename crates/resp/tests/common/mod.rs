@@ -76,5 +76,8 @@ pub(crate) fn decode_replies(input: &[u8]) -> Vec<Reply> {
 
 /// Whether neither Redis nor Valkey lists a command: it is ours, a Sentinel's, or of Redis's commercial servers.
 pub(crate) fn is_unlisted(name: &str) -> bool {
-    name.starts_with("kv.") || name.starts_with("sentinel") || name == "client|maint_notifications"
+    // The servers in these tests have no modules.
+    let is_of_module =
+        dstore_resp::CommandSpec::lookup_full(name.as_bytes()).is_some_and(|spec| spec.module().is_some());
+    is_of_module || name.starts_with("kv.") || name.starts_with("sentinel") || name == "client|maint_notifications"
 }

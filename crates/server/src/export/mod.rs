@@ -138,6 +138,12 @@ fn report(written: &Written) -> ExitCode {
         Format::Redis88 => "Redis loads it from 8.8 on. An older one needs --for redis-7.4, and Valkey --for valkey\n",
         Format::Valkey => "Valkey loads it from 9.0 on\n",
     });
+    if written.documents > 0 {
+        say(&format!(
+            "{} keys are JSON documents: only a server with a JSON module loads the file\n",
+            written.documents
+        ));
+    }
     for (listing, what) in [
         (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
         (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),

@@ -12,7 +12,9 @@ use dstore_kv::{
     Context, Cursors, Direction, Limits, LuaDialect, Meter, Mode, View, ViewError, Visitor, evaluate, load_elsewhere,
 };
 use dstore_node::DATABASES;
-use dstore_rdb::{Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, rewrite_hash};
+use dstore_rdb::{
+    Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, is_json, rewrite_hash,
+};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::{self, Table};
@@ -72,6 +74,8 @@ impl Format {
 pub(super) struct Written {
     pub(super) format: Format,
     pub(super) keys: u64,
+    /// The JSON documents among them.
+    pub(super) documents: u64,
     /// Keys that have no form in it.
     pub(super) left_out: Listing,
     /// Streams that are written in an older form.
@@ -85,7 +89,7 @@ pub(super) struct Written {
 impl Written {
     fn new(format: Format) -> Written {
         let (left_out, reduced, refused_libraries, changed_libraries) = Default::default();
-        Written { format, keys: 0, left_out, reduced, refused_libraries, changed_libraries }
+        Written { format, keys: 0, documents: 0, left_out, reduced, refused_libraries, changed_libraries }
     }
 }
 
@@ -230,6 +234,7 @@ impl Writing<'_> {
         if let Some(payload) = self.adapt(name, payload)? {
             self.rdb.dumped(&name[..], deadline_ms, &payload)?;
             self.written.keys += 1;
+            self.written.documents += u64::from(is_json(&payload));
         }
         if self.rdb.pending() >= PIECE_BYTES { self.flush() } else { Ok(()) }
     }

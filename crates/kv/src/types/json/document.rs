@@ -5,11 +5,11 @@
 use std::cmp::Reverse;
 
 use bytes::Bytes;
-use dstore_json::{Compact, DEPTH_MAX, Error, Path, Precision, Step, Type};
+use dstore_json::{Compact, DEPTH_MAX, Error, Node, Path, Precision, Step, Type};
 use dstore_storage::layout::head::{Head, Kind};
 
 use super::errors;
-use super::stored::{self, Found, Item, Parts};
+use super::stored::{self, Cursor, Found, Item, Parts};
 use super::work::Work;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
@@ -117,8 +117,8 @@ impl<'a> Document<'a> {
         Ok(Found { item: self.root.as_ref().ok_or_else(|| Stop::error(errors::NO_KEY))?, parts: &self.parts })
     }
 
-    pub(super) fn select(&self, path: &Path) -> Result<Vec<Found<'_>>, Stop> {
-        path.select(self.root()?, self.parts.work).map_err(|error| self.parts.work.stop(error))
+    pub(super) fn select(&self, path: &Path) -> Result<Vec<Cursor<'_>>, Stop> {
+        path.select(Cursor::new(self.root()?), self.parts.work).map_err(|error| self.parts.work.stop(error))
     }
 
     /// The places of the selected values.
@@ -128,9 +128,9 @@ impl<'a> Document<'a> {
             Step::Index(index) => work.fill(TURN_BYTES).map(|()| Turn::Index(Reverse(index))),
             Step::Name(name) => work.fill(TURN_BYTES + name.len()).map(|()| Turn::Name(name.into())),
         };
-        let located = path.locate(self.root()?, work, |found, steps| {
+        let located = path.locate(Cursor::new(self.root()?), work, |found, steps| {
             let turns = work.park(work.fill(PLACE_BYTES).and_then(|()| steps.iter().map(turn).collect()))?;
-            places.push(Place { turns, type_of: found.item.type_of() });
+            places.push(Place { turns, type_of: found.type_of() });
             Ok(())
         });
         located.map(|()| places).map_err(|error| work.stop(error))

@@ -10,6 +10,8 @@ use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 use crate::types::json::work::Work;
 
+pub(super) const WRONG_FORMAT: &str = "ERR wrong reply format";
+
 /// The work of parsing one byte of a path.
 const PATH_BYTE_WORK: usize = 30;
 
@@ -62,6 +64,6 @@ pub(super) fn style(
         b"EXPAND" => Ok(Some(Style::Expanded)),
         b"EXPAND1" => Ok(Some(Style::Scalars)),
         name if name == default => Ok(None),
-        _ => Err(Stop::error("ERR wrong reply format")),
+        _ => Err(Stop::error(WRONG_FORMAT)),
     }
 }

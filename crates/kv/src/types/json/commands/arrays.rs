@@ -1,10 +1,10 @@
 //! The commands that change or search arrays.
 
 use bytes::Bytes;
-use dstore_json::{Node, Step, Type, Value};
+use dstore_json::{Node, Path, Step, Type, Value};
 use dstore_resp::Reply;
 
-use super::arguments::{self, integer, or_root, wrong_count};
+use super::arguments::{self, WRONG_FORMAT, integer, or_root, wrong_count};
 use super::{each, replies};
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
@@ -67,20 +67,24 @@ fn insert(
 pub(crate) fn arrpop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (style, rest) = match &command.args[2..] {
         [word, name, rest @ ..] if word.eq_ignore_ascii_case(b"FORMAT") => {
+            if name.eq_ignore_ascii_case(b"STRING") {
+                return Err(Stop::error(WRONG_FORMAT));
+            }
             (arguments::style(evaluation, command, Some(name), b"STRINGS")?, rest)
         }
         rest => (None, rest),
     };
+    if style.is_some() && Path::is_legacy_text(or_root(rest.first())) {
+        return Err(Stop::error("Legacy paths are supported only with FORMAT STRINGS"));
+    }
     // As in Redis, an index that is no integer means the last element.
     let index = rest.get(1).and_then(|index| integer(index).ok()).unwrap_or(-1);
     let work = &Work::new(evaluation);
     let mut document = Document::open(evaluation, work, &command.args[1])?.existing()?;
     let path = arguments::path(or_root(rest.first()), work)?;
-    if style.is_some() && path.is_legacy() {
-        return Err(Stop::error("Legacy paths are not supported with FORMAT"));
-    }
+
     let results = each::write(&mut document, &path, Type::Array, |document, turns| {
-        let Some(Found { item: array, parts }) = document.get(turns)? else { return Ok(None) };
+        let Some(Found { item: array, parts }) = document.get(turns)? else { return Ok(Some(Reply::Null)) };
         let step = Step::Index(nearest(index, array.len(parts)?));
         let Some(item) = array.child(step, parts)? else { return Ok(Some(Reply::Null)) };
         let reply = replies::value(Found { item, parts }, style)?;
@@ -131,7 +135,7 @@ pub(crate) fn arrindex(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
             work.spend(ELEMENT_WORK)?;
             if let Some(element) = array.child(Step::Index(index), parts)?
                 && element.type_of() == wanted.type_of()
-                && work.briefly(|| parts.parse(&element.text(parts)?))? == wanted
+                && work.briefly(|| element.value(parts))? == wanted
             {
                 return Ok(replies::count(index));
             }

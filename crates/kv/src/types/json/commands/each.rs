@@ -23,18 +23,20 @@ pub(super) fn read(
     let is_wanted = |found: &Found<'_>| wanted.is_none_or(|wanted| wanted == found.item.type_of());
     if path.is_legacy() {
         return match selected.first() {
-            Some(found) if is_wanted(found) => answer(*found),
-            other => otherwise(other.map(|found| found.item.type_name())),
+            Some(first) => first
+                .with(|found| if is_wanted(&found) { answer(found) } else { otherwise(Some(found.item.type_name())) }),
+            None => otherwise(None),
         };
     }
-    let replies = selected.into_iter().map(|found| {
+    let reply = |found: Found<'_>| {
         found.parts.work.fill(REPLY_BYTES)?;
         if is_wanted(&found) { answer(found) } else { Ok(Reply::Null) }
-    });
-    replies.collect::<Result<_, _>>().map(Reply::Array)
+    };
+    selected.into_iter().map(|cursor| cursor.with(reply)).collect::<Result<_, _>>().map(Reply::Array)
 }
 
-/// Calls `change` with the place of each selected value of the `wanted` type. Other values have no result.
+/// Calls `change` with the place of each selected value of the `wanted` type. Other values have no result. `change` returns none if an
+/// earlier change has removed the place.
 pub(super) fn write<'a, T>(
     document: &mut Document<'a>,
     path: &Path,
@@ -45,9 +47,8 @@ pub(super) fn write<'a, T>(
     for place in document.locate(path)? {
         if place.type_of != wanted {
             results.push(None);
-        } else if results.is_empty() || document.get(&place.turns)?.is_some_and(|found| found.item.type_of() == wanted)
-        {
-            results.push(change(document, &place.turns)?);
+        } else if results.is_empty() || document.get(&place.turns)?.is_none_or(|found| found.item.type_of() == wanted) {
+            results.push(Some(change(document, &place.turns)?.ok_or_else(|| Stop::error(MOVED))?));
         } else {
             return Err(Stop::error(MOVED));
         }
@@ -55,7 +56,7 @@ pub(super) fn write<'a, T>(
     Ok(results)
 }
 
-/// The reply for the results of [`write`].
+/// The reply for the results of `write`.
 pub(super) fn reply(results: Vec<Option<Reply>>, path: &Path, if_none: impl FnOnce() -> Stop) -> Result<Reply, Stop> {
     match path.is_legacy() {
         true => results.into_iter().flatten().next_back().ok_or_else(if_none),

@@ -12,7 +12,7 @@ use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
 use crate::types::json::document::Document;
 use crate::types::json::errors::no_path;
-use crate::types::json::stored::Found;
+use crate::types::json::stored::{Cursor, Found};
 use crate::types::json::work::Work;
 
 /// `JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [FORMAT format] [path ...]`
@@ -77,8 +77,8 @@ fn of_one_path(document: &Document<'_>, path: &Path) -> Result<Option<Bytes>, St
     match selected.first() {
         _ if !path.is_legacy() => print_array(&selected, &mut out)?,
         // Only the root shares the memory of its record. A short value would keep all of that alive.
-        Some(root) if path.is_root() => return root.item.text(root.parts).map(Some),
-        Some(first) => first.item.print(first.parts, &mut out)?,
+        Some(root) if path.is_root() => return root.with(|root| root.item.text(root.parts)).map(Some),
+        Some(first) => first.print(&mut out)?,
         None => return Ok(None),
     }
     Ok(Some(out.into()))
@@ -97,7 +97,7 @@ fn of_several_paths(document: &Document<'_>, paths: &[&[u8]], work: &Work<'_>) -
         let selected = document.select(&path)?;
         match selected.first() {
             _ if !is_legacy => print_array(&selected, &mut out)?,
-            Some(first) => first.item.print(first.parts, &mut out)?,
+            Some(first) => first.print(&mut out)?,
             None => return Err(no_path(text, "")),
         }
     }
@@ -105,11 +105,11 @@ fn of_several_paths(document: &Document<'_>, paths: &[&[u8]], work: &Work<'_>) -
     Ok(out.into())
 }
 
-fn print_array(selected: &[Found<'_>], out: &mut Vec<u8>) -> Result<(), Stop> {
+fn print_array(selected: &[Cursor<'_>], out: &mut Vec<u8>) -> Result<(), Stop> {
     out.push(b'[');
     for (index, found) in selected.iter().enumerate() {
         out.extend((index > 0).then_some(b','));
-        found.item.print(found.parts, out)?;
+        found.print(out)?;
     }
     out.push(b']');
     Ok(())
@@ -130,7 +130,7 @@ fn in_style(
     let of_path = |text: &&[u8]| {
         work.fill(REPLY_BYTES)?;
         let selected = arguments::path_if_valid(text, work)?.map_or(Ok(Vec::new()), |path| document.select(&path))?;
-        selected.into_iter().map(of_value).collect::<Result<_, _>>().map(Reply::Array)
+        selected.into_iter().map(|cursor| cursor.with(of_value)).collect::<Result<_, _>>().map(Reply::Array)
     };
     paths.iter().map(of_path).collect::<Result<_, _>>().map(Reply::Array)
 }

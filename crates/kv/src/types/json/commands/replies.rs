@@ -47,7 +47,7 @@ pub(super) fn value(Found { item, parts }: Found<'_>, style: Option<Style>) -> R
     };
     let value = item.value(parts)?;
     parts.work.fill(value.memory_bytes())?;
-    Ok(expand(value, style == Style::Brackets))
+    Ok(expand(&value, style == Style::Brackets))
 }
 
 fn expand(value: &Value, has_brackets: bool) -> Reply {

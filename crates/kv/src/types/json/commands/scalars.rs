@@ -27,7 +27,7 @@ pub(crate) fn calculate(evaluation: &mut Evaluation<'_>, command: Command<'_>) -
             let (Value::Number(left), Value::Number(right)) = (item.value(parts)?, operand) else {
                 return Err(Stop::error("bad input number"));
             };
-            let result = apply(command.spec.id, *left, right)?;
+            let result = apply(command.spec.id, left, right)?;
             item.replace(Item::new(Value::Number(result).to_text().into()), parts).map(|()| result)
         })
     })?;

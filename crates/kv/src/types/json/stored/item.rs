@@ -1,9 +1,9 @@
-//! [`Item`]: a value of a document, in whichever form it has. [`Found`] lets a path walk over items.
+//! [`Item`]: a value of a document, in whichever form it has.
 
 use std::cell::OnceCell;
 
 use bytes::Bytes;
-use dstore_json::{Node, Step, Stopped, Type, Value, split};
+use dstore_json::{Step, Type, Value, split};
 
 use super::parts::{Part, Parts};
 use super::tree::Tree;
@@ -12,9 +12,8 @@ use crate::eval::stop::Stop;
 /// A value of a document.
 pub(crate) struct Item {
     pub(super) form: Form,
-    /// What reads have made of the value. A change drops both.
+    /// Its text as a tree, once a read has needed that.
     opened: OnceCell<Box<Tree>>,
-    parsed: OnceCell<Box<Value>>,
 }
 
 pub(super) enum Form {
@@ -40,7 +39,7 @@ impl Item {
     }
 
     pub(super) fn of(form: Form) -> Item {
-        Item { form, opened: OnceCell::new(), parsed: OnceCell::new() }
+        Item { form, opened: OnceCell::new() }
     }
 
     pub(crate) fn type_of(&self) -> Type {
@@ -70,8 +69,8 @@ impl Item {
         Ok(if tree.type_of == Type::String { tree.string_len } else { tree.len() })
     }
 
-    pub(crate) fn value(&self, parts: &Parts<'_>) -> Result<&Value, Stop> {
-        cached(&self.parsed, || parts.parse(&self.text(parts)?))
+    pub(crate) fn value(&self, parts: &Parts<'_>) -> Result<Value, Stop> {
+        parts.parse(&self.text(parts)?)
     }
 
     /// An array, object or string as a tree.
@@ -85,7 +84,7 @@ impl Item {
     /// The same, for a change.
     pub(crate) fn tree_mut(&mut self, parts: &mut Parts<'_>) -> Result<&mut Tree, Stop> {
         self.tree(parts)?;
-        self.parsed.take();
+
         if let Some(tree) = self.opened.take() {
             self.replace(Item::of(Form::Tree(tree)), parts)?;
         }
@@ -127,30 +126,4 @@ impl Item {
 pub(crate) struct Found<'a> {
     pub(crate) item: &'a Item,
     pub(crate) parts: &'a Parts<'a>,
-}
-
-impl<'a> Node<'a> for Found<'a> {
-    fn type_of(self) -> Type {
-        self.item.type_of()
-    }
-
-    fn child_count(self) -> Result<usize, Stopped> {
-        if self.type_of().is_container() { self.parts.work.park(self.item.len(self.parts)) } else { Ok(0) }
-    }
-
-    fn child(self, step: Step<'_>) -> Result<Option<Self>, Stopped> {
-        Ok(self.parts.work.park(self.item.child(step, self.parts))?.map(|item| Found { item, ..self }))
-    }
-
-    fn each_child(self, visit: &mut dyn FnMut(Step<'a>, Self) -> Result<(), Stopped>) -> Result<(), Stopped> {
-        if !self.type_of().is_container() {
-            return Ok(());
-        }
-        let children = self.parts.work.park(self.item.tree(self.parts).and_then(|tree| tree.children(self.parts)))?;
-        children.into_iter().try_for_each(|(step, item)| visit(step, Found { item, ..self }))
-    }
-
-    fn value(self) -> Result<&'a Value, Stopped> {
-        self.parts.work.park(self.item.value(self.parts))
-    }
 }

@@ -2,12 +2,13 @@
 //!
 //! Each value is an [`Item`]. A short one is its compact text. A long array, object or string is a B+ tree of pages, whose leaves hold further
 //! items. To look into the text of an array or object, a command *opens* it as a tree with a single leaf. So commands know only trees, and
-//! [`write`] decides anew which form each changed item gets.
+//! `write` decides anew which form each changed item gets.
 //!
-//! - [`item`]: a value in any form; [`tree`]: lookups and changes in pages; [`print`]: back to text;
-//! - [`parts`]: the numbered sub-records; [`codec`]: their bytes.
+//! - [`item`]: a value in any form; [`tree`]: lookups and changes in pages; `print`: back to text;
+//! - [`parts`]: the numbered sub-records; [`codec`]: their bytes; [`cursor`]: what paths walk over.
 
 mod codec;
+mod cursor;
 mod item;
 mod parts;
 mod print;
@@ -16,6 +17,7 @@ mod write;
 
 use bytes::Bytes;
 
+pub(super) use self::cursor::Cursor;
 pub(super) use self::item::{Found, Item};
 pub(super) use self::parts::Parts;
 use super::work::Work;
