@@ -132,3 +132,19 @@ fn a_library_whose_strings_change_is_exported_with_a_warning() {
     assert_has(&export(&pair, "escaped", &[], 1), "1 libraries work DIFFERENTLY");
     assert!(has_library(&load(redis8_server, &pair, "escaped"), "escaped"));
 }
+
+#[test]
+fn documents_come_back_from_an_export_that_names_their_indexes() {
+    let pair = Pair::new("documents", &[], &[]);
+    let large = format!("[{}1]", "1.5,".repeat(10_000));
+    pair.node(&format!("JSON.SET large $ {large}; JSON.SET small $ 12; EXPIREAT small 9000000000"));
+    pair.node("FT.CREATE numbers ON JSON SCHEMA $[0] AS first NUMERIC; FT.ALIASADD latest numbers");
+    let output = export(&pair, "out", &[], 0);
+    for line in ["2 keys are JSON documents", "FT.CREATE numbers", "FT.ALIASADD latest numbers"] {
+        assert_has(&output, line);
+    }
+    pair.node("FLUSHALL");
+    let file = pair.scratch.path().join("out/dump.rdb");
+    pair.import(&[file.to_str().unwrap()]).ends_with(Some(0));
+    assert_eq!(pair.node("JSON.MGET large small .; EXPIRETIME small"), format!("{large} 12 9000000000"));
+}

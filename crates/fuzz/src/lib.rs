@@ -11,9 +11,9 @@
 mod data;
 #[path = "../../resp/tests/common/feed.rs"]
 mod feed;
-mod queries;
 #[path = "../../json/tests/suite/hostile.rs"]
 mod json;
+mod queries;
 #[path = "../../rdb/tests/suite/hostile.rs"]
 mod rdb;
 mod requests;

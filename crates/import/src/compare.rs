@@ -273,3 +273,27 @@ fn add_piece(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use dstore_rdb::{dump_json, dump_string};
+
+    use super::*;
+
+    fn digest(payload: &[u8], piece_bytes: usize) -> (Option<Kind>, (u64, u64)) {
+        let (mut digest, mut reader) = (Digest::new(0, |ms| ms), None);
+        assert!(payload.chunks(piece_bytes).any(|piece| add_piece(&mut digest, &mut reader, piece, 100).unwrap()));
+        (digest.kind_at(0), digest.content_at(0))
+    }
+
+    #[test]
+    fn documents_are_compared_by_their_text_however_it_arrives() {
+        let mut payload = dump_json(b"[1,2]");
+        let whole = digest(&payload, 100);
+        assert!((1..20).all(|piece_bytes| digest(&payload, piece_bytes) == whole));
+        assert_ne!(digest(&dump_json(b"[2,1]"), 100), whole);
+        assert_ne!(digest(&dump_string(b"[1,2]"), 100), whole);
+        payload[9] = 4;
+        assert_eq!(digest(&payload, 3).0, Some(Kind::Module));
+    }
+}

@@ -3,6 +3,7 @@
 //! A cluster is first backed up into a scratch directory beside the file, so all keys are of one moment. The backup is restored into an
 //! engine there, from which the file is [written](mod@write).
 
+mod indexes;
 mod write;
 
 use std::fs;
@@ -127,7 +128,15 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
-        Ok(report(&written))
+        let code = report(&written);
+        let commands = indexes::commands(&engine)?;
+        if !commands.is_empty() {
+            say(&format!(
+                "search indexes are NOT in the file. These commands create them:\n  {}\n",
+                commands.join("\n  ")
+            ));
+        }
+        Ok(code)
     }
 }
 
