@@ -8,7 +8,7 @@ Request = Sequence[str | bytes | int | float]
 PATIENCE_S = 60
 
 
-def to_bytes(word: str | bytes | int | float) -> bytes:
+def to_bytes(word: str | bytes | float) -> bytes:
     return word if isinstance(word, bytes) else str(word).encode(errors="surrogateescape")
 
 

@@ -8,6 +8,7 @@
 #![allow(dead_code, reason = "helpers of other tests, used in part")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops")]
 
+mod aggregations;
 mod data;
 #[path = "../../resp/tests/common/feed.rs"]
 mod feed;
@@ -51,6 +52,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "transactions", run: transactions::record, samples: transactions::records },
     Target { name: "spans", run: transactions::span, samples: transactions::spans },
     Target { name: "queries", run: queries::run, samples: queries::samples },
+    Target { name: "aggregations", run: aggregations::run, samples: aggregations::samples },
     Target { name: "restore", run: values::restore, samples: values::payloads },
     Target { name: "json", run: json::text, samples: json::texts },
     Target { name: "paths", run: json::path, samples: json::paths },

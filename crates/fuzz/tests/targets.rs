@@ -86,6 +86,11 @@ fn changed_definitions_and_queries_are_refused_or_answered() {
 }
 
 #[test]
+fn changed_aggregations_are_refused_or_answered() {
+    changed_samples("aggregations", 10_000);
+}
+
+#[test]
 fn changed_values_are_refused_or_can_be_dumped_again() {
     changed_samples("restore", 20_000);
 }

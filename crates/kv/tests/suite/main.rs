@@ -20,6 +20,7 @@ mod json_model;
 mod loops;
 mod meter;
 mod model;
+mod recorded;
 mod redis;
 mod scripts;
 mod streams;

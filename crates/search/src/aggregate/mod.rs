@@ -43,7 +43,7 @@ pub fn aggregate(
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    documents.spend(100 * args.len())?;
+    documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
     let request = Request::parse(args)?;
     let rows = run(index, &request, protocol, documents)?;
     Ok(if request.cursor.is_some() { Reply::Array(vec![rows, Reply::Integer(0)]) } else { rows })
