@@ -90,7 +90,8 @@ def run_suite(suite: str, protocol: int, address: str, options: argparse.Namespa
         variables = {"REDIS_URL": url, "REDIS_OM_URL": url, "MEM0_DIR": work, "NODE_PATH": installed / "node_modules"}
         command = [installed / "bin/python3", "-m", "pytest", "-p", "no:cacheprovider", "--tb=short", "--timeout=300"]
         command += ["--junit-xml=report.xml", *select_tests(suite, protocol, address, installed, work)]
-        ended = subprocess.run(command, cwd=work, env=os.environ | OFFLINE | variables, stdout=output, stderr=output)
+        environment = os.environ | OFFLINE | variables
+        ended = subprocess.run(command, cwd=work, env=environment, stdout=output, stderr=output, check=False)
         if ended.returncode not in (0, 1):
             sys.exit(f"{suite} did not run: see {log}")
         return list(ElementTree.parse(work / "report.xml").iter("testcase"))
