@@ -12,7 +12,7 @@ use crate::index::Index;
 use crate::matcher::{Detail, Matcher};
 use crate::query::{Query, QueryOptions};
 use crate::summary::{Admission, Summary};
-use crate::text::{PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+use crate::text::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// FT.SPELLCHECK. The score of a suggestion is the part of the documents that have it.
 ///
@@ -88,7 +88,8 @@ fn fuzzy_query(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Resu
     let mut query = Query::parse(index, text, &options, documents)?;
     let mut checked = Vec::new();
     for (at, probe) in query.probes.iter_mut().enumerate() {
-        if probe.tag_field.is_none() && probe.patterns[0].kind == PatternKind::Exact {
+        let word = &probe.patterns[0];
+        if probe.tag_field.is_none() && word.kind == PatternKind::Exact && word.text.len() <= PATTERN_BYTES_MAX {
             probe.patterns.truncate(1);
             probe.patterns[0].kind = PatternKind::Fuzzy(edits_max);
             checked.push(at);

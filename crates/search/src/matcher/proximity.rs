@@ -28,34 +28,38 @@ impl Limit {
         if lists.len() < 2 {
             return Ok(true);
         }
-        budget.spend(lists.iter().map(Vec::len).sum::<usize>().saturating_mul(4 * lists.len()))?;
-        Ok(if self.in_order { self.admits_in_order(&lists) } else { self.admits_any_order(&lists) })
+        if self.in_order { self.admits_in_order(&lists, budget) } else { self.admits_any_order(&lists, budget) }
     }
 
     /// As in Redis, one word of the document may serve two neighbouring parts.
-    fn admits_in_order(self, lists: &[Vec<i64>]) -> bool {
-        lists[0].iter().any(|&first| {
+    fn admits_in_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
+        for &first in &lists[0] {
+            budget.spend(10 * lists.len())?;
             let step = |previous, (steps, list): (i64, &Vec<i64>)| {
                 let next = *list.get(list.partition_point(|&position| position < previous))?;
                 (next - first - steps <= self.slop).then_some(next)
             };
-            (1..).zip(&lists[1..]).try_fold(first, step).is_some()
-        })
+            if (1..).zip(&lists[1..]).try_fold(first, step).is_some() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Moves a window over the document. The window has the next position of each list.
-    fn admits_any_order(self, lists: &[Vec<i64>]) -> bool {
+    fn admits_any_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         let mut rests: Vec<&[i64]> = lists.iter().map(Vec::as_slice).collect();
         let mut last = rests.iter().map(|rest| rest[0]).max().unwrap_or(0);
         while let Some(first) = rests.iter_mut().min_by_key(|rest| rest[0]) {
+            budget.spend(4 * lists.len())?;
             if first[0] < last && last - first[0] + 1 - lists.len() as i64 <= self.slop {
-                return true;
+                return Ok(true);
             }
             *first = &first[1..];
             let Some(&next) = first.first() else { break };
             last = last.max(next);
         }
-        false
+        Ok(false)
     }
 }
 

@@ -6,13 +6,12 @@ use crate::documents::Budget;
 use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::schema::FieldMask;
-use crate::text::{Language, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, sound};
+use crate::text::{
+    Language, PATTERN_BYTES_MAX, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, sound,
+};
 
 pub(super) const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
-
-/// Comparing a term with a pattern takes the product of their lengths, and cannot be interrupted.
-const PATTERN_BYTES_MAX: usize = 1024;
 
 pub(super) fn expand(index: &Index, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
     let Query { root, probes, options, .. } = query;

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(crate) use language::{Language, sound};
-pub(crate) use pattern::{Pattern, PatternKind};
+pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
 pub(crate) const STEM_MARK: u8 = b'+';
 pub(crate) const SOUND_MARK: u8 = b'<';

@@ -5,6 +5,8 @@ use crate::error::Error;
 
 /// A shorter prefix, suffix or infix matches nothing: Redis's MINPREFIX.
 const AFFIX_BYTES_MIN: usize = 2;
+/// The longest pattern that is not exact. A fuzzy comparison takes the square of this, and cannot be interrupted.
+pub(crate) const PATTERN_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PatternKind {
@@ -31,28 +33,26 @@ impl Pattern {
 
     pub(crate) fn matches(&self, term: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
         let text = self.text.as_slice();
-        let product = (text.len() + 1).saturating_mul(term.len() + 1);
-        budget.spend(10 + text.len() / 8)?;
+
+        budget.spend(10 + text.len())?;
         Ok(match self.kind {
             PatternKind::Exact => term == text,
             PatternKind::Prefix | PatternKind::Suffix | PatternKind::Infix if text.len() < AFFIX_BYTES_MIN => false,
             PatternKind::Prefix => term.starts_with(text),
             PatternKind::Suffix => term.ends_with(text),
             PatternKind::Infix => {
-                budget.spend(product)?;
-                term.windows(text.len()).any(|window| window == text)
+                budget.spend(20 + term.len())?;
+                String::from_utf8_lossy(term).contains(&*String::from_utf8_lossy(text))
             }
-            PatternKind::Wildcard => {
-                budget.spend(product)?;
-                wildcard_matches(text, term)
-            }
+            PatternKind::Wildcard => wildcard_matches(text, term, budget)?,
+            PatternKind::Fuzzy(_) if term.is_empty() => false,
             PatternKind::Fuzzy(edits_max) => {
                 budget.spend(text.len() + term.len())?;
                 let (text, term) = (String::from_utf8_lossy(text), String::from_utf8_lossy(term));
                 if text.chars().count().abs_diff(term.chars().count()) > edits_max {
                     return Ok(false);
                 }
-                budget.spend(100 + 3 * product)?;
+                budget.spend(100 + 3 * text.len() * term.len())?;
                 strsim::levenshtein(&text, &term) <= edits_max
             }
         })
@@ -60,11 +60,11 @@ impl Pattern {
 }
 
 /// After a mismatch only the last star takes more text, so the time is at most the product of the lengths.
-fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
+fn wildcard_matches(mut pattern: &[u8], mut text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
     fn after_character(text: &[u8]) -> &[u8] {
         &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xC0 == 0x80).count()..]
     }
-    let mut after_star = None;
+    let mut after_star: Option<(&[u8], &[u8])> = None;
     while let Some(next) = text.first() {
         (pattern, text) = match pattern {
             [b'*', rest @ ..] => *after_star.insert((rest, text)),
@@ -72,10 +72,13 @@ fn wildcard_matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
             [b'\\', byte, rest @ ..] if byte == next => (rest, &text[1..]),
             [byte, rest @ ..] if byte == next && *byte != b'\\' => (rest, &text[1..]),
             _ => match after_star {
-                Some((rest, start)) => *after_star.insert((rest, after_character(start))),
-                None => return false,
+                Some((rest, start)) => {
+                    budget.spend(5 + start.len() - text.len())?;
+                    *after_star.insert((rest, after_character(start)))
+                }
+                None => return Ok(false),
             },
         };
     }
-    pattern.iter().all(|&byte| byte == b'*')
+    Ok(pattern.iter().all(|&byte| byte == b'*'))
 }

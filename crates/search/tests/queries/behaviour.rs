@@ -64,6 +64,11 @@ fn a_tag_of_several_words_keeps_its_case_and_its_stop_words() {
 }
 
 #[test]
+fn a_fuzzy_word_does_not_find_an_empty_text() {
+    assert_eq!(Fixture::with("SCHEMA t TEXT INDEXEMPTY", &["", "x"]).keys("%%go%%"), "1 b");
+}
+
+#[test]
 fn slop_sees_every_form_of_a_word() {
     let fixture = Fixture::with("SCHEMA t TEXT", &["dogs jumped x x dog x x jump", "dogs x jumped"]);
     assert_eq!(fixture.keys("(dog jump)=>{$slop: 0}"), "1 a");
