@@ -68,7 +68,9 @@ def condition(random: Random, depth: int = 2) -> str:
     if kind < 0.35:
         return left
     if kind < 0.45:
-        return f"{left}{space}=~{space}" + quoted(random, random.choice(["a", "^a", "(?i)^a", "b$", "[é1]", "^...$", "("]))
+        return f"{left}{space}=~{space}" + quoted(
+            random, random.choice(["a", "^a", "(?i)^a", "b$", "[é1]", "^...$", "("])
+        )
     right = random.choice(["0", "1", "2", "1.0", "-0.5", "'a'", '"b"', "''", "true", "false", "null", *paths[2:8]])
     one, other = random.sample([left, right], 2)
     return space.join([one, random.choice(["==", "!=", "<", "<=", ">", ">="]), other])
@@ -170,7 +172,9 @@ def episode(random: Random) -> Iterator[Request]:
         yield ["JSON.SET", "k", "$", json.dumps(document)]
         yield filtered_write(random, document)
         for _ in range(3 * is_large):
-            pattern = random.choice([('"item number #"', *"[]"), ('"name #.":{"a":#}', *"{}"), ("é and a word #", *'""')])
+            pattern = random.choice(
+                [('"item number #"', *"[]"), ('"name #.":{"a":#}', *"{}"), ("é and a word #", *'""')]
+            )
             yield ["EVAL", GROW, 1, "k", path(random, document, "CLEAR", True), 1100, *pattern]
         for name in random.choices(READS + WRITES, k=15):
             yield command(random, name, document, is_large)

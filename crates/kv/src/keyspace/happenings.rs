@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, Group};
+use dstore_resp::{CommandId, CommandSpec, Group};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key};
 
@@ -239,12 +239,9 @@ fn steps(command: Command<'_>) -> Option<[(bool, u8, &'static str); 2]> {
     }
 }
 
-/// The event for a key changed by a command. None: the key was deleted, or there is no event.
-fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str)> {
-    let Command { spec, args } = command;
-    let has = |word: &[u8]| args[2..].iter().any(|arg| arg.eq_ignore_ascii_case(word));
-    let is_store = spec.full_name.ends_with("store") || spec.full_name.starts_with("georadius");
-    let kind = match spec.group {
+/// The letter of the events of a command.
+fn kind_of(spec: &CommandSpec) -> u8 {
+    match spec.group {
         Group::String | Group::Bitmap | Group::HyperLogLog => b'$',
         Group::List => b'l',
         Group::Set => b's',
@@ -253,7 +250,15 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         Group::Stream => b't',
         _ if spec.module().is_some() => b'd',
         _ => b'g',
-    };
+    }
+}
+
+/// The event for a key changed by a command. None: the key was deleted, or there is no event.
+fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str)> {
+    let Command { spec, args } = command;
+    let has = |word: &[u8]| args[2..].iter().any(|arg| arg.eq_ignore_ascii_case(word));
+    let is_store = spec.full_name.ends_with("store") || spec.full_name.starts_with("georadius");
+    let kind = kind_of(spec);
     // If these commands leave no key, it was deleted instead.
     if changed.record.is_none() && (matches!(kind, b'$' | b'g') || is_store) {
         return None;
