@@ -1,9 +1,11 @@
 //! [`Pipeline`]: runs the steps of a plan on one row at a time.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use dstore_resp::Reply;
 
+use super::allowance::{Allowance, ROW_WORK_MAX};
 use super::group::Groups;
 use super::plan::{Formula, Plan, Step};
 use super::reply;
@@ -59,12 +61,13 @@ impl<'p> Pipeline<'p> {
     /// Sends a row through the stages, until one keeps or drops it. Returns whether it was the last one that a LIMIT needs.
     fn pass(&mut self, mut row: Row) -> Result<bool, Error> {
         let scope = Scope::new(self.budget);
+        let allowance = Allowance { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
         let mut is_last = false;
         for stage in &mut self.stages {
             match stage {
-                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, self.budget)?.held(&scope)?),
+                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &allowance)?.held(&scope)?),
                 Stage::Filter(formula) => {
-                    if !formula.evaluate(&row, self.budget)?.is_true() {
+                    if !formula.evaluate(&row, &allowance)?.is_true() {
                         self.total -= 1;
                         return Ok(is_last);
                     }
@@ -77,7 +80,9 @@ impl<'p> Pipeline<'p> {
                     is_last = *seen == window.end() && !self.plan.counts_all;
                 }
                 Stage::Sort(sorter, memory) => return sorter.push(sorter.keys_of(&row), row, memory).map(|()| is_last),
-                Stage::Group(groups, memory) => return groups.push(&row, memory).map(|()| is_last),
+                Stage::Group(groups, memory) => {
+                    return groups.push(&row, &Allowance { budget: memory, ..allowance }).map(|()| is_last);
+                }
             }
         }
         self.output.push(reply::of_row(&row, self.plan, self.budget)?);

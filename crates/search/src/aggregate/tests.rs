@@ -151,6 +151,17 @@ fn exponential_requests_are_stopped() {
 }
 
 #[test]
+fn the_work_for_one_row_is_limited() {
+    let shop = Shop::of(vec![format!("long {}", "x".repeat(1 << 20)); 3]);
+    let lengths = |count| shop.ask(&format!("* LOAD 1 long FILTER {} LIMIT 0 0", "+strlen(@long)".repeat(count)));
+    assert_eq!(lengths(400), "[3]");
+    assert!(lengths(600).contains("too much work"));
+    let lists: String = (0..60).map(|number| format!("APPLY split('a,a') AS p{number} ")).collect();
+    let keys: String = (0..60).map(|number| format!("@p{number} ")).collect();
+    assert!(shop.ask(&format!("* LOAD 1 long {lists} GROUPBY 61 @long {keys}")).contains("too much work"));
+}
+
+#[test]
 fn any_budget_gives_the_whole_answer_or_none() {
     let shop = Shop::small();
     let line = "* LIMIT 0 3 APPLY upper(@name) AS big GROUPBY 1 @kind REDUCE TOLIST 1 big SORTBY 1 @kind";

@@ -1,0 +1,33 @@
+//! [`Allowance`]: the limit on the work for one row.
+
+use std::cell::Cell;
+
+use crate::documents::Budget;
+use crate::error::{Error, refuse};
+
+/// About a second. Without it, a short request could run for years in little memory: a GROUPBY of lists visits all their combinations.
+pub(super) const ROW_WORK_MAX: usize = 1 << 30;
+
+/// A budget that also counts down the work that is left for a row.
+pub(super) struct Allowance<'b> {
+    pub(super) budget: &'b dyn Budget,
+    pub(super) work_left: &'b Cell<usize>,
+}
+
+impl Budget for Allowance<'_> {
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        let Some(left) = self.work_left.get().checked_sub(work) else {
+            return refuse("The aggregation takes too much work for one row");
+        };
+        self.work_left.set(left);
+        self.budget.spend(work)
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Error> {
+        self.budget.hold(bytes)
+    }
+
+    fn release(&self, bytes: usize) {
+        self.budget.release(bytes);
+    }
+}
