@@ -342,14 +342,9 @@ pub fn has_caller(spec: &CommandSpec) -> bool {
 
 /// Decodes a range's reply, which may be encoded already, in one piece or in several. None unless it is an array.
 pub fn array_of(reply: &Reply) -> Option<Vec<Reply>> {
-    array_in(reply, ProtocolVersion::Resp2)
-}
-
-/// The same with the elements as this protocol has them.
-pub fn array_in(reply: &Reply, version: ProtocolVersion) -> Option<Vec<Reply>> {
     use dstore_resp::{Decoded, ReplyDecoder, ReplyLimits, encode};
     let mut bytes = Vec::new();
-    encode(reply, version, &mut bytes);
+    encode(reply, ProtocolVersion::Resp2, &mut bytes);
     let decoded = ReplyDecoder::new(ReplyLimits::default()).decode(&bytes);
     if let Ok(Decoded::Message(Reply::Array(items), _)) = decoded { Some(items) } else { None }
 }

@@ -36,7 +36,7 @@ mod tables;
 pub mod traffic;
 
 pub use batch::{
-    Batch, Command, Done, Item, Tracks, Watched, Work, array_in, array_of, bytes_of, has_caller, joining, publishes,
+    Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, joining, publishes,
 };
 pub use consensus::{RaftBody, kind_number, kind_of};
 pub use execute::{Execute, Executed, Hint};

@@ -97,8 +97,8 @@ planted_bugs! {
     StaleIncrement,
     /// KV.RANGE within a block misses the block's own changes.
     StaleRange,
-/// FT.SEARCH within a block misses the block's own changes.
-StaleSearch,
+    /// FT.SEARCH within a block misses the block's own changes.
+    StaleSearch,
     /// The overlay does not hide records within a deleted key range.
     MissDeletedRange,
     /// Cached records are kept although their key range was deleted.
@@ -239,8 +239,8 @@ StaleSearch,
     /// A client with NOLOOP does not hear of a key that it and another member of its batch have changed.
     SilenceAllWriters,
     /// The leaders do not validate the documents that an aggregation has read.
-SkipSearchedKeys,
-/// A transaction keeps its holds while it waits behind long work.
+    SkipSearchedKeys,
+    /// A transaction keeps its holds while it waits behind long work.
     KeepHoldsWhileQueued,
     /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.
     NeverRevoke,

@@ -2,13 +2,15 @@
 //!
 //! A range answers `FT.AGGREGATE ... WITHCURSOR` with all rows. So all pages show the data of one moment, and only this node has them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
+use dstore_acl::User;
 use dstore_raft::Time;
-use dstore_resp::{ProtocolVersion, Reply, parse_i64};
-use dstore_wire::{Command, array_in};
+use dstore_resp::{ProtocolVersion, Reply, encode, parse_i64};
+use dstore_wire::Command;
 
 use crate::reply::{OrError, fail};
 
@@ -31,38 +33,81 @@ pub(crate) struct Cursors {
 
 #[derive(Debug)]
 struct Cursor {
-    /// Only this user may read the rows, which its rights have chosen.
-    user: Bytes,
+    /// Only this user may read the rows, and only with the rights that have chosen them.
+    user: Arc<User>,
     version: ProtocolVersion,
-    /// A page without rows.
-    frame: Reply,
-    rows: VecDeque<Reply>,
+    rows: Rows,
     bytes: usize,
     page_rows: usize,
     idle_max: Duration,
     read_at: Time,
 }
 
-/// The list that has the rows of a page, and the place of the first row.
-fn rows_of(page: &mut Reply) -> Option<(&mut Vec<Reply>, usize)> {
-    let is_results = |name: &Reply| matches!(name, Reply::Status(name) | Reply::Bulk(name) if name == "results");
-    match page {
-        Reply::Array(items) if !items.is_empty() => Some((items, 1)),
-        Reply::Map(fields) => match fields.iter_mut().find(|(name, _)| is_results(name))? {
-            (_, Reply::Array(rows)) => Some((rows, 0)),
-            _ => None,
-        },
-        _ => None,
-    }
+/// An encoded reply `[page, 0]`, in pieces. Decoded rows would take several times the memory, and much time of the loop.
+#[derive(Debug)]
+struct Rows {
+    /// The reply before the array of rows.
+    before: Bytes,
+    /// In RESP2, this array begins with the number of results.
+    total: Bytes,
+    unread: Bytes,
+    unread_count: usize,
+    /// The page behind the array.
+    behind: Bytes,
 }
 
-impl Cursor {
+/// Reads the first line of an encoded value. Returns its type, its number or 0, and its length.
+fn first_line(encoded: &[u8]) -> Option<(u8, usize, usize)> {
+    let (kind, text) = encoded[..encoded.iter().position(|byte| *byte == b'\r')?].split_first()?;
+    let number = parse_i64(text).and_then(|number| u32::try_from(number).ok()).unwrap_or(0);
+    Some((*kind, number as usize, text.len() + 3)).filter(|(.., len)| *len <= encoded.len())
+}
+
+/// Takes so many encoded values from the front.
+fn take_values(encoded: &mut Bytes, mut count: usize) -> Option<Bytes> {
+    let mut end = 0;
+    while count > 0 {
+        let (kind, number, len) = first_line(encoded.get(end..)?)?;
+        match kind {
+            b'$' | b'=' if encoded[end + 1] != b'-' => end += number + 2,
+            b'*' | b'~' => count += number,
+            b'%' => count += 2 * number,
+            _ => {}
+        }
+        end += len;
+        count -= 1;
+    }
+    (end <= encoded.len()).then(|| encoded.split_to(end))
+}
+
+impl Rows {
+    /// None if the reply has no rows, because it is an error.
+    fn of(whole: &Bytes) -> Option<Rows> {
+        let mut rest = whole.slice_ref(whole.strip_prefix(b"*2\r\n")?.strip_suffix(b":0\r\n")?);
+        let (kind, _, len) = first_line(&rest)?;
+        if kind == b'%' {
+            rest.advance(len);
+            while take_values(&mut rest, 1)? != "+results\r\n" {
+                take_values(&mut rest, 1)?;
+            }
+        }
+        let (before, (_, count, len)) = (whole.slice(..whole.len() - rest.len() - ":0\r\n".len()), first_line(&rest)?);
+        rest.advance(len);
+        let totals = usize::from(kind == b'*');
+        let (total, unread_count) = (take_values(&mut rest, totals)?, count.checked_sub(totals)?);
+        Some(Rows { before, total, unread: take_values(&mut rest, unread_count)?, unread_count, behind: rest })
+    }
+
     /// Takes the next page. With the last one, the id in the reply is 0.
-    fn read(&mut self, id: u64) -> Reply {
-        let mut page = self.frame.clone();
-        let taken = self.rows.drain(..self.page_rows.min(self.rows.len()));
-        rows_of(&mut page).expect("it had the rows").0.extend(taken.inspect(|row| self.bytes -= row.bytes_len()));
-        Reply::Array(vec![page, Reply::Integer(if self.rows.is_empty() { 0 } else { id.cast_signed() })])
+    fn read(&mut self, rows_max: usize, id: u64) -> Reply {
+        let count = rows_max.min(self.unread_count);
+        let rows = take_values(&mut self.unread, count).expect("they were counted");
+        self.unread_count -= count;
+        let array = format!("*{}\r\n", count + usize::from(!self.total.is_empty()));
+        let id = format!(":{}\r\n", if self.unread_count == 0 { 0 } else { id });
+        Reply::Encoded(
+            [&self.before, array.as_bytes(), &self.total, &rows, &self.behind, id.as_bytes()].concat().into(),
+        )
     }
 }
 
@@ -73,49 +118,39 @@ impl Cursors {
     }
 
     /// Takes the reply to an aggregation. If the command asks for a cursor, returns only the first page and keeps the others.
-    pub(crate) fn open(&mut self, now: Time, user: &Bytes, command: &Command, reply: Reply) -> OrError {
+    pub(crate) fn open(&mut self, now: Time, user: &Arc<User>, command: &Command, reply: Reply) -> OrError {
         let Some(options) = dstore_search::cursor_options(&command.args[2..]) else { return Ok(reply) };
         let room = BYTES_MAX.saturating_sub(self.all.values().map(|cursor| cursor.bytes).sum());
-        let too_large = || {
-            fail(format!("ERR the cursors of a node may hold {} MiB; ask for fewer rows or fields", BYTES_MAX >> 20))
-        };
-        if reply.bytes_len() > BYTES_MAX {
-            return too_large();
+        if reply.bytes_len() > room {
+            return fail(format!(
+                "ERR the cursors of a node may hold {} MiB; ask for fewer rows or fields",
+                BYTES_MAX >> 20
+            ));
         }
-        let Some(mut frame) = array_in(&reply, command.version).and_then(|parts| parts.into_iter().next()) else {
+        let mut whole = Vec::with_capacity(reply.bytes_len());
+        encode(&reply, command.version, &mut whole);
+        let (bytes, page_rows) = (whole.capacity(), options.count.max(1));
+        let Some(mut rows) = Rows::of(&whole.into()).filter(|rows| rows.unread_count > page_rows) else {
             return Ok(reply);
         };
-        let Some(rows) = rows_of(&mut frame).map(|(items, first)| VecDeque::from(items.split_off(first))) else {
-            return Ok(reply);
-        };
-        let mut cursor = Cursor {
-            user: user.clone(),
-            version: command.version,
-            frame,
-            bytes: rows.iter().map(Reply::bytes_len).sum(),
-            rows,
-            page_rows: options.count.max(1),
-            idle_max: Duration::from_millis(options.idle_ms_max).min(IDLE_MAX),
-            read_at: now,
-        };
-        self.last_id = self.last_id % IDS + 1;
-        let page = cursor.read(self.last_id);
-        if cursor.rows.is_empty() {
-            return Ok(page);
-        } else if cursor.bytes > room {
-            return too_large();
-        } else if self.all.len() >= CURSORS_MAX {
+        if self.all.len() >= CURSORS_MAX {
             return fail("Too many cursors allocated for index");
         }
-        self.all.insert(self.last_id, cursor);
+        self.last_id = self.last_id % IDS + 1;
+        let page = rows.read(page_rows, self.last_id);
+        let (user, idle_max) = (user.clone(), Duration::from_millis(options.idle_ms_max).min(IDLE_MAX));
+        self.all.insert(
+            self.last_id,
+            Cursor { user, version: command.version, rows, bytes, page_rows, idle_max, read_at: now },
+        );
         Ok(page)
     }
 
     /// `FT.CURSOR READ index id [COUNT n]`, `FT.CURSOR DEL index id` and `FT.CURSOR GC index id`
-    pub(crate) fn command(&mut self, now: Time, user: &Bytes, Command { args, version, .. }: &Command) -> OrError {
+    pub(crate) fn command(&mut self, now: Time, user: &Arc<User>, Command { args, version, .. }: &Command) -> OrError {
         let expired = self.expire(now);
         let Some(id) = parse_i64(&args[3]).map(i64::cast_unsigned) else { return fail("Bad cursor ID") };
-        let cursor = self.all.get_mut(&id).filter(|cursor| cursor.user == user);
+        let cursor = self.all.get_mut(&id).filter(|cursor| cursor.user == *user);
         match (args[1].to_ascii_uppercase().as_slice(), cursor) {
             (b"READ", None) => fail("Cursor not found"),
             (b"READ", Some(cursor)) if cursor.version != *version => {
@@ -124,8 +159,8 @@ impl Cursors {
             (b"READ", Some(cursor)) => {
                 cursor.page_rows = page_rows(&args[4..])?.unwrap_or(cursor.page_rows);
                 cursor.read_at = now;
-                let page = cursor.read(id);
-                if cursor.rows.is_empty() {
+                let page = cursor.rows.read(cursor.page_rows, id);
+                if cursor.rows.unread_count == 0 {
                     self.all.remove(&id);
                 }
                 Ok(page)

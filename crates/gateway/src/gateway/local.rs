@@ -171,7 +171,7 @@ impl Gateway {
             CommandId::Unsubscribe | CommandId::PUnsubscribe | CommandId::SUnsubscribe => {
                 joined(&self.pubsub.unsubscribe(id, spec.id, &args[1..]), session.client.resp)
             }
-            CommandId::FtCursor => self.cursors.command(env.now.mono, session.user().name(), command)?,
+            CommandId::FtCursor => self.cursors.command(env.now.mono, session.user(), command)?,
             CommandId::PubSub => self.pubsub.command(spec.id, args),
             CommandId::Client if spec.id == CommandId::ClientMaintNotifications => {
                 self.maintenance.switch(session, &args[2..])?

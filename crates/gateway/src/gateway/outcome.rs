@@ -180,7 +180,7 @@ impl Gateway {
             (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
             (Expects::Rows, Done::Reply(reply)) => self
                 .cursors
-                .open(env.now.mono, session.user().name(), &work.commands()[0], reply)
+                .open(env.now.mono, session.user(), &work.commands()[0], reply)
                 .unwrap_or_else(|error| error),
             (Expects::Versions { transaction }, outcome) => session.transaction.end_watch(
                 transaction,

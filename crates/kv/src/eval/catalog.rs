@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::library::catalog::{COUNT_KEY, Names, key, name, span};
+use dstore_storage::layout::library::catalog::{COUNT_KEY, SPAN, key, name};
 use dstore_storage::layout::local::{decode_count, encode_count};
 
 use crate::eval::change::Change;
@@ -20,21 +20,17 @@ const NAMES_MAX: u64 = 10_000;
 const NAME_BYTES_MAX: usize = 256;
 
 /// The record of a name, as the selected database sees it.
-pub(crate) fn get(evaluation: &Evaluation<'_>, names: Names, name: &[u8]) -> Result<Option<Bytes>, Stop> {
+pub(crate) fn get(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Bytes>, Stop> {
     if evaluation.context.db != INDEXED_DB || name.len() > NAME_BYTES_MAX {
         return Ok(None);
     }
-    Ok(evaluation.view.get(&key(names, name))?)
+    Ok(evaluation.view.get(&key(name))?)
 }
 
 /// The names whose records pass a test, in order.
-pub(crate) fn list(
-    evaluation: &Evaluation<'_>,
-    names: Names,
-    test: impl Fn(&[u8]) -> bool,
-) -> Result<Vec<Bytes>, Stop> {
-    let (span, mut found) = (span(names), Vec::new());
-    evaluation.view.scan(&span.start[..]..&span.end[..], Direction::Forward, &mut |key, record| {
+pub(crate) fn list(evaluation: &Evaluation<'_>, test: impl Fn(&[u8]) -> bool) -> Result<Vec<Bytes>, Stop> {
+    let mut found = Vec::new();
+    evaluation.view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |key, record| {
         found.extend(name(key).filter(|_| test(record)).map(Bytes::copy_from_slice));
         ControlFlow::Continue(())
     })?;
@@ -42,27 +38,25 @@ pub(crate) fn list(
 }
 
 /// Stores or replaces the record of a name. A command may call this or [`remove`] once.
-pub(crate) fn put(evaluation: &mut Evaluation<'_>, names: Names, name: &[u8], record: Bytes) -> Result<(), Stop> {
+pub(crate) fn put(evaluation: &mut Evaluation<'_>, name: &[u8], kind: u8, content: &[u8]) -> Result<(), Stop> {
     let refuse = |why: String| Err(Stop::Reply(Reply::error(why)));
     if name.len() > NAME_BYTES_MAX {
         return refuse(format!("ERR the name of an index or alias may have {NAME_BYTES_MAX} bytes"));
     }
-    if get(evaluation, names, name)?.is_none() {
+    if get(evaluation, name)?.is_none() {
         match count(evaluation)? {
             NAMES_MAX.. => return refuse(format!("ERR there may be {NAMES_MAX} indexes and aliases")),
             count => set_count(evaluation, count + 1),
         }
     }
-    evaluation.changes.push(Change::Sub { key: key(names, name), record: Some(record) });
+    evaluation.changes.push(Change::Sub { key: key(name), record: Some([&[kind], content].concat().into()) });
     Ok(())
 }
 
 /// Removes indexes and aliases that exist.
-pub(crate) fn remove(evaluation: &mut Evaluation<'_>, indexes: &[Bytes], aliases: &[Bytes]) -> Result<(), Stop> {
-    set_count(evaluation, count(evaluation)?.saturating_sub((indexes.len() + aliases.len()) as u64));
-    for (names, all) in [(Names::Indexes, indexes), (Names::Aliases, aliases)] {
-        evaluation.changes.extend(all.iter().map(|name| Change::Sub { key: key(names, name), record: None }));
-    }
+pub(crate) fn remove(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<(), Stop> {
+    set_count(evaluation, count(evaluation)?.saturating_sub(names.len() as u64));
+    evaluation.changes.extend(names.iter().map(|name| Change::Sub { key: key(name), record: None }));
     Ok(())
 }
 
@@ -71,8 +65,7 @@ pub(crate) fn clear(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
     if count(evaluation)? == 0 {
         return Ok(());
     }
-    let [indexes, aliases] = [Names::Indexes, Names::Aliases].map(|names| list(evaluation, names, |_| true));
-    remove(evaluation, &indexes?, &aliases?)
+    remove(evaluation, &list(evaluation, |_| true)?)
 }
 
 fn count(evaluation: &Evaluation<'_>) -> Result<u64, Stop> {

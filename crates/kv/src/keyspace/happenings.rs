@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, CommandSpec, Group};
+use dstore_resp::{Categories, CommandId, CommandSpec, Group};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key};
 
@@ -248,7 +248,7 @@ fn kind_of(spec: &CommandSpec) -> u8 {
         Group::Hash => b'h',
         Group::SortedSet | Group::Geo => b'z',
         Group::Stream => b't',
-        _ if spec.module().is_some() => b'd',
+        _ if spec.own_categories.has(Categories::JSON) => b'd',
         _ => b'g',
     }
 }

@@ -1,7 +1,7 @@
 //! FT.CONFIG. Only the default dialect can be changed; it is the cluster's setting `search-default-dialect`.
 
 use bytes::Bytes;
-use dstore_resp::Reply;
+use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::layout::library::{Table, key};
 
 use crate::eval::evaluation::{Command, Evaluation};
@@ -30,6 +30,12 @@ pub(super) fn config(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
             Ok(Reply::Named(asked.map(|(name, value)| (Reply::Simple(name), Reply::Bulk(value))).collect()))
         }
         (b"SET", [value]) if is_named(DEFAULT_DIALECT) => {
+            // It changes the meaning of everybody's queries.
+            let (spec, args) = (CommandSpec::of(CommandId::ConfigSet), ["config", "set"].map(Bytes::from));
+            if let Some(user) = evaluation.context.restricted_user() {
+                user.check(spec, &args, evaluation.context.db)
+                    .map_err(|denied| Stop::Reply(denied.reply(user.name(), spec)))?;
+            }
             put_setting(evaluation, &[Shared::SEARCH_DIALECT.into(), value.clone()]).map(|()| Reply::OK)
         }
         (b"SET", [value]) => match FIXED.iter().find(|(name, _)| is_named(name)) {

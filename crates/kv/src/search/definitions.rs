@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
 use dstore_search::Index;
-use dstore_storage::layout::library::catalog::Names;
+use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::{Rights, StoredDocuments, refusal};
 use crate::eval::catalog::{self, INDEXED_DB};
@@ -13,18 +13,20 @@ use crate::eval::stop::Stop;
 /// The work to decode a byte of a definition.
 const DECODING_WORK: usize = 30;
 
-/// The index that a command names, directly or by an alias.
-pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, Stop> {
-    let name = &command.args[1];
-    let mut stored = catalog::get(evaluation, Names::Indexes, name)?;
-    if stored.is_none()
-        && let Some(target) = catalog::get(evaluation, Names::Aliases, name)?
-    {
-        stored = catalog::get(evaluation, Names::Indexes, &target)?;
+/// The index with this name or alias.
+fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Index>, Stop> {
+    let mut stored = catalog::get(evaluation, name)?;
+    if let Some([ALIAS, target @ ..]) = stored.as_deref() {
+        stored = catalog::get(evaluation, target)?;
     }
-    let stored = stored.ok_or_else(|| unknown(command))?;
-    evaluation.spend(stored.len() * DECODING_WORK)?;
-    Index::decode(&stored).map_err(refusal)
+    let Some([INDEX, definition @ ..]) = stored.as_deref() else { return Ok(None) };
+    evaluation.spend(definition.len() * DECODING_WORK)?;
+    Index::decode(definition).map(Some).map_err(refusal)
+}
+
+/// The index that a command names.
+pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, Stop> {
+    resolve(evaluation, &command.args[1])?.ok_or_else(|| unknown(command))
 }
 
 /// Clients compare these texts, and Redis has another one for each kind of command.
@@ -37,7 +39,7 @@ fn unknown(Command { spec, args }: Command<'_>) -> Stop {
     }
 }
 
-/// The same for a command that changes the index or its aliases.
+/// The index that a command names, if the user may change it.
 fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, Stop> {
     let index = find(evaluation, command)?;
     Rights::of(evaluation, command).check_prefixes(&index)?;
@@ -45,7 +47,7 @@ fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, 
 }
 
 fn store(evaluation: &mut Evaluation<'_>, index: &Index) -> Result<Reply, Stop> {
-    catalog::put(evaluation, Names::Indexes, index.name(), index.encode().into())?;
+    catalog::put(evaluation, index.name(), INDEX, &index.encode())?;
     Ok(Reply::OK)
 }
 
@@ -54,13 +56,12 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if evaluation.context.db != INDEXED_DB {
         return Err(Stop::error("Cannot create index on db != 0"));
     }
-    if catalog::get(evaluation, Names::Indexes, &command.args[1])?.is_some() {
+    if catalog::get(evaluation, &command.args[1])?.is_some() {
         return Err(Stop::error("Index already exists"));
     }
     let index = Index::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
     Rights::of(evaluation, command).check_prefixes(&index)?;
-    // The new index hides an alias of its name.
-    alias_target(evaluation, command)?;
+
     store(evaluation, &index)
 }
 
@@ -85,7 +86,8 @@ pub(super) fn dump_synonyms(evaluation: &mut Evaluation<'_>, command: Command<'_
 
 /// `FT._LIST`
 pub(super) fn list(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Result<Reply, Stop> {
-    let names = catalog::list(evaluation, Names::Indexes, |_| evaluation.context.db == INDEXED_DB)?;
+    let names =
+        catalog::list(evaluation, |record| record.starts_with(&[INDEX]) && evaluation.context.db == INDEXED_DB)?;
     Ok(Reply::Set(names.into_iter().map(Reply::Status).collect()))
 }
 
@@ -108,43 +110,34 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
         }
     }
     let name = Bytes::copy_from_slice(index.name());
-    let aliases = catalog::list(evaluation, Names::Aliases, |target| name == target)?;
-    catalog::remove(evaluation, &[name], &aliases)?;
+    let mut names = catalog::list(evaluation, |record| record.strip_prefix(&[ALIAS]) == Some(&name))?;
+    names.push(name);
+    catalog::remove(evaluation, &names)?;
     Ok(Reply::OK)
 }
 
 /// `FT.ALIASADD alias index` and `FT.ALIASUPDATE alias index`
 pub(super) fn set_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let (alias, target) = (&command.args[1], &command.args[2]);
-    if !is_own_index(evaluation, command, target)? {
-        return Err(Stop::error("Unknown index name (or name is an alias itself)"));
+    let (alias, target, rights) = (&command.args[1][..], &command.args[2][..], Rights::of(evaluation, command));
+    let index = resolve(evaluation, target)?.filter(|index| index.name() == target);
+    rights.check_prefixes(&index.ok_or_else(|| Stop::error("Unknown index name (or name is an alias itself)"))?)?;
+    match resolve(evaluation, alias)? {
+        Some(before) if before.name() == alias => {
+            return Err(Stop::error("Alias conflicts with an existing index name"));
+        }
+        Some(_) if command.spec.id == CommandId::FtAliasAdd => return Err(Stop::error("Alias already exists")),
+        Some(before) => rights.check_prefixes(&before)?,
+        None => {}
     }
-    if catalog::get(evaluation, Names::Indexes, alias)?.is_some() {
-        return Err(Stop::error("Alias conflicts with an existing index name"));
-    }
-    if alias_target(evaluation, command)?.is_some() && command.spec.id == CommandId::FtAliasAdd {
-        return Err(Stop::error("Alias already exists"));
-    }
-    catalog::put(evaluation, Names::Aliases, alias, Bytes::copy_from_slice(target))?;
+    catalog::put(evaluation, alias, ALIAS, target)?;
     Ok(Reply::OK)
 }
 
 /// `FT.ALIASDEL alias`
 pub(super) fn delete_alias(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    alias_target(evaluation, command)?.ok_or_else(|| Stop::error("Alias does not exist"))?;
-    catalog::remove(evaluation, &[], &command.args[1..])?;
+    let alias = &command.args[1][..];
+    let index = resolve(evaluation, alias)?.filter(|index| index.name() != alias);
+    Rights::of(evaluation, command).check_prefixes(&index.ok_or_else(|| Stop::error("Alias does not exist"))?)?;
+    catalog::remove(evaluation, &command.args[1..])?;
     Ok(Reply::OK)
-}
-
-/// The index of the alias in a command's first argument. Fails if the user may not change that index.
-fn alias_target(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Option<Bytes>, Stop> {
-    let Some(target) = catalog::get(evaluation, Names::Aliases, &command.args[1])? else { return Ok(None) };
-    Ok(is_own_index(evaluation, command, &target)?.then_some(target))
-}
-
-/// Whether an index has this name. Fails if the user may not change that index.
-fn is_own_index(evaluation: &Evaluation<'_>, command: Command<'_>, name: &[u8]) -> Result<bool, Stop> {
-    let Some(stored) = catalog::get(evaluation, Names::Indexes, name)? else { return Ok(false) };
-    Rights::of(evaluation, command).check_prefixes(&Index::decode(&stored).map_err(refusal)?)?;
-    Ok(true)
 }

@@ -23,6 +23,12 @@ use crate::types::json;
 const NO_PERMISSION: &str = "NOPERM User does not have the required permissions to change the index";
 const TOO_MUCH_MEMORY: &str = "ERR the search needs more memory than a reply may have; ask for fewer rows or fields";
 
+const TOO_MUCH_WORK: &str = "ERR the search takes too much work for the documents that it reads";
+
+/// A search may do this much work, about five seconds, and a multiple of what it costs to read its documents.
+const WORK_MAX: u64 = 5_000_000_000;
+const WORK_FOR_EACH_READ: u64 = 200;
+
 /// The reply to an error of the language.
 pub(super) fn refusal(error: Error) -> Stop {
     match error {
@@ -63,6 +69,9 @@ pub(super) struct StoredDocuments<'a, 'e> {
     /// In order. None begins with another, so each key has at most one.
     prefixes: Vec<&'a Bytes>,
     held_bytes: Cell<usize>,
+    /// The work of the search itself, and the meter's total before it began.
+    work: Cell<u64>,
+    spent_before: u64,
     /// The reason for [`Error::Stopped`].
     stopped_by: Cell<Option<Stop>>,
 }
@@ -81,7 +90,16 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
             Source::Json => Kind::Json,
         };
         let rights = Rights::of(evaluation, command);
-        StoredDocuments { evaluation, rights, kind, prefixes, held_bytes: Cell::new(0), stopped_by: Cell::new(None) }
+        StoredDocuments {
+            evaluation,
+            rights,
+            kind,
+            prefixes,
+            held_bytes: Cell::new(0),
+            work: Cell::new(0),
+            spent_before: evaluation.context.meter.spent(),
+            stopped_by: Cell::new(None),
+        }
     }
 
     /// The result of work on these documents. Work that was stopped has none, even if it has gone on.
@@ -127,7 +145,13 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
 
 impl Budget for StoredDocuments<'_, '_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
-        self.evaluation.spend(work).map_err(|why| self.stop(why))
+        self.evaluation.spend(work).map_err(|why| self.stop(why))?;
+        self.work.update(|total| total.saturating_add(work as u64));
+        let reading = (self.evaluation.context.meter.spent() - self.spent_before).saturating_sub(self.work.get());
+        if self.work.get() > reading.saturating_mul(WORK_FOR_EACH_READ).saturating_add(WORK_MAX) {
+            return Err(self.stop(Stop::error(TOO_MUCH_WORK)));
+        }
+        Ok(())
     }
 
     fn hold(&self, bytes: usize) -> Result<(), Error> {

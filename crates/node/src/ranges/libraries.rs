@@ -135,16 +135,25 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
         let (id, record) = (transaction_of(key)?, Record::decode(value).ok()?);
         (record.part.assumptions.changes_library && own < record.part.assumptions.stamp).then_some((id, record))
     };
+    // With a leader, the replica learns of the commit by itself.
     let mut logged = None;
-    metadata::visit_logged(&*ranges.resources().log, METADATA_RANGE, replica.applied().position.index, |at, entry| {
-        for op in entry.ops {
-            if let WriteOp::Put { key, value } = op
-                && let Some((id, Record { is_confirmed: false, .. })) = new_change(&key, &value)
-            {
-                logged = Some((at, id));
-            }
-        }
-    })?;
+    if replica.leader().is_none() {
+        metadata::visit_logged(
+            &*ranges.resources().log,
+            METADATA_RANGE,
+            replica.applied().position.index,
+            |at, entry| {
+                for op in entry.ops {
+                    if let WriteOp::Put { key, value } = op
+                        && let Some((id, Record { is_confirmed: false, is_committed: false, .. })) =
+                            new_change(&key, &value)
+                    {
+                        logged = Some((at, id));
+                    }
+                }
+            },
+        )?;
+    }
     if let Some((entry, id)) = logged
         && is_committed(now.mono, id, ranges)?
     {

@@ -103,3 +103,14 @@ fn a_key_whose_deadline_only_the_clock_has_passed_takes_the_log_s_word() {
     driver.read_all();
     assert!(driver.replies(client).starts_with("*999 "));
 }
+
+#[test]
+fn a_search_with_endless_work_is_refused() {
+    let mut driver = Driver::with_limits(limits());
+    let client = driver.connect();
+    driver.settle(client, "FT.CREATE nested ON JSON SCHEMA $.x TAG");
+    driver.settle(client, &format!("JSON.SET deep $ {}{}", "[".repeat(60), "]".repeat(60)));
+    assert_eq!(driver.settle(client, &format!("FT.SEARCH nested * RETURN 1 ${}.x", "..*".repeat(12))), "");
+    driver.read_all();
+    assert!(driver.replies(client).starts_with("-ERR the search takes too much work"));
+}

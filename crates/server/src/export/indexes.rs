@@ -3,28 +3,25 @@
 use anyhow::anyhow;
 use bytes::Bytes;
 use dstore_search::Index;
-use dstore_storage::layout::library::catalog::{self, Names};
+use dstore_storage::layout::library::catalog::{self, ALIAS, INDEX, SPAN};
 use dstore_storage::{Direction, Reader};
 
 /// The commands for all indexes and aliases, as lines for `redis-cli`.
 pub(super) fn commands(data: &dyn Reader) -> anyhow::Result<Vec<String>> {
-    let mut lines = Vec::new();
-    for names in [Names::Indexes, Names::Aliases] {
-        let span = catalog::span(names);
-        let mut cursor = data.scan(&span.start[..]..&span.end[..], Direction::Forward)?;
-        while let Some((key, record)) = cursor.entry() {
-            let name = catalog::name(key).unwrap_or_default();
-            if names == Names::Aliases {
-                lines.push(line(&[&b"FT.ALIASADD"[..], name, record].map(Bytes::copy_from_slice)));
-            } else {
-                let index =
-                    Index::decode(record).map_err(|_| anyhow!("the index {} is damaged", name.escape_ascii()))?;
-                lines.extend(index.commands().iter().map(|command| line(command)));
-            }
-            cursor.advance()?;
+    let (mut indexes, mut aliases) = (Vec::new(), Vec::new());
+    let mut cursor = data.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward)?;
+    while let Some((key, record)) = cursor.entry() {
+        let name = catalog::name(key).unwrap_or_default();
+        if let [ALIAS, target @ ..] = record {
+            aliases.push(line(&[&b"FT.ALIASADD"[..], name, target].map(Bytes::copy_from_slice)));
+        } else {
+            let index = record.strip_prefix(&[INDEX]).and_then(|definition| Index::decode(definition).ok());
+            let index = index.ok_or_else(|| anyhow!("the index {} is damaged", name.escape_ascii()))?;
+            indexes.extend(index.commands().iter().map(|command| line(command)));
         }
+        cursor.advance()?;
     }
-    Ok(lines)
+    Ok([indexes, aliases].concat())
 }
 
 fn line(command: &[Bytes]) -> String {

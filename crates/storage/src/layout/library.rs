@@ -11,8 +11,7 @@
 //! 0x05 | 0x06 | name              a user: its rules, separated by newlines
 //! 0x05 | 0x07                     how often users were changed (u64)
 //! 0x05 | 0x08 | 0x00              the number of indexes and aliases (u64), if there are any
-//! 0x05 | 0x08 | 0x01 | name       the definition of an index
-//! 0x05 | 0x08 | 0x02 | name       an alias: the name of its index
+//! 0x05 | 0x08 | 0x01 | name       0 and the definition of an index; or 1 and the name of the index that has this alias
 //! ```
 //!
 //! SHA-1 values are stored as 40 hexadecimal digits, as clients send them.
@@ -79,29 +78,23 @@ pub mod catalog {
     /// The key of the number of names.
     pub const COUNT_KEY: [u8; 3] = [tag::LIBRARY, TABLE, 0];
 
-    /// What a name stands for.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-    #[non_exhaustive]
-    pub enum Names {
-        /// Indexes.
-        Indexes = 1,
-        /// Aliases of indexes.
-        Aliases = 2,
-    }
+    /// The key span of all names.
+    pub const SPAN: Range<[u8; 3]> = [tag::LIBRARY, TABLE, 1]..[tag::LIBRARY, TABLE, 2];
 
-    /// The key of a record by its name.
-    pub fn key(names: Names, name: &[u8]) -> Bytes {
-        [&span(names).start[..], name].concat().into()
-    }
+    /// The first byte of the record of an index.
+    pub const INDEX: u8 = 0;
 
-    /// The key span of all such names.
-    pub fn span(names: Names) -> Range<[u8; 3]> {
-        [tag::LIBRARY, TABLE, names as u8]..[tag::LIBRARY, TABLE, names as u8 + 1]
+    /// The first byte of the record of an alias.
+    pub const ALIAS: u8 = 1;
+
+    /// The key of the record of a name.
+    pub fn key(name: &[u8]) -> Bytes {
+        [&SPAN.start[..], name].concat().into()
     }
 
     /// The name in a key; none unless the key is that of an index or an alias.
     pub fn name(key: &[u8]) -> Option<&[u8]> {
-        if let [tag::LIBRARY, TABLE, 1..=u8::MAX, name @ ..] = key { Some(name) } else { None }
+        key.strip_prefix(&SPAN.start)
     }
 }
 

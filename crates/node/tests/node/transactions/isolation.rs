@@ -14,10 +14,6 @@ scenarios! {
 const TEN_SECONDS: u64 = 1000;
 const LOAD: &str = "#!lua\tname=l\nredis.register_function('f',function()return(1)end)";
 
-fn silence_library(cluster: &mut Cluster) {
-    cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 2]);
-}
-
 /// The replies that a new client gets within 50 ms.
 fn at_once(cluster: &mut Cluster, node: u64, lines: &str) -> Vec<String> {
     begin(cluster, node, lines);

@@ -157,6 +157,10 @@ fn silence_range_4(cluster: &mut Cluster) {
     cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 4]);
 }
 
+fn silence_library(cluster: &mut Cluster) {
+    cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 2]);
+}
+
 /// From now on, the steps of node 3 arrive only by [`deliver`].
 fn withhold_steps(cluster: &mut Cluster) {
     cluster.withholds = |from, _, method, body| {

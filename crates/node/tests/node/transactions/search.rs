@@ -38,7 +38,7 @@ fn replies_have_the_shape_of_the_protocol_that_reads_them() {
 #[test]
 fn a_user_finds_and_counts_only_its_own_keys_and_changes_only_its_own_indexes() {
     let cluster = &mut indexed();
-    run(cluster, 1, "FT.ALIASADD main all; ACL SETUSER ann on nopass +@all ~z* (+get ~a)");
+    run(cluster, 1, "FT.ALIASADD main all; ACL SETUSER ann on nopass +@all -config ~z* (+get ~a)");
     let mut as_ann = |lines: &str| run(cluster, 3, &format!("AUTH ann any; {lines}"));
     assert_eq!(as_ann(RED), "*2 :1 $1 z");
     assert_eq!(as_ann("FT.SEARCH all * INKEYS 1 a"), "*1 :0");
@@ -50,7 +50,7 @@ fn a_user_finds_and_counts_only_its_own_keys_and_changes_only_its_own_indexes() 
         "FT.ALTER main SCHEMA ADD m TAG",
         "FT.ALIASUPDATE main own",
         "FT.ALIASDEL main",
-        "FT.CREATE main PREFIX 1 z SCHEMA n NUMERIC",
+        "FT.CONFIG SET DEFAULT_DIALECT 2",
         "FT.CREATE wide SCHEMA n NUMERIC",
     ] {
         assert!(as_ann(refused).starts_with("-NOPERM"), "{refused}");
@@ -101,6 +101,34 @@ fn a_cursor_shows_one_moment_to_its_user_until_it_is_idle() {
     assert!(last.contains("%1 $1 n $1 3") && last.ends_with(":0"), "{last}");
     cluster.pass(200);
     assert_eq!(run(cluster, 3, &idle), "-Cursor not found");
+}
+
+#[test]
+fn a_cursor_ends_with_the_rights_that_have_chosen_its_rows() {
+    let cluster = &mut indexed();
+    run(cluster, 1, "ACL SETUSER ann on nopass +@all ~*");
+    let reply = run(cluster, 3, "AUTH ann any; FT.AGGREGATE all * LOAD 1 n WITHCURSOR COUNT 1");
+    let read = format!("AUTH ann any; FT.CURSOR READ all {}", reply.rsplit_once(':').unwrap().1);
+    assert!(run(cluster, 3, &read).contains("$1 n $1 2"));
+    run(cluster, 1, "ACL SETUSER ann resetkeys");
+    assert_eq!(run(cluster, 3, &read), "-Cursor not found");
+}
+
+#[test]
+fn a_search_by_an_alias_does_not_need_the_metadata_range() {
+    let cluster = &mut indexed();
+    run(cluster, 1, "FT.ALIASADD main all");
+    silence_library(cluster);
+    cluster.pass(1000);
+    assert_eq!(run(cluster, 3, "FT.SEARCH main * LIMIT 0 0"), "*1 :3");
+}
+
+#[test]
+fn a_drop_reports_the_documents_that_it_deletes() {
+    let cluster = &mut indexed();
+    run(cluster, 2, "CONFIG SET notify-keyspace-events Eg; SUBSCRIBE __keyevent@0__:del");
+    assert_eq!(run(cluster, 3, "FT.DROPINDEX all DD; KEYS *"), "*1 $1 m");
+    assert_eq!(String::from_iter(replies(cluster, 2, 3).iter().filter_map(|event| event.chars().last())), "akz");
 }
 
 #[test]
