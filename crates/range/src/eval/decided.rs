@@ -10,9 +10,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_kv::{Bounds, Layer, View, ViewError, Visitor, scan_through};
 use dstore_storage::Direction;
-use dstore_transaction::messages::{Id, Part, WireChange};
+use dstore_transaction::messages::{Id, WireChange};
 
 use super::ownership::{Barrier, Ownership, Prepared};
+use crate::pool::UnfinishedLibrary;
 
 /// The prepared parts of a range whose outcome a reader knows, so that it need not wait for their Finish.
 #[derive(Clone, Debug, Default)]
@@ -40,11 +41,11 @@ impl Decided {
         Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
     }
 
-    /// One committed part that is not of a batch.
-    pub(crate) fn of_committed(id: Id, part: Part) -> Decided {
-        let by_key = BTreeMap::from_iter(part.changes.into_iter().map(|change| (change.key.clone(), change)));
+    /// A committed change of the library.
+    pub(crate) fn of_library(UnfinishedLibrary { id, part }: &UnfinishedLibrary) -> Decided {
+        let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
-        Decided { parts: vec![(id, Arc::new(prepared), true)] }
+        Decided { parts: vec![(*id, Arc::new(prepared), true)] }
     }
 
     /// Whether no outcome is known.

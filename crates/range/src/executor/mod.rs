@@ -174,8 +174,8 @@ impl Executor {
     }
 
     fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
-        let (stored, unfinished) = (stored_library_version(replica)?, self.pool.unfinished_library().clone());
-        let changes = if stored < unfinished.version { unfinished.changes } else { Decided::default() };
+        let (stored, unfinished) = (stored_library_version(replica)?, self.pool.unfinished_library());
+        let changes = if stored < unfinished.version() { Decided::of_library(&unfinished) } else { Decided::default() };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
         state.shared.tuning.apply(&mut limits.commands);
@@ -194,7 +194,7 @@ impl Executor {
     /// takes in the size of the cluster.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
-            self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version);
+            self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version());
             self.read_shared(replica)?;
         }
         self.set_full_by(|pool| pool.size.get());

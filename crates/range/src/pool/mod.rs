@@ -13,12 +13,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use dstore_kv::UseTable;
+use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
 use self::absent_keys::KeyTurnover;
 use self::data_size::ClusterSize;
 use self::removals::Removals;
-use crate::eval::decided::Decided;
+
 use crate::scratch::{MemoryScratch, Scratch};
 
 /// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
@@ -48,11 +49,17 @@ pub struct NodePool {
 }
 
 /// A change of the library that is committed, although this node's replica of the metadata range has only prepared it.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(crate) struct UnfinishedLibrary {
+    pub(crate) id: Id,
+    pub(crate) part: Part,
+}
+
+impl UnfinishedLibrary {
     /// The version after the change. The change counts only while the stored version is lower.
-    pub(crate) version: u64,
-    pub(crate) changes: Decided,
+    pub(crate) fn version(&self) -> u64 {
+        self.part.assumptions.stamp
+    }
 }
 
 impl NodePool {

@@ -15,7 +15,7 @@ use dstore_wire::{Now, Origin};
 
 use super::Range;
 use crate::error::NodeError;
-use crate::eval::decided::Decided;
+
 use crate::format::shape::Shape;
 use crate::pool::UnfinishedLibrary;
 use crate::replica::RangeCounts;
@@ -163,8 +163,7 @@ impl<E: Engine> Range<E> {
             C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
             C::UseLibraryChange(id, part) => {
                 let version = part.assumptions.stamp;
-                *self.executor.pool().unfinished_library() =
-                    UnfinishedLibrary { version, changes: Decided::of_committed(id, *part) };
+                *self.executor.pool().unfinished_library() = UnfinishedLibrary { id, part: *part };
                 self.executor.load_library(version, &self.replica)?;
             }
             C::ReleaseLog(index) => needs_turn = self.replica.note_unneeded(now.mono, index),

@@ -51,7 +51,7 @@ impl<E: Engine> Range<E> {
             applied: state.applied(),
             settings: self.executor.settings(),
             library_version: self.executor.library_version(),
-            unfinished_library: is_ahead.then(|| self.executor.pool().unfinished_library().changes.clone()),
+            unfinished_library: is_ahead.then(|| Decided::of_library(&self.executor.pool().unfinished_library())),
             date_ms: self.replica.date_ms(now),
             #[cfg(feature = "planted")]
             planted: self.replica.planted,
