@@ -1,6 +1,6 @@
 //! Reads that take long: others are served meanwhile, and the answer is that of one moment.
 
-use crate::driver::Driver;
+use crate::driver::{Driver, limits};
 use bytes::Bytes;
 
 const KEYS: usize = 5_000;
