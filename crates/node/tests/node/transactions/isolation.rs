@@ -100,6 +100,7 @@ fn lose_library_after_vote(cluster: &mut Cluster, change: &str) {
 }
 
 fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish(cluster: &mut Cluster) {
+    cluster.flush();
     run(cluster, 1, &format!("ACL SETUSER app on >old +@all ~*; FUNCTION LOAD {LOAD}"));
     lose_library_after_vote(cluster, "ACL SETUSER app resetpass >new");
     cluster.restart(2, "two:1", false);

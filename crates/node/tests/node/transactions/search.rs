@@ -61,6 +61,7 @@ fn a_user_finds_and_counts_only_its_own_keys_and_changes_only_its_own_indexes() 
 #[test]
 fn indexes_and_aliases_outlast_restarts_and_splits_but_not_a_flush() {
     let cluster = &mut indexed();
+    cluster.flush();
     run(cluster, 2, "FT.ALIASADD main all; SELECT 1; FLUSHDB");
     split(cluster, "d");
     cluster.restart(2, "two:1", false);
