@@ -17,7 +17,7 @@ use dstore_kv::{
     Block, Changes, Context, CursorTable, Evicted, Message, Meter, Mode, Need, Outcome, OverflowView, RangeState,
     ScriptCalls, View, ViewError, Wanted,
 };
-use dstore_resp::{Group, PieceEncoder, ProtocolVersion, Reply};
+use dstore_resp::{CommandId, Group, PieceEncoder, ProtocolVersion, Reply};
 use dstore_storage::layout::{Stamp, key};
 use dstore_wire::{Command, Done, Item, NodeLimits, Watched, Work, planted};
 
@@ -169,8 +169,10 @@ impl<'a> Evaluator<'a> {
         let mut replies = Vec::with_capacity(commands.len());
         let mut reply_bytes = 0;
         for command in commands {
-            let is_stale = (planted!(self, StaleRange) && command.spec.full_name == "kv.range")
-                || (planted!(self, StaleSearch) && command.spec.full_name == "ft.search");
+            let is_stale = match command.spec.id {
+                CommandId::KvRange if planted!(self, StaleRange) => true,
+                id => id == CommandId::FtSearch && planted!(self, StaleSearch),
+            };
             let reply = match is_stale {
                 true => self.one(command, view, mode).map(|outcome| outcome.reply),
                 false => {

@@ -47,6 +47,7 @@ fn fill(line: &str, random: &mut Random) -> String {
 }
 
 /// In each round, all clients send the commands of a shape at once. Returns the [`totals`] for each such request.
+#[expect(clippy::print_stdout, reason = "the counts of two commits can be compared")]
 fn count(cluster: &mut Cluster, name: &str, shape: &str) -> [f64; 3] {
     let (nodes, random) = (cluster.machines.len() as u64, &mut Random(1));
     let clients = Vec::from_iter((0..CLIENTS).map(|at| 1 + at % nodes).map(|node| (node, cluster.connect(node))));
