@@ -255,7 +255,7 @@ fn files_of_newer_servers_and_of_people_are_loaded() {
 #[test]
 fn answers_need_no_state() {
     let Reply::Array(all) = categories(None) else { panic!("no array") };
-    assert_eq!((all.len(), &all[0]), (22, &Reply::bulk_static("keyspace")));
+    assert_eq!((all.len(), &all[0]), (24, &Reply::bulk_static("keyspace")));
     let Reply::Array(transaction) = categories(Some(&Bytes::from_static(b"TRANSACTION"))) else { panic!("no array") };
     assert!(transaction.contains(&Reply::bulk_static("multi")) && !transaction.contains(&Reply::bulk_static("get")));
     assert_eq!(categories(Some(&Bytes::from_static(b"x"))), Reply::error("ERR Unknown category 'x'"));
@@ -348,8 +348,9 @@ fn no_key_leaves_or_enters_a_forbidden_database() {
 fn every_command_that_a_range_evaluates_on_keys_needs_its_database() {
     let nowhere = user("+@all ~* &* resetdbs");
     for spec in CommandSpec::all().iter().filter(|spec| spec.is_evaluated() && !spec.is_container()) {
-        // These concern the code of scripts, which all databases share, or no data at all.
-        if ["script|", "function|", "pfselftest", "|help"].iter().any(|part| spec.full_name.contains(part)) {
+        // These concern the code of scripts or a setting, which all databases share, or no data at all.
+        if ["script|", "function|", "ft.config", "pfselftest", "|help"].iter().any(|part| spec.full_name.contains(part))
+        {
             continue;
         }
         let args = vec![Bytes::from_static(b"1"); usize::from(spec.arity.unsigned_abs())];
