@@ -404,7 +404,11 @@ mod tests {
 
     fn command(line: &str) -> Command {
         let args: Vec<Bytes> = line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
-        Command { user: Some(Bytes::from_static(b"ann")), ..Command::new(resolve(&args).unwrap(), args, 3) }
+        Command {
+            user: Some(Bytes::from_static(b"ann")),
+            version: ProtocolVersion::Resp3,
+            ..Command::new(resolve(&args).unwrap(), args, 3)
+        }
     }
 
     #[test]
