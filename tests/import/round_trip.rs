@@ -138,8 +138,9 @@ fn documents_come_back_from_an_export_that_names_their_indexes() {
     let pair = Pair::new("documents", &[], &[]);
     let large = format!("[{}1]", "1.5,".repeat(10_000));
     pair.node(&format!("JSON.SET large $ {large}; JSON.SET small $ 12; EXPIREAT small 9000000000"));
+    export(&pair, "whole", &[], 0);
     pair.node("FT.CREATE numbers ON JSON SCHEMA $[0] AS first NUMERIC; FT.ALIASADD latest numbers");
-    let output = export(&pair, "out", &[], 0);
+    let output = export(&pair, "out", &[], 1);
     for line in ["2 keys are JSON documents", "FT.CREATE numbers", "FT.ALIASADD latest numbers"] {
         assert_has(&output, line);
     }

@@ -128,19 +128,11 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
-        let code = report(&written);
-        let commands = indexes::commands(&engine)?;
-        if !commands.is_empty() {
-            say(&format!(
-                "search indexes are NOT in the file. These commands create them:\n  {}\n",
-                commands.join("\n  ")
-            ));
-        }
-        Ok(code)
+        Ok(report(&written, &indexes::commands(&engine)?))
     }
 }
 
-fn report(written: &Written) -> ExitCode {
+fn report(written: &Written, index_commands: &[String]) -> ExitCode {
     say(match written.format {
         Format::Common => "Redis and Valkey load it from 7.2 on\n",
         Format::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
@@ -166,6 +158,13 @@ fn report(written: &Written) -> ExitCode {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
         }
     }
+    if !index_commands.is_empty() {
+        say(&format!(
+            "search indexes are NOT in the file. These commands create them:\n  {}\n",
+            index_commands.join("\n  ")
+        ));
+    }
     let losses = [&written.left_out, &written.refused_libraries, &written.changed_libraries];
-    if losses.iter().all(|listing| listing.count == 0) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    let is_whole = index_commands.is_empty() && losses.iter().all(|listing| listing.count == 0);
+    if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
