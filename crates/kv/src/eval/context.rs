@@ -124,6 +124,8 @@ pub struct Features {
     pub has_default_order: bool,
     /// JSON and search.
     pub has_documents: bool,
+    /// The stored sections of indexes, suggestions and dictionaries.
+    pub has_sections: bool,
 }
 
 impl Features {
@@ -135,6 +137,7 @@ impl Features {
             8 => self.has_redis_8,
             9 => self.has_quotas,
             12 => self.has_documents,
+            13 => self.has_sections,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -153,6 +156,7 @@ impl Default for Features {
             has_quotas: true,
             has_default_order: true,
             has_documents: true,
+            has_sections: true,
         }
     }
 }

@@ -13,6 +13,7 @@
 //! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
+//! level 13   sections of indexes; suggestions and dictionaries
 //! ```
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 12;
+pub const LEVEL: u32 = 13;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -62,6 +63,9 @@ pub const ISOLATION: u32 = 11;
 /// The level that adds JSON and search.
 pub const DOCUMENTS: u32 = 12;
 
+/// The level that adds the stored sections of indexes, suggestions and dictionaries.
+pub const SECTIONS: u32 = 13;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -74,6 +78,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_quotas: level >= QUOTAS,
         has_default_order: level >= HOMES,
         has_documents: level >= DOCUMENTS,
+        has_sections: level >= SECTIONS,
     }
 }
 

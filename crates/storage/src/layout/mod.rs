@@ -25,6 +25,7 @@ pub mod collection;
 pub mod feed;
 mod generation;
 pub mod head;
+pub mod index;
 pub mod key;
 pub mod library;
 pub mod local;

@@ -12,3 +12,5 @@ pub const TRANSACTION: u8 = 0x04;
 pub const LIBRARY: u8 = 0x05;
 /// Changes, for clients that watch prefixes.
 pub const FEED: u8 = 0x06;
+/// The records of indexes for search.
+pub const INDEX: u8 = 0x07;
