@@ -13,6 +13,7 @@
 //! recurse, so no value may be deeper than [`DEPTH_MAX`]. A path also works on a document that is read in parts: see [`Node`].
 
 mod budget;
+mod cbor;
 mod compact;
 mod error;
 mod node;
@@ -25,6 +26,7 @@ pub mod split;
 mod value;
 
 pub use budget::{Budget, Stopped, Unlimited};
+pub use cbor::text_of_cbor;
 pub use compact::Compact;
 pub use error::Error;
 pub use node::{Node, Step};

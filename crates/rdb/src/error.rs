@@ -49,19 +49,35 @@ pub enum RdbError {
     Unwritable(&'static str),
 }
 
+/// The characters of a [`ModuleName`].
+const CHARS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
 /// Who wrote a value that is no type of Redis's own.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct ModuleName([u8; 9]);
 
 impl ModuleName {
+    /// JSON documents.
+    pub const JSON: ModuleName = ModuleName(*b"ReJSON-RL");
+    /// The definitions of search indexes, beside the keys.
+    pub const INDEXES: ModuleName = ModuleName(*b"ft_index0");
+    /// The dictionaries of FT.DICTADD, beside the keys.
+    pub const DICTIONARIES: ModuleName = ModuleName(*b"scdtype00");
+    /// The values of FT.SUGADD.
+    pub const SUGGESTIONS: ModuleName = ModuleName(*b"trietype0");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
 
     /// Nine characters of six bits stand above ten bits of version.
     pub(crate) fn from_id(id: u64) -> ModuleName {
-        const CHARS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
         let char_at = |index: usize| CHARS[(id >> (58 - 6 * index)) as usize & 0x3F];
         ModuleName(std::array::from_fn(char_at))
+    }
+
+    /// The id for version 0.
+    pub(crate) fn id(self) -> u64 {
+        let digit = |char: &u8| CHARS.iter().position(|known| known == char).unwrap_or(0) as u64;
+        self.0.iter().fold(0, |id, char| id << 6 | digit(char)) << 10
     }
 }
 

@@ -4,10 +4,11 @@
 //! 7 | module id with the encoding's version | 5 | text | 0
 //! ```
 //!
-//! Versions 2 and 3 have text. Version 0, of RedisJSON 1, and the binary versions from Redis 8.8 on are not read.
+//! Versions 2 and 3 have text. Version 4 has CBOR in its place. Version 0, of RedisJSON 1, is not read.
 
 use crate::codec::{Input, Stop, write_length, write_string};
 use crate::error::RdbError;
+use crate::module::ModuleParts;
 use crate::payload::seal_payload;
 
 const MODULE_TYPE: u8 = 7;
@@ -61,6 +62,21 @@ pub fn json_text(value: &[u8], string_bytes_max: usize) -> Result<Option<Vec<u8>
         Ok(text) => Ok(Some(text.unpack(&mut Vec::new())?.text().to_vec())),
         Err(Stop::More) => Err(RdbError::Cut),
         Err(Stop::Bad(error)) => Err(error),
+    }
+}
+
+/// The unchecked CBOR of a document. None unless the value has version 4 and exactly one string.
+///
+/// # Errors
+/// If the string is longer than `string_bytes_max`.
+pub fn json_cbor(value: &[u8], string_bytes_max: usize) -> Result<Option<Vec<u8>>, RdbError> {
+    if version(value) != Some(4) {
+        return Ok(None);
+    }
+    let mut parts = ModuleParts::new(&value[1..], string_bytes_max)?;
+    match parts.string() {
+        Err(error @ RdbError::TooLong(_)) => Err(error),
+        cbor => Ok(cbor.ok().filter(|_| parts.end().is_ok())),
     }
 }
 

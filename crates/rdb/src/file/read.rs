@@ -88,6 +88,9 @@ pub struct FileReader {
     scratch: [Vec<u8>; 2],
     /// The current value's bytes so far, type first, if they are kept.
     value_bytes: Option<Vec<u8>>,
+    keeps_module_data: bool,
+    /// The bytes of a module's data so far, unless they are not kept or too many.
+    module_data: Option<Vec<u8>>,
 }
 
 #[derive(Debug)]
@@ -114,6 +117,8 @@ impl FileReader {
             is_value_over: false,
             scratch: Default::default(),
             value_bytes: None,
+            keeps_module_data: false,
+            module_data: None,
         }
     }
 
@@ -137,6 +142,16 @@ impl FileReader {
     /// them; then only what follows is kept.
     pub fn value_bytes(&mut self) -> &mut Vec<u8> {
         self.value_bytes.get_or_insert_default()
+    }
+
+    /// From now on keeps what modules store beside the keys, for [`FileReader::take_module_data`].
+    pub fn keep_module_data(&mut self) {
+        self.keeps_module_data = true;
+    }
+
+    /// The bytes for [`ModuleParts`](crate::ModuleParts), right after [`Event::ModuleData`]. None if they are longer than a string may be.
+    pub fn take_module_data(&mut self) -> Option<Vec<u8>> {
+        self.module_data.take()
     }
 
     /// Collects the [`StreamExtras`] of the current value instead of passing over them. Together they may be as large as one string.
@@ -231,6 +246,7 @@ impl FileReader {
             _ => return Ok(false),
         }
         let left = input.bytes.len();
+        self.module_data = (self.keeps_module_data && matches!(state, State::Module(_))).then(Vec::new);
         (self.deadline_ms, self.state) = (deadline_ms, state);
         advance(&self.buffer, &mut self.read, &mut self.checksum, left);
         Ok(true)
@@ -274,7 +290,7 @@ impl FileReader {
     /// An element of the value, or its end.
     fn read_value(&mut self) -> Result<Event<'_>, Stop> {
         let mut input = Input { bytes: &self.buffer[self.read..], string_bytes_max: self.string_bytes_max };
-        let kept = self.value_bytes.as_mut().filter(|_| matches!(self.state, State::Value(_)));
+        let kept = if matches!(self.state, State::Value(_)) { &mut self.value_bytes } else { &mut self.module_data };
         let event = match &mut self.state {
             State::Value(value) => value.poll(&mut input).map(|element| element.map(Event::Element)),
             State::Module(data) => data.poll(&mut input).map(|name| name.map(Event::ModuleData)),
@@ -284,6 +300,7 @@ impl FileReader {
         if let Some(kept) = kept {
             kept.extend_from_slice(&self.buffer[self.read..self.buffer.len() - input.bytes.len()]);
         }
+        self.module_data.take_if(|kept| kept.len() > self.string_bytes_max);
         advance(&self.buffer, &mut self.read, &mut self.checksum, input.bytes.len());
         let event = event?;
         self.is_value_over = matches!(event, None | Some(Event::ModuleData(_)));

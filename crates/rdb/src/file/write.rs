@@ -5,6 +5,7 @@ use crate::codec::{write_length, write_string};
 use crate::crc64;
 use crate::error::RdbError;
 use crate::listpack::Entry;
+use crate::module::ModuleWriter;
 use crate::payload::{FOOTER_BYTES, PayloadReader};
 use crate::stream_payload::{WITH_EXTRAS, without_stream_extras};
 use crate::value::{Dialect, Element, Packing, Shape, ValueWriter};
@@ -68,6 +69,12 @@ impl FileWriter {
     pub fn functions<'a>(&mut self, code: impl Into<Entry<'a>>) {
         self.begin(part::FUNCTIONS);
         write_string(&mut self.out, code.into());
+    }
+
+    /// Adds what a module keeps beside the keys. A server without that module refuses the file.
+    pub fn module_data(&mut self, data: ModuleWriter) {
+        self.begin(part::MODULE);
+        self.out.extend(data.finish());
     }
 
     /// Begins a key: its value's elements follow, and [`FileWriter::end_value`].
