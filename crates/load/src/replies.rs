@@ -70,7 +70,8 @@ impl Replies {
             }
             (Some(b'*'), Some(0)) => Ok(true),
             (Some(b'*'), Some(parts)) => {
-                self.parts += parts;
+                // An array within an array is itself one of the parts.
+                self.parts = self.parts.saturating_sub(1) + parts;
                 Ok(false)
             }
             (Some(b'-'), _) => odd(&text[1..]).map(|()| true),
@@ -106,6 +107,12 @@ mod tests {
             assert_eq!(first + replies.take(&stream[cut..], &mut odd).unwrap(), 7, "cut at {cut}");
             assert_eq!(told, ["ERR no", NOTHING]);
         }
+    }
+
+    #[test]
+    fn nested_arrays_are_one_reply() {
+        let stream = b"*3\r\n*2\r\n:1\r\n*0\r\n:2\r\n*1\r\n:3\r\n+OK\r\n";
+        assert_eq!(Replies::default().take(stream, &mut |_| Ok(())).unwrap(), 2);
     }
 
     #[test]

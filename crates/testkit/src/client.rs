@@ -98,7 +98,12 @@ pub fn pack(request: &mut Vec<u8>, arguments: &[&[u8]]) {
     }
 }
 
-fn read_reply(input: &mut impl BufRead) -> io::Result<Reply> {
+/// Reads one reply from any stream.
+///
+/// # Errors
+///
+/// If the stream ends, or has something else.
+pub fn read_reply(input: &mut impl BufRead) -> io::Result<Reply> {
     let line = read_line(input)?;
     let bad = || io::Error::new(io::ErrorKind::InvalidData, format!("no reply begins with {line:?}"));
     let kind = line.get(..1).ok_or_else(bad)?;
