@@ -3,7 +3,7 @@
 use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::eval::evaluation::Handler;
-use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, zset};
+use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, suggestions, zset};
 use crate::{keyspace, search};
 
 /// The implementation of a command, if it can be evaluated.
@@ -27,6 +27,7 @@ static HANDLERS: [Option<Handler>; COMMAND_COUNT] = {
             set::handlers::handler(id),
             stream::handlers::handler(id),
             string::handlers::handler(id),
+            suggestions::handlers::handler(id),
             zset::handlers::handler(id),
             keyspace::handlers::handler(id),
             search::handlers::handler(id),

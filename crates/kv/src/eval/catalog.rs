@@ -1,11 +1,11 @@
-//! The names of indexes and their aliases, as records of the library. A flush removes them, so this module is below the commands.
+//! The names of indexes, aliases and dictionaries, as records of the library. A flush removes them, so this module is below the commands.
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
-use dstore_storage::layout::library::catalog::{COUNT_KEY, SPAN, key, name};
+use dstore_storage::layout::library::catalog::{COUNT_KEY, DICTIONARY_SPAN, SPAN, dictionary_key, key, name};
 use dstore_storage::layout::local::{decode_count, encode_count};
 
 use crate::eval::change::Change;
@@ -39,17 +39,42 @@ pub(crate) fn list(evaluation: &Evaluation<'_>, test: impl Fn(&[u8]) -> bool) ->
 
 /// Stores or replaces the record of a name. A command may call this or [`remove`] once.
 pub(crate) fn put(evaluation: &mut Evaluation<'_>, name: &[u8], kind: u8, content: &[u8]) -> Result<(), Stop> {
-    let refuse = |why: String| Err(Stop::Reply(Reply::error(why)));
-    if name.len() > NAME_BYTES_MAX {
-        return refuse(format!("ERR the name of an index or alias may have {NAME_BYTES_MAX} bytes"));
-    }
     if get(evaluation, name)?.is_none() {
-        match count(evaluation)? {
-            NAMES_MAX.. => return refuse(format!("ERR there may be {NAMES_MAX} indexes and aliases")),
-            count => set_count(evaluation, count + 1),
-        }
+        admit(evaluation, name)?;
     }
     evaluation.changes.push(Change::Sub { key: key(name), record: Some([&[kind], content].concat().into()) });
+    Ok(())
+}
+
+/// Counts a new name, if the limits allow it.
+fn admit(evaluation: &mut Evaluation<'_>, name: &[u8]) -> Result<(), Stop> {
+    let refuse = |why: String| Err(Stop::Reply(Reply::error(why)));
+    if name.len() > NAME_BYTES_MAX {
+        return refuse(format!("ERR the name of an index, alias or dictionary may have {NAME_BYTES_MAX} bytes"));
+    }
+    match count(evaluation)? {
+        NAMES_MAX.. => return refuse(format!("ERR there may be {NAMES_MAX} indexes, aliases and dictionaries")),
+        count => set_count(evaluation, count + 1),
+    }
+    Ok(())
+}
+
+/// The record of a dictionary. As in Redis, all databases see it.
+pub(crate) fn dictionary(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Bytes>, Stop> {
+    if name.len() > NAME_BYTES_MAX {
+        return Ok(None);
+    }
+    Ok(evaluation.view.get(&dictionary_key(name))?)
+}
+
+/// Stores the record of a dictionary, or removes one that exists.
+pub(crate) fn set_dictionary(evaluation: &mut Evaluation<'_>, name: &[u8], record: Option<Bytes>) -> Result<(), Stop> {
+    if record.is_none() {
+        set_count(evaluation, count(evaluation)?.saturating_sub(1));
+    } else if dictionary(evaluation, name)?.is_none() {
+        admit(evaluation, name)?;
+    }
+    evaluation.changes.push(Change::Sub { key: dictionary_key(name), record });
     Ok(())
 }
 
@@ -65,7 +90,12 @@ pub(crate) fn clear(evaluation: &mut Evaluation<'_>) -> Result<(), Stop> {
     if count(evaluation)? == 0 {
         return Ok(());
     }
-    remove(evaluation, &list(evaluation, |_| true)?)
+    set_count(evaluation, 0);
+    evaluation.view.scan(&SPAN.start[..]..&DICTIONARY_SPAN.end[..], Direction::Forward, &mut |key, _| {
+        evaluation.changes.push(Change::Sub { key: Bytes::copy_from_slice(key), record: None });
+        ControlFlow::Continue(())
+    })?;
+    Ok(())
 }
 
 fn count(evaluation: &Evaluation<'_>) -> Result<u64, Stop> {

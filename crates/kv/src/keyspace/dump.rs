@@ -20,7 +20,6 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 use crate::types::hash::Hash;
-use crate::types::json;
 use crate::types::list::List;
 use crate::types::list::ends::End;
 use crate::types::set::Set;
@@ -28,6 +27,7 @@ use crate::types::stream::Stream;
 use crate::types::stream::payload::Restoring;
 use crate::types::zset::SortedSet;
 use crate::types::zset::place::END;
+use crate::types::{json, suggestions};
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_FORMAT: &str = "ERR Bad data format";
@@ -41,6 +41,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let payload = match record.head.kind {
         head::Kind::String => dump_string(&record.into_value(evaluation.view)?),
         head::Kind::Json => dump_json(&json::text(evaluation, &record)?),
+        head::Kind::Suggestions => suggestions::dump::dump(evaluation, key)?,
         head::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
             Some(payload) => payload,
             None => return Ok(Reply::Null),
@@ -165,9 +166,11 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
         return Err(Stop::error("ERR Invalid TTL value, must be >= 0"));
     }
     let payload = PayloadReader::new(&command.args[3], evaluation.context.limits.value_bytes_max).map_err(refuse)?;
-    let put = |evaluation: &mut Evaluation<'_>, slot, expires_at_ms| match is_json(&command.args[3]) {
-        true => put_json(evaluation, slot, &command.args[3], expires_at_ms),
-        false => put(evaluation, slot, payload, expires_at_ms),
+    let parts = suggestions::dump::parts(&command.args[3], evaluation.context.limits.value_bytes_max);
+    let put = |evaluation: &mut Evaluation<'_>, slot, expires_at_ms| match parts {
+        Some(parts) => suggestions::dump::restore(evaluation, slot, parts, expires_at_ms),
+        _ if is_json(&command.args[3]) => put_json(evaluation, slot, &command.args[3], expires_at_ms),
+        _ => put(evaluation, slot, payload, expires_at_ms),
     };
     if ttl == 0 {
         put(evaluation, slot, None)?;

@@ -273,6 +273,7 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::GetEx => return Some((b'g', "expire")),
         CommandId::PExpire | CommandId::ExpireAt | CommandId::PExpireAt => "expire",
         CommandId::Copy => "copy_to",
+        CommandId::FtAdd => return Some((b'h', "hset")),
         CommandId::JsonForget => "json.del",
         CommandId::RestoreAsking => "restore",
         CommandId::Sort => return Some((b'l', "sortstore")),
@@ -304,6 +305,8 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::XGroupCreateConsumer => "xgroup-createconsumer",
         CommandId::XGroupDelConsumer => "xgroup-delconsumer",
         CommandId::PfCount
+        | CommandId::FtSugAdd
+        | CommandId::FtSugDel
         | CommandId::PfDebug
         | CommandId::XReadGroup
         | CommandId::XAck

@@ -33,8 +33,8 @@ pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<
 fn unknown(Command { spec, args }: Command<'_>) -> Stop {
     use CommandId::*;
     match spec.id {
-        FtInfo | FtAlter | FtSynDump | FtSynUpdate => Stop::error("Unknown index name"),
-        FtDrop | FtDropIndex | FtTagVals | FtSpellCheck => Stop::error("Unknown Index name"),
+        FtInfo | FtAlter | FtSynDump | FtSynUpdate | FtAdd => Stop::error("Unknown index name"),
+        FtDrop | FtDropIndex | FtTagVals | FtSpellCheck | FtDel | FtGet | FtMGet => Stop::error("Unknown Index name"),
         _ => Stop::Reply(Reply::Error([&args[1][..], b": no such index"].concat().into())),
     }
 }

@@ -2,20 +2,25 @@
 
 use dstore_resp::CommandId;
 
-use super::{config, definitions, queries};
+use super::{config, definitions, dictionaries, legacy, queries};
 use crate::eval::evaluation::Handler;
 
 pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
     Some(match id {
+        CommandId::FtAdd => legacy::add,
         CommandId::FtAggregate => queries::aggregate,
         CommandId::FtAliasAdd | CommandId::FtAliasUpdate => definitions::set_alias,
         CommandId::FtAliasDel => definitions::delete_alias,
         CommandId::FtAlter => definitions::alter,
         CommandId::FtConfig => config::config,
         CommandId::FtCreate => definitions::create,
+        CommandId::FtDel => legacy::delete,
+        CommandId::FtDictAdd | CommandId::FtDictDel => dictionaries::change,
+        CommandId::FtDictDump => dictionaries::dump,
         CommandId::FtDrop | CommandId::FtDropIndex => definitions::drop_index,
         CommandId::FtExplain => queries::explain,
         CommandId::FtExplainCli => queries::explain_cli,
+        CommandId::FtGet | CommandId::FtMGet => legacy::get,
         CommandId::FtInfo => queries::info,
         CommandId::FtList => definitions::list,
         CommandId::FtProfile => queries::profile,

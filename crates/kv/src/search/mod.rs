@@ -5,6 +5,8 @@
 
 mod config;
 mod definitions;
+mod dictionaries;
 mod documents;
 pub(crate) mod handlers;
+mod legacy;
 mod queries;

@@ -10,4 +10,5 @@ pub(crate) mod list;
 pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;
+pub(crate) mod suggestions;
 pub(crate) mod zset;

@@ -132,6 +132,7 @@ pub fn is_of_script(key: &[u8]) -> bool {
 pub fn is_of_code(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
+        || library::catalog::dictionary_name(key).is_some()
 }
 
 impl Ownership {

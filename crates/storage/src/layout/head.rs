@@ -37,12 +37,22 @@ pub enum Kind {
     Stream = 0x06,
     /// A JSON document.
     Json = 0x07,
+    /// Texts that complete a prefix.
+    Suggestions = 0x08,
 }
 
 impl Kind {
     /// Every type, in the order of their numbers.
-    pub const ALL: &[Kind] =
-        &[Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream, Kind::Json];
+    pub const ALL: &[Kind] = &[
+        Kind::String,
+        Kind::Hash,
+        Kind::List,
+        Kind::Set,
+        Kind::SortedSet,
+        Kind::Stream,
+        Kind::Json,
+        Kind::Suggestions,
+    ];
 
     /// The name `TYPE` answers.
     pub fn name(self) -> &'static str {
@@ -54,6 +64,7 @@ impl Kind {
             Kind::SortedSet => "zset",
             Kind::Stream => "stream",
             Kind::Json => "ReJSON-RL",
+            Kind::Suggestions => "trietype0",
         }
     }
 }
@@ -229,7 +240,7 @@ impl Head {
     pub fn sub_records(&self) -> Option<Generation> {
         match self.kind {
             Kind::String => self.chunked.and(self.generation).map(chunk::generation),
-            Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::Json => {
+            Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::Json | Kind::Suggestions => {
                 self.generation.map(collection::generation)
             }
         }

@@ -10,8 +10,9 @@
 //! 0x05 | 0x05 | name              a setting of the whole cluster, as CONFIG SET takes it
 //! 0x05 | 0x06 | name              a user: its rules, separated by newlines
 //! 0x05 | 0x07                     how often users were changed (u64)
-//! 0x05 | 0x08 | 0x00              the number of indexes and aliases (u64), if there are any
+//! 0x05 | 0x08 | 0x00              the number of indexes, aliases and dictionaries (u64), if there are any
 //! 0x05 | 0x08 | 0x01 | name       0 and the definition of an index; or 1 and the name of the index that has this alias
+//! 0x05 | 0x08 | 0x02 | name       a dictionary: its terms in order, each behind its length (u16)
 //! ```
 //!
 //! SHA-1 values are stored as 40 hexadecimal digits, as clients send them.
@@ -78,7 +79,10 @@ pub mod catalog {
     /// The key of the number of names.
     pub const COUNT_KEY: [u8; 3] = [tag::LIBRARY, TABLE, 0];
 
-    /// The key span of all names.
+    /// The key span of the dictionaries.
+    pub const DICTIONARY_SPAN: Range<[u8; 3]> = [tag::LIBRARY, TABLE, 2]..[tag::LIBRARY, TABLE, 3];
+
+    /// The key span of the indexes and aliases.
     pub const SPAN: Range<[u8; 3]> = [tag::LIBRARY, TABLE, 1]..[tag::LIBRARY, TABLE, 2];
 
     /// The first byte of the record of an index.
@@ -95,6 +99,16 @@ pub mod catalog {
     /// The name in a key; none unless the key is that of an index or an alias.
     pub fn name(key: &[u8]) -> Option<&[u8]> {
         key.strip_prefix(&SPAN.start)
+    }
+
+    /// The key of a dictionary.
+    pub fn dictionary_key(name: &[u8]) -> Bytes {
+        [&DICTIONARY_SPAN.start[..], name].concat().into()
+    }
+
+    /// The name in a key; none unless the key is that of a dictionary.
+    pub fn dictionary_name(key: &[u8]) -> Option<&[u8]> {
+        key.strip_prefix(&DICTIONARY_SPAN.start)
     }
 }
 

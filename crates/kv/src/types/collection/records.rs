@@ -67,6 +67,10 @@ pub(crate) enum Table {
     Messages = 23,
     /// The same, oldest first.
     MessageQueue = 24,
+    /// Suggestions, by their text in lower case.
+    Suggestions = 25,
+    /// The suggestions for each short prefix, best first.
+    Rankings = 26,
 }
 
 /// See the [module](self).

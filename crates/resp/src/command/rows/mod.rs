@@ -31,4 +31,5 @@ groups! {
     hot_keys,
     json,
     search,
+    search_extras,
 }

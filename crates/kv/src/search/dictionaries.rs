@@ -1,0 +1,44 @@
+//! FT.DICTADD, FT.DICTDEL and FT.DICTDUMP. A dictionary is one record of the library.
+
+use bytes::Bytes;
+use dstore_resp::{CommandId, Reply};
+use dstore_search::Dictionary;
+
+use super::documents::refusal;
+use crate::eval::catalog;
+use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
+use crate::eval::stop::Stop;
+
+/// The work to sort a byte of terms.
+const SORTING_WORK: usize = 20;
+
+/// The dictionary with this name; an empty one does not exist.
+pub(super) fn find(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Dictionary, Stop> {
+    let record = catalog::dictionary(evaluation, name)?.unwrap_or_default();
+    evaluation.spend(record.len() * SORTING_WORK)?;
+    Ok(Dictionary::from_record(record))
+}
+
+/// `FT.DICTADD dict term ...` and `FT.DICTDEL dict term ...`
+pub(super) fn change(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let (name, terms) = (&command.args[1], &command.args[2..]);
+    evaluation.spend(terms.iter().map(Bytes::len).sum::<usize>() * SORTING_WORK)?;
+    let before = find(evaluation, name)?;
+    let after = match command.spec.id {
+        CommandId::FtDictAdd => before.with(terms).map_err(refusal)?,
+        _ => before.without(terms),
+    };
+    let changed = after.terms().count().abs_diff(before.terms().count());
+    if changed > 0 {
+        catalog::set_dictionary(evaluation, name, after.into_record())?;
+    }
+    Ok(Reply::Integer(changed as i64))
+}
+
+/// `FT.DICTDUMP dict`
+pub(super) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let (dictionary, mut room) = (find(evaluation, &command.args[1])?, ReplyRoom::new(evaluation));
+    let terms =
+        dictionary.terms().map(|term| room.take(term.len()).map(|()| Reply::Bulk(Bytes::copy_from_slice(term))));
+    terms.collect::<Result<_, _>>().map(Reply::Set)
+}

@@ -1,0 +1,85 @@
+//! Suggestions in the format of DUMP and RESTORE, as Redis writes them.
+//!
+//! The parts of the module's value are a count, and for each suggestion its text, score and payload. Each string ends with a byte that means nothing.
+
+use std::ops::ControlFlow;
+
+use dstore_rdb::{ModuleName, ModuleParts, ModuleWriter, RdbError, seal_payload};
+
+use super::{Entry, Suggestions, checked};
+use crate::eval::errors;
+use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
+use crate::eval::stop::Stop;
+use crate::types::collection::records::Table;
+
+const BAD_FORMAT: &str = "ERR Bad data format";
+const MODULE_TYPE: u8 = 7;
+const ENCODING_VERSION: u16 = 1;
+const RDB_VERSION: u16 = 10;
+
+/// The parts of a DUMP payload, if it has suggestions.
+pub(crate) fn parts(dumped: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
+    let parts = ModuleParts::new(dumped.strip_prefix(&[MODULE_TYPE])?, string_bytes_max).ok()?;
+    (parts.name() == ModuleName::SUGGESTIONS && parts.version() == ENCODING_VERSION).then_some(parts)
+}
+
+/// The DUMP payload of a key that exists.
+pub(crate) fn dump(evaluation: &Evaluation<'_>, key: &[u8]) -> Result<Vec<u8>, Stop> {
+    let suggestions = Suggestions::read(evaluation, key)?.expect("the caller has found the key");
+    let (mut writer, mut room) =
+        (ModuleWriter::new(ModuleName::SUGGESTIONS, ENCODING_VERSION), ReplyRoom::new(evaluation));
+    writer.integer(suggestions.len);
+    suggestions.scan::<()>(Table::Suggestions, b"", b"", &mut |key, record| {
+        let Entry { text, score, payload, .. } = Entry::decode(key, record).ok_or_else(|| suggestions.corrupt())?;
+        writer.string(&[text.as_bytes(), b"\0"].concat());
+        writer.double(score.into());
+        writer.string(&[payload, b"\0"].concat());
+        room.take(text.len() + payload.len()).map(ControlFlow::Continue)
+    })?;
+    let mut dumped = writer.finish();
+    dumped.insert(0, MODULE_TYPE);
+    seal_payload(&mut dumped, RDB_VERSION);
+    Ok(dumped)
+}
+
+/// Stores the suggestions of a DUMP payload in a slot, whatever that holds.
+pub(crate) fn restore(
+    evaluation: &mut Evaluation<'_>,
+    slot: Slot,
+    mut parts: ModuleParts<'_>,
+    expires_at_ms: Option<u64>,
+) -> Result<(), Stop> {
+    if !evaluation.context.state.features.has_sections {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
+
+    let version = evaluation.next_version();
+    let mut suggestions = Suggestions { expires_at_ms, ..Suggestions::new(evaluation, slot, version)? };
+    let mut room = ReplyRoom::new(evaluation);
+    for _ in 0..parts.integer().map_err(refuse)? {
+        let text = string(&mut parts)?;
+        let score = parts.double().map_err(refuse)? as f32;
+        let payload = string(&mut parts)?;
+        let text = checked(&text)?;
+        if text.is_empty() || suggestions.get(text)?.is_some() {
+            return Err(Stop::error(BAD_FORMAT));
+        }
+        evaluation.spend(text.len() + payload.len())?;
+        room.take(text.len() + payload.len())?;
+        suggestions.insert(text, score, &payload)?;
+        suggestions.records.maybe_spill(&[Table::Suggestions]);
+    }
+    parts.end().map_err(refuse)?;
+    suggestions.records.maybe_spill_rest();
+    suggestions.store(evaluation, version)
+}
+
+fn string(parts: &mut ModuleParts<'_>) -> Result<Vec<u8>, Stop> {
+    let mut string = parts.string().map_err(refuse)?;
+    string.pop();
+    Ok(string)
+}
+
+fn refuse(error: RdbError) -> Stop {
+    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { BAD_FORMAT })
+}

@@ -1,0 +1,100 @@
+//! The arguments of FT.ADD and the reply of FT.GET, which Redis has deprecated.
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use crate::arguments::{Arguments, keyword};
+use crate::documents::{Content, Documents, Scope};
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::numbers::parse_float;
+use crate::schema::{Locator, Source};
+use crate::summary::{Admission, Summary};
+use crate::text::Language;
+
+/// What FT.ADD writes to a hash.
+#[derive(Debug, Default)]
+pub struct Addition {
+    /// REPLACE: the hash may exist.
+    pub replaces: bool,
+    /// PARTIAL: its other fields stay.
+    pub is_partial: bool,
+    /// NOCREATE.
+    pub must_exist: bool,
+    /// Names and values, also those of the score, language and payload.
+    pub fields: Vec<[Bytes; 2]>,
+}
+
+impl Addition {
+    /// Reads the arguments behind the key.
+    ///
+    /// # Errors
+    ///
+    /// If they are invalid, or if the index has no field for one of them.
+    pub fn parse(index: &Index, args: &[Bytes]) -> Result<Addition, Error> {
+        if index.source() != Source::Hash {
+            return refuse("FT.ADD needs an index of hashes");
+        }
+        let (mut args, mut addition, options) = (Arguments::new(args), Addition::default(), &index.options);
+        let score = args.value().map_err(|bad| bad.of("FT.ADD"))?;
+        match parse_float(score) {
+            Some(number) if number as f32 == options.score && options.score_field.is_none() => {}
+            Some(0.0..=1.0) => addition.set("SCORE", options.score_field.as_ref(), score)?,
+            Some(_) => return refuse("Score must be between 0 and 1"),
+            None => return refuse("Could not parse document score"),
+        }
+        while !args.accept("FIELDS") {
+            let Some(word) = args.next() else { return refuse("No field list found") };
+            let option = keyword(word);
+            let mut value = || args.value().map_err(|bad| bad.of(&option));
+            match option.as_str() {
+                "REPLACE" => addition.replaces = true,
+                "PARTIAL" => addition.is_partial = true,
+                "NOCREATE" => addition.must_exist = true,
+                "PAYLOAD" => addition.set(&option, options.payload_field.as_ref(), value()?)?,
+                "LANGUAGE" => {
+                    let name = value()?;
+                    if Language::parse(name, "Unsupported language")? != options.language
+                        || options.language_field.is_some()
+                    {
+                        addition.set(&option, options.language_field.as_ref(), name)?;
+                    }
+                }
+                "IF" => return refuse("IF is not supported: use WATCH or a script"),
+                _ => return refuse(format!("Unknown keyword `{}` provided", excerpt(word))),
+            }
+        }
+        let (pairs @ [_, ..], []) = args.rest().as_chunks() else {
+            return refuse("Fields must be specified in FIELD VALUE pairs");
+        };
+        addition.fields.splice(..0, pairs.iter().cloned());
+        Ok(addition)
+    }
+
+    fn set(&mut self, option: &str, field: Option<&Locator>, value: &Bytes) -> Result<(), Error> {
+        let Some(field) = field else { return refuse(format!("This {option} needs an index with {option}_FIELD")) };
+        self.fields.push([field.identifier.clone(), value.clone()]);
+        Ok(())
+    }
+}
+
+/// FT.GET: the fields and values of a hash, or null if the index does not have it. A JSON document has no fields.
+///
+/// # Errors
+///
+/// If the budget ends.
+pub fn indexed_fields(index: &Index, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
+    let mut reply = Reply::Null;
+    documents.load(key, &mut |document| {
+        let Admission::Indexed(_) = Summary::of(index, document, &Scope::new(documents))? else { return Ok(()) };
+        let pairs = if let Content::Hash(pairs) = document.content { pairs } else { &[] };
+        let mut fields = Vec::new();
+        for (name, value) in pairs.iter().filter(|(name, _)| !index.options.hides(name)) {
+            documents.hold(name.len() + value.len() + 2 * size_of::<Reply>())?;
+            fields.extend([name, value].map(|text| Reply::Bulk(text.clone())));
+        }
+        reply = Reply::Array(fields);
+        Ok(())
+    })?;
+    Ok(reply)
+}
