@@ -1,6 +1,5 @@
 //! Clients at all nodes of a cluster. An error or a missing value ends the benchmark.
 
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -25,7 +24,7 @@ impl Clients {
     /// # Errors
     ///
     /// A connection breaks, or a reply is an error or has no value.
-    pub fn run(self, nodes: &[SocketAddr], request: impl FnMut(&mut Vec<u8>) -> bool) -> anyhow::Result<Histogram> {
+    pub fn run(self, nodes: &[impl ToString], request: impl FnMut(&mut Vec<u8>) -> bool) -> anyhow::Result<Histogram> {
         let addresses = nodes.iter().map(ToString::to_string).collect();
         let mut target = Target { addresses, tls: None, greeting: Vec::new() };
         if let Some(line) = self.greeting {
@@ -54,7 +53,7 @@ impl<F: FnMut(&mut Vec<u8>) -> bool> Player for Run<F> {
     }
 
     fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
-        bail!("dstore answered: {reply}")
+        bail!("the server answered: {reply}")
     }
 
     fn lost(&mut self, why: anyhow::Error, _: usize) -> anyhow::Result<()> {

@@ -43,10 +43,23 @@ pub fn cores() -> usize {
 ///
 /// When it has ended.
 pub fn memory_mib(pid: u32) -> f64 {
+    status_mib(pid, "VmRSS:")
+}
+
+/// The most resident memory that a process has had.
+///
+/// # Panics
+///
+/// When it has ended.
+pub fn peak_memory_mib(pid: u32) -> f64 {
+    status_mib(pid, "VmHWM:")
+}
+
+fn status_mib(pid: u32, field: &str) -> f64 {
     let status = read(pid, "status");
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
     let kib: f64 =
-        line.and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse().ok()).expect("Linux tells VmRSS");
+        line.and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse().ok()).expect("Linux has the field");
     kib / 1024.0
 }
 

@@ -17,6 +17,7 @@ mod idle;
 mod keys;
 mod large;
 mod moves;
+mod search;
 mod shapes;
 mod single;
 mod split;
@@ -26,7 +27,7 @@ mod stock;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 15] = [
+const BENCHMARKS: [(&str, Benchmark); 16] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
@@ -35,6 +36,7 @@ const BENCHMARKS: [(&str, Benchmark); 15] = [
     ("cold", cold::run),
     ("steady", steady::run),
     ("cache", cache::run),
+    ("search", search::run),
     ("cluster", cluster::run),
     ("spread", spread::run),
     ("capacity", capacity::run),

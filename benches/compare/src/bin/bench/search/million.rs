@@ -1,0 +1,106 @@
+//! A million documents in little memory: what stays resident, how a selective search grows, and the restart after SIGKILL.
+
+use std::time::Instant;
+
+use anyhow::ensure;
+use dstore_bench::clients::Clients;
+use dstore_bench::{middle, options, shown, usage};
+use dstore_testkit::powerloss::{Choose, Seeded};
+use dstore_testkit::process::{Server, until};
+use dstore_testkit::scratch::Scratch;
+
+use super::corpus::{TEXT_SCHEMA, key, search};
+use super::side::{CLIENTS, Side, count, lasting};
+use super::{Results, Settings};
+
+pub(super) const NAME: &str = "million";
+
+const FLAGS: [&str; 2] = ["--memory-bytes-max", "512MiB"];
+/// What `docs/reference/configuration.md` promises for that setting.
+const BOUND_MIB: f64 = 512.0 * 1.25 + 128.0;
+const RESTART_SECONDS_TARGET: f64 = 5.0;
+/// The documents of a section. They are spread over a tenth of the keys.
+const MATCHES: usize = 50;
+
+pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<()> {
+    if !settings.rows.contains(&NAME) {
+        return Ok(());
+    }
+    let keys = options::number("KEYS", 1_000_000)?.next_multiple_of(10 * MATCHES);
+    let (scratch, tenth) = (Scratch::new("bench-search"), keys / 10);
+    let (mut side, server) = Side::dstore(&scratch, &FLAGS)?;
+    side.create_index(TEXT_SCHEMA)?;
+    println!("\n{:<26}{:>12}{:>10}{:>10}{:>10}", "one node with 512 MiB", "req/s", "p50 ms", "p99 ms", "CPU us");
+    let mut rates = Vec::new();
+    for numbers in [0..tenth, tenth..keys] {
+        let (documents, sections) = (numbers.end, tenth / MATCHES);
+        let filled = side.fill(numbers, |output, number| {
+            let section = format!("s{}", number / tenth * sections + number % sections);
+            settings.corpus.package(number).write_in_section(output, &key(number), &section);
+        })?;
+        println!("fill to {documents:<18}{}", shown(&[filled]));
+        rates.push(search_rate(&side, documents, settings)?);
+    }
+    results.ratios.push(("search-million-selective".to_owned(), rates[1] / rates[0]));
+
+    // The kill comes before these are indexed.
+    let late = keys / 100;
+    let mut numbers = keys..keys + late;
+    side.load(CLIENTS, false, |output| {
+        let write = |number: &usize| settings.corpus.package(*number).write_in_section(output, &key(*number), "late");
+        numbers.next().inspect(write).is_some()
+    })?;
+    restart(server, &scratch, keys, late, results)
+}
+
+fn query(text: &str, options: &str) -> Vec<u8> {
+    let mut request = Vec::new();
+    search(&mut request, text, options, None);
+    request
+}
+
+fn in_section(section: &str) -> Vec<u8> {
+    query(&format!("@section:{{{section}}}"), "SORTBY size DESC")
+}
+
+/// Searches of one client for random sections, in a second.
+fn search_rate(side: &Side, documents: usize, settings: &Settings) -> anyhow::Result<f64> {
+    let (mut random, mut runs) = (Seeded::new(0), Vec::new());
+    let mut request = || in_section(&format!("s{}", random.choose(documents / MATCHES)));
+    for _ in 0..settings.rounds {
+        let found = count(&side.ask(&request())?);
+        ensure!(found == Some(MATCHES), "a search finds {found:?} of {MATCHES} documents");
+        let requests = lasting(settings.during, |output| output.extend(request()));
+        runs.push(side.measure(|| side.load(Clients { connections: 1, ..CLIENTS }, false, requests))?);
+    }
+    println!("find {MATCHES} of {documents:<15}{}", shown(&runs));
+    Ok(middle(&Vec::from_iter(runs.iter().map(|run| run.figures.rate))))
+}
+
+fn restart(
+    mut server: Server,
+    scratch: &Scratch,
+    keys: usize,
+    late: usize,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let (peak_mib, killed_at) = (usage::peak_memory_mib(server.pid()), Instant::now());
+    server.kill();
+    let (side, server) = Side::dstore(scratch, &FLAGS)?;
+    let found = count(&until("a search is answered", || side.ask(&in_section("late")).ok()));
+    let seconds = killed_at.elapsed().as_secs_f64();
+    let all = count(&side.ask(&query("*", "LIMIT 0 0"))?);
+    if (found, all) != (Some(late), Some(keys + late)) {
+        results
+            .faults
+            .push(format!("after the restart, {found:?} of {late} late documents are found, and {all:?} in all"));
+    }
+    side.rest()?;
+    let peak_mib = peak_mib.max(usage::peak_memory_mib(server.pid()));
+    println!("from SIGKILL to the first answer: {seconds:.2} s; the target is {RESTART_SECONDS_TARGET} s");
+    println!("peak resident memory: {peak_mib:.0} MiB; the bound is {BOUND_MIB} MiB");
+    results.faults.extend((peak_mib > BOUND_MIB).then(|| "the node has exceeded its bound on memory".to_owned()));
+    results.ratios.push(("search-million-restart".to_owned(), RESTART_SECONDS_TARGET / seconds));
+    results.ratios.push(("search-million-memory".to_owned(), BOUND_MIB / peak_mib));
+    Ok(())
+}
