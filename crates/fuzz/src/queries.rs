@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
 use dstore_resp::ProtocolVersion;
-use dstore_search::{Index, MemoryDocuments, explain, info, search, spell_check};
+use dstore_search::{Dictionaries, Dictionary, Index, MemoryDocuments, explain, info, search, spell_check};
 
 const WORK_MAX: usize = 50_000_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -21,16 +21,29 @@ pub(crate) fn run(input: &[u8]) {
     let mut documents = MemoryDocuments::default();
     documents.set_hash(b"hash", document.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect());
     documents.set_json(b"json", Value::parse(&document[0], &Unlimited).unwrap_or_default());
-    for command in [search, explain, info, spell_check] {
+    for command in [search, explain, info] {
         let _ = command(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
+    let dictionaries = Dictionaries::from([(&document[0], Dictionary::default().with(&document).unwrap_or_default())]);
+    let _ = spell_check(
+        &index,
+        &args,
+        ProtocolVersion::Resp3,
+        &documents.within(&index, WORK_MAX, BYTES_MAX),
+        &dictionaries,
+    );
 }
 
 pub(crate) fn samples() -> Vec<Vec<u8>> {
     let texts = "SCHEMA t TEXT WEIGHT 2 PHONETIC dm:en\nt Dogs,run\\-away,with,the,café,cats";
     let values = "SCORE_FIELD n SCHEMA g TAG INDEXMISSING n NUMERIC SORTABLE p GEO\ng x,Red n 1.5 p 1,2";
     let vectors = "ON JSON SCHEMA $[*] AS v VECTOR HNSW 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC COSINE\n[[1,2.5],[0,0]]";
+    // A form feed is a space in a shape, and does not separate arguments.
+    let shapes = "SCHEMA s GEOSHAPE s AS f GEOSHAPE FLAT\ns POLYGON((0\x0c0,9\x0c0,0\x0c9),(1\x0c1,2\x0c1,1\x0c2))";
     let searches = [
+        (shapes, "@s:[CONTAINS,$p]|@f:[DISJOINT,$p] PARAMS 2 p POLYGON((0\x0c0,3\x0c0,1\x0c1)) DIALECT 2"),
+        ("LANGUAGE chinese SCHEMA t TEXT\nt 我喜欢编程，Rust很好", "我喜欢编程|\"很好\"|编* HIGHLIGHT SUMMARIZE LEN 2"),
+        (texts, "dag TERMS INCLUDE t DISTANCE 2"),
         (texts, "@t:(dog|%cut%),-x,~\"café,cats\" HIGHLIGHT TAGS [ ] SUMMARIZE LEN 2 SCORER TFIDF"),
         (texts, "(do*,*af*,w'c?t*')=>{$slop:9;$inorder:true;$weight:2} DIALECT 2 WITHSCORES"),
         (

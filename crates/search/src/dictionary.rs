@@ -1,11 +1,13 @@
 //! [`Dictionary`]: terms that FT.SPELLCHECK suggests, or accepts as correct.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 
-use crate::error::{Error, refuse};
-use crate::text::PATTERN_BYTES_MAX;
+use crate::arguments::{Arguments, keyword};
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::text::{PATTERN_BYTES_MAX, Pattern, folded};
 
 /// The most bytes of a dictionary's record. Each change writes all of it.
 pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;
@@ -72,4 +74,65 @@ impl Dictionary {
         }
         Dictionary(record.into())
     }
+}
+
+/// Dictionaries by name.
+pub type Dictionaries<'a> = BTreeMap<&'a Bytes, Dictionary>;
+
+/// The work to bring a byte of a dictionary into lower case.
+const FOLDING_WORK: usize = 10;
+
+/// The dictionaries that the options TERMS of FT.SPELLCHECK name. Their terms match in any case.
+pub(crate) struct CustomTerms<'a> {
+    known: &'a Dictionaries<'a>,
+    included: Vec<&'a Dictionary>,
+    excluded: Vec<&'a Dictionary>,
+}
+
+impl<'a> CustomTerms<'a> {
+    pub(crate) fn new(known: &'a Dictionaries<'a>) -> CustomTerms<'a> {
+        CustomTerms { known, included: Vec::new(), excluded: Vec::new() }
+    }
+
+    /// Reads what follows TERMS.
+    pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
+        let (Some(operation), Some(name)) = (args.next(), args.next()) else {
+            return refuse("TERM arg is given but no TERM params comes after");
+        };
+        let list = match keyword(operation).as_str() {
+            "INCLUDE" => &mut self.included,
+            "EXCLUDE" => &mut self.excluded,
+            _ => return refuse("bad format, exclude/include operation was not given"),
+        };
+        let Some((_, dictionary)) = self.known.iter().find(|(known, terms)| **known == name && !terms.0.is_empty())
+        else {
+            return refuse(format!("Dict does not exist: {}", excerpt(name)));
+        };
+        list.push(dictionary);
+        Ok(())
+    }
+
+    pub(crate) fn excludes(&self, word: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
+        Ok(!matching(&self.excluded, &Pattern::exact(word.to_vec()), budget)?.is_empty())
+    }
+
+    pub(crate) fn suggestions(&self, pattern: &Pattern, budget: &dyn Budget) -> Result<BTreeSet<&'a [u8]>, Error> {
+        matching(&self.included, pattern, budget)
+    }
+}
+
+/// The terms that match a pattern. The budget holds their memory in a reply.
+fn matching<'a>(
+    dictionaries: &[&'a Dictionary],
+    pattern: &Pattern,
+    budget: &dyn Budget,
+) -> Result<BTreeSet<&'a [u8]>, Error> {
+    let mut found = BTreeSet::new();
+    for term in dictionaries.iter().flat_map(|dictionary| dictionary.terms()) {
+        budget.spend(FOLDING_WORK * term.len())?;
+        if pattern.matches(&folded(term), budget)? && found.insert(term) {
+            budget.hold(4 * size_of::<dstore_resp::Reply>() + term.len())?;
+        }
+    }
+    Ok(found)
 }

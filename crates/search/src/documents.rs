@@ -31,6 +31,8 @@ pub enum Content<'a> {
 pub struct Document<'a> {
     /// The key as clients name it.
     pub key: &'a [u8],
+    /// The version of its last write.
+    pub version: u64,
     /// Its value.
     pub content: Content<'a>,
 }

@@ -129,6 +129,9 @@ impl Printer<'_> {
                 let Circle { centre: Point { longitude, latitude }, radius, unit, .. } = **circle;
                 return format!("GEO {}:{{{longitude:.6},{latitude:.6} --> {radius:.6} {unit}}}", name(field));
             }
+            Condition::Shape { clause, .. } => {
+                return format!("GEOSHAPE{{{} {}}}", clause.relation as u8, String::from_utf8_lossy(&clause.text));
+            }
             Condition::Near { clause, radius } => &format!(
                 "VECTOR {{Vectors that are within {} distance radius from {}}}",
                 general(*radius, 6),

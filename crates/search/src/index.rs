@@ -7,6 +7,8 @@
 //! command  = count:u32 argument{count}      the name of the index is the second argument
 //! argument = length:u32 byte{length}        numbers are big-endian
 //! ```
+//!
+//! SKIPINITIALSCAN is not stored in its command. Entries `SKIP version:u64 subject...` follow the commands instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +19,8 @@ use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
 use crate::numbers::parse_float;
-use crate::schema::{Locator, Schema, Source};
+use crate::schema::{Kind, Locator, Schema, Source};
+use crate::skips::{Skips, Subject};
 use crate::text::{Language, StopWords, folded};
 
 /// The most bytes of an index's stored form, with its synonyms. Definitions are parsed without a budget.
@@ -36,6 +39,9 @@ pub struct Index {
     pub(crate) options: IndexOptions,
     /// The groups of each word.
     synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
+    pub(crate) skips: Skips,
+    /// What the last command has added, if it had SKIPINITIALSCAN.
+    unscanned: Option<Vec<Subject>>,
 }
 
 /// The options of FT.CREATE before SCHEMA.
@@ -59,8 +65,8 @@ pub(crate) struct IndexOptions {
 }
 
 impl IndexOptions {
-    /// Reads the options, and the word SCHEMA.
-    fn parse(args: &mut Arguments<'_>) -> Result<IndexOptions, Error> {
+    /// Reads the options, and the word SCHEMA. For each SKIPINITIALSCAN, `skips_at` gets the number of arguments behind it.
+    fn parse(args: &mut Arguments<'_>, skips_at: &mut BTreeSet<usize>) -> Result<IndexOptions, Error> {
         let mut options = IndexOptions { score: 1.0, ..IndexOptions::default() };
         let (mut language_field, mut score_field, mut payload_field) = (None, None, None);
         while !args.accept("SCHEMA") {
@@ -96,8 +102,9 @@ impl IndexOptions {
                 "NOOFFSETS" => options.no_offsets = true,
                 "NOHL" => options.no_highlights = true,
                 "MAXTEXTFIELDS" => options.max_text_fields = true,
-                // These three say how Redis builds its index.
-                "SKIPINITIALSCAN" | "ASYNC" => {}
+                "SKIPINITIALSCAN" => _ = skips_at.insert(args.rest().len()),
+                // These two say how Redis builds its index.
+                "ASYNC" => {}
                 "INDEXALL" => _ = args.choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
                 "TEMPORARY" => {
                     return refuse("TEMPORARY is not supported: let the documents expire, and drop the index");
@@ -135,14 +142,45 @@ impl Index {
         check_name(name)?;
         let command = own_command("FT.CREATE", name, args)?;
         let mut args = Arguments::new(&command[2..]);
-        let options = IndexOptions::parse(&mut args)?;
+        let mut skips_at = BTreeSet::new();
+        let options = IndexOptions::parse(&mut args, &mut skips_at)?;
         if args.peek().is_none() {
             return refuse("Fields arguments are missing");
         }
         let mut schema = Schema::default();
         schema.source = options.source;
         schema.add_fields(&mut args)?;
-        Ok(Index { name: command[1].clone(), history: vec![command], schema, options, synonyms: BTreeMap::new() })
+        let kept = command.iter().rev().enumerate().rev().filter(|(behind, _)| !skips_at.contains(behind));
+        Ok(Index {
+            name: command[1].clone(),
+            history: vec![kept.map(|(_, word)| word.clone()).collect()],
+            schema,
+            options,
+            synonyms: BTreeMap::new(),
+            skips: Skips::default(),
+            unscanned: (!skips_at.is_empty()).then(|| vec![Subject::new()]),
+        })
+    }
+
+    /// Completes a creation or change. If that had SKIPINITIALSCAN, what it has added applies only to documents from `version` on.
+    ///
+    /// # Errors
+    ///
+    /// If the definition becomes too large. It must not be stored then.
+    pub fn skip_older(&mut self, version: impl FnOnce() -> u64) -> Result<(), Error> {
+        let Some(subjects) = self.unscanned.take() else { return Ok(()) };
+        check_size(subjects.iter().flatten().map(Bytes::len).sum())?;
+        let version = version();
+        for subject in subjects {
+            self.skips.add(subject, version);
+        }
+        check_size(self.encode().len())
+    }
+
+    /// Whether it has a GEOSHAPE field or is Chinese. The first version with search cannot read such a definition.
+    pub fn has_shapes_or_chinese(&self) -> bool {
+        self.options.language == Language::Chinese
+            || self.schema.fields.iter().any(|field| matches!(field.kind, Kind::Shape(_)))
     }
 
     /// FT.ALTER.
@@ -166,15 +204,20 @@ impl Index {
     fn change(&mut self, apply: fn(&mut Index, &[Bytes]) -> Result<(), Error>, args: &[Bytes]) -> Result<(), Error> {
         let mut changed = self.clone();
         apply(&mut changed, args)?;
+        if changed.unscanned.is_none() {
+            // As in Redis, the scan also finds what earlier commands have skipped.
+            changed.skips = Skips::default();
+        }
         check_size(changed.encode().len())?;
         *self = changed;
         Ok(())
     }
 
     fn add_fields(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        let command = own_command("FT.ALTER", &self.name, args)?;
+        let mut args = Arguments::new(args);
+        let skips = args.accept("SKIPINITIALSCAN");
+        let command = own_command("FT.ALTER", &self.name, args.rest())?;
         let mut args = Arguments::new(&command[2..]);
-        args.accept("SKIPINITIALSCAN");
         if !args.accept("SCHEMA") {
             return refuse("ALTER must be followed by SCHEMA");
         }
@@ -184,7 +227,10 @@ impl Index {
         if args.peek().is_none() {
             return refuse("No fields provided");
         }
+        let known = self.schema.fields.len();
         self.schema.add_fields(&mut args)?;
+        self.unscanned =
+            skips.then(|| self.schema.fields[known..].iter().map(|field| vec![field.name.clone()]).collect());
         self.history.push(command);
         Ok(())
     }
@@ -194,9 +240,13 @@ impl Index {
         let mut args = Arguments::new(&command[2..]);
         let group = args.value().map_err(|bad| bad.of("FT.SYNUPDATE"))?;
         check_name(group)?;
-        args.accept("SKIPINITIALSCAN");
-        for word in args {
-            self.synonyms.entry(folded(&word[..]).into()).or_default().insert(group.clone());
+        self.unscanned = args.accept("SKIPINITIALSCAN").then(Vec::new);
+        for word in args.map(|word| Bytes::from(folded(&word[..]))) {
+            if self.synonyms.entry(word.clone()).or_default().insert(group.clone())
+                && let Some(unscanned) = &mut self.unscanned
+            {
+                unscanned.push(vec![word, group.clone()]);
+            }
         }
         Ok(())
     }
@@ -227,7 +277,7 @@ impl Index {
         self.schema.source
     }
 
-    /// The commands that recreate it, here or in Redis.
+    /// The commands that recreate it, here or in Redis. They lack SKIPINITIALSCAN, which would leave out all copied documents.
     pub fn commands(&self) -> Vec<Vec<Bytes>> {
         let mut updates: BTreeMap<&Bytes, Vec<Bytes>> = BTreeMap::new();
         for (word, groups) in &self.synonyms {
@@ -246,7 +296,10 @@ impl Index {
     /// Its stored form, of at most [`DEFINITION_BYTES_MAX`].
     pub fn encode(&self) -> Vec<u8> {
         let mut stored = vec![FORMAT];
-        for command in self.commands() {
+        let skips = self.skips.iter().map(|(subject, version)| {
+            [&["SKIP".into(), Bytes::copy_from_slice(&version.to_be_bytes())], &subject[..]].concat()
+        });
+        for command in self.commands().into_iter().chain(skips) {
             stored.put_u32(command.len() as u32);
             for argument in command {
                 stored.put_u32(argument.len() as u32);
@@ -273,10 +326,13 @@ impl Index {
                 }
                 (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.ALTER" => index.add_fields(args)?,
                 (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.SYNUPDATE" => index.add_synonyms(args)?,
+                (Some([verb, version, subject @ ..]), Some(index)) if verb == "SKIP" => {
+                    index.skips.add(subject.to_vec(), version.clone().try_get_u64().map_err(|_| damaged())?);
+                }
                 _ => return Err(damaged()),
             }
         }
-        index.ok_or_else(damaged)
+        index.map(|index| Index { unscanned: None, ..index }).ok_or_else(damaged)
     }
 }
 

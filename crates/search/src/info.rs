@@ -148,6 +148,7 @@ fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
         Kind::Text(text) => entries.push(("WEIGHT", Reply::Double(text.weight))),
         Kind::Tag(tag) => entries.push(("SEPARATOR", name(&Bytes::from_iter(tag.separator)))),
         Kind::Numeric | Kind::Geo => {}
+        Kind::Shape(coordinates) => entries.push(("coord_system", Reply::Simple(coordinates.name()))),
         Kind::Vector(vector) => {
             entries.push(("algorithm", Reply::Simple(vector.algorithm.name())));
             entries.push(("data_type", Reply::Simple(vector.element.name())));

@@ -80,7 +80,7 @@ impl View<'_> {
             Stored::Json(value) => (Source::Json, Content::Json(value)),
         };
         if source == self.index.source() && self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) {
-            each(Document { key, content })?;
+            each(Document { key, version: 1, content })?;
         }
         Ok(())
     }

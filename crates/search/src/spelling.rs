@@ -1,11 +1,13 @@
 //! FT.SPELLCHECK: for each word of a query that no document has, the similar words that documents have.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
+use crate::dictionary::{CustomTerms, Dictionaries};
 use crate::documents::{Documents, Scope};
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
@@ -24,8 +26,10 @@ pub fn spell_check(
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
+    dictionaries: &Dictionaries<'_>,
 ) -> Result<Reply, Error> {
-    let (query, checked) = fuzzy_query(index, args, documents)?;
+    let mut custom = CustomTerms::new(dictionaries);
+    let (query, checked) = fuzzy_query(index, args, &mut custom, documents)?;
     let mut matcher = Matcher::new(index, &query, Detail::Verdict, documents)?;
     let mut total = 0.0;
     documents.visit(&mut |document| {
@@ -41,19 +45,22 @@ pub fn spell_check(
     for term in matcher.terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
         documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
         for &probe in &term.probes {
-            similar[probe].push((Reverse(term.documents), &term.text));
+            similar[probe].push((Reverse(term.documents), &term.text[..]));
         }
     }
     let bulk = |text: &[u8]| Reply::Bulk(Bytes::copy_from_slice(text));
     let mut results = Vec::new();
     for probe in checked {
         let word = &query.probes[probe].patterns[0].text;
-        if similar[probe].iter().any(|(_, text)| *text == word) {
+        if similar[probe].iter().any(|(_, text)| *text == word) || custom.excludes(word, documents)? {
             continue;
         }
+        let indexed = BTreeSet::from_iter(similar[probe].iter().map(|(_, text)| *text));
+        let included = custom.suggestions(&query.probes[probe].patterns[0], documents)?;
+        similar[probe].extend(included.difference(&indexed).map(|text| (Reverse(0), *text)));
         similar[probe].sort();
         let suggestions = similar[probe].iter().map(|&(Reverse(count), text)| {
-            match (protocol, Reply::Double(count as f64 / total)) {
+            match (protocol, Reply::Double(count as f64 / f64::max(total, 1.0))) {
                 (ProtocolVersion::Resp2, score) => Reply::Array(vec![score, bulk(text)]),
                 (ProtocolVersion::Resp3, score) => Reply::Map(vec![(bulk(text), score)]),
             }
@@ -68,7 +75,12 @@ pub fn spell_check(
 }
 
 /// The query with each of its words made fuzzy, and the probes of these words.
-fn fuzzy_query(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(Query, Vec<usize>), Error> {
+fn fuzzy_query(
+    index: &Index,
+    args: &[Bytes],
+    custom: &mut CustomTerms<'_>,
+    documents: &dyn Documents,
+) -> Result<(Query, Vec<usize>), Error> {
     documents.spend(200 * args.len())?;
     let mut args = Arguments::new(args);
     let Some(text) = args.next() else { return refuse("No query string provided") };
@@ -80,7 +92,7 @@ fn fuzzy_query(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Resu
             };
             edits_max = edits;
         } else if args.accept("TERMS") {
-            return refuse("TERMS is not supported: there are no dictionaries");
+            custom.accept(&mut args)?;
         } else if !options.accept(&mut args)? {
             return refuse(format!("Unknown argument `{}`", excerpt(word)));
         }

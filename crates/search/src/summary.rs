@@ -18,7 +18,7 @@ use crate::vector::Vector;
 /// One value of a field. Its variant follows from the field's type.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Item<'a> {
-    /// Of a TEXT or TAG field.
+    /// Of a TEXT, TAG or GEOSHAPE field.
     Text(&'a [u8]),
     Number(f64),
     Point(Point),
@@ -31,6 +31,8 @@ type Items<'a> = SmallVec<[Item<'a>; 1]>;
 pub(crate) struct Summary<'a> {
     /// In the order of the schema. A field that is null or an empty array is not missing, but has no items.
     fields: Vec<Option<Items<'a>>>,
+    /// Decides which synonyms apply to it; see `Skips::epoch`.
+    pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
     pub(crate) payload: Option<&'a [u8]>,
@@ -39,7 +41,7 @@ pub(crate) struct Summary<'a> {
 /// Whether a document is in the index.
 pub(crate) enum Admission<'a> {
     Indexed(Summary<'a>),
-    /// The index's FILTER leaves it out.
+    /// The index's FILTER or SKIPINITIALSCAN leaves it out.
     Filtered,
     /// The field at this position of the schema has a value of the wrong type.
     Failed {
@@ -53,6 +55,9 @@ impl<'a> Summary<'a> {
     pub(crate) fn of(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
         let Index { schema, options, .. } = index;
         budget.spend(50 + 30 * schema.fields.len())?;
+        if index.skips.hides_document(document.version) {
+            return Ok(Admission::Filtered);
+        }
         if let Some((_, filter)) = &options.filter
             && !filter.accepts(schema, document, budget)?
         {
@@ -61,6 +66,7 @@ impl<'a> Summary<'a> {
         let mut fields = Vec::with_capacity(schema.fields.len());
         for field in &schema.fields {
             let items = match document.content {
+                _ if index.skips.hides_field(&field.name, document.version) => Some(Ok(Items::new())),
                 Content::Hash(_) => field
                     .locator
                     .in_hash(document, budget)?
@@ -75,7 +81,8 @@ impl<'a> Summary<'a> {
                 Err(reason) => return Ok(Admission::Failed { field: fields.len(), reason }),
             }
         }
-        let mut summary = Summary { fields, language: options.language, score: options.score, payload: None };
+        let epoch = index.skips.epoch(document.version);
+        let mut summary = Summary { fields, epoch, language: options.language, score: options.score, payload: None };
         if let Some(field) = &options.language_field {
             summary.language = field.text(document, budget)?.and_then(Language::named).unwrap_or(options.language);
         }
@@ -135,7 +142,7 @@ impl<'a> Summary<'a> {
 
 fn from_text<'a>(field: &Field, text: &'a [u8]) -> Result<Item<'a>, String> {
     match &field.kind {
-        Kind::Text(_) | Kind::Tag(_) => Ok(Item::Text(text)),
+        Kind::Text(_) | Kind::Tag(_) | Kind::Shape(_) => Ok(Item::Text(text)),
         Kind::Numeric => {
             parse_float(text).map(Item::Number).ok_or_else(|| format!("Invalid numeric value: '{}'", excerpt(text)))
         }
@@ -170,7 +177,9 @@ fn from_selection<'a>(
 
 fn from_json<'a>(field: &Field, value: &'a Value) -> Result<Item<'a>, String> {
     match (&field.kind, value) {
-        (Kind::Text(_) | Kind::Tag(_) | Kind::Geo, Value::String(text)) => from_text(field, text.as_bytes()),
+        (Kind::Text(_) | Kind::Tag(_) | Kind::Geo | Kind::Shape(_), Value::String(text)) => {
+            from_text(field, text.as_bytes())
+        }
         (Kind::Numeric, Value::Number(number)) => Ok(Item::Number(number.as_f64())),
         (Kind::Vector(options), Value::Array(numbers)) if numbers.len() != options.dimensions => {
             Err(format!("Invalid vector length. Expected {}, got {}", options.dimensions, numbers.len()))

@@ -246,8 +246,8 @@ impl Sources {
         }
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
-        let skipped =
-            if self.skipped.is_empty() || removes_code(&changes, all_data)? { &[][..] } else { &self.skipped };
+        let needs_all = self.skipped.is_empty() || assumptions.shows_versions || removes_code(&changes, all_data)?;
+        let skipped = if needs_all { &[][..] } else { &self.skipped };
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
         for (source, (locks, _)) in self.all.iter().zip(&mut shares).filter(|_| changes_library) {
             if source.range().is_none_or(|range| !skipped.contains(&range)) || *locks != Locks::default() {

@@ -174,7 +174,8 @@ fn delete(evaluation: &mut Evaluation<'_>, names: &[Bytes]) -> Result<Reply, Sto
 
 /// Replaces all users. If the text has no `default`, that user stays as it is: nobody is let in, or locked out, by a line that is missing.
 fn load(evaluation: &mut Evaluation<'_>, text: &Bytes) -> Result<Reply, Stop> {
-    let new = Users::parse(text).map_err(refuse)?;
+    let new =
+        Users::parse_for(text, &|level| evaluation.context.state.features.has_commands_of(level)).map_err(refuse)?;
     let stored = read(&Users::default(), evaluation.view)?;
     if let Some(why) = objection_to_loading(text, &stored, &new) {
         return Err(refuse(why));

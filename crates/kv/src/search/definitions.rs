@@ -7,6 +7,7 @@ use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::{Rights, StoredDocuments, refusal};
 use crate::eval::catalog::{self, INDEXED_DB};
+use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
 
@@ -46,7 +47,20 @@ fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, 
     Ok(index)
 }
 
-fn store(evaluation: &mut Evaluation<'_>, index: &Index) -> Result<Reply, Stop> {
+/// A version below those of all later writes, in all ranges. A change of the library that shows a version skips no range, and each
+/// range moves its time beyond that version when it prepares the change.
+fn dividing_version(evaluation: &mut Evaluation<'_>) -> u64 {
+    let version = evaluation.next_version();
+    evaluation.context.meter.note_shown(version);
+    version
+}
+
+fn store(evaluation: &mut Evaluation<'_>, mut index: Index) -> Result<Reply, Stop> {
+    if evaluation.context.state.features.has_sections {
+        index.skip_older(|| dividing_version(evaluation)).map_err(refusal)?;
+    } else if index.has_shapes_or_chinese() {
+        return Err(Stop::error(errors::NO_REDIS_8));
+    }
     catalog::put(evaluation, index.name(), INDEX, &index.encode())?;
     Ok(Reply::OK)
 }
@@ -62,21 +76,21 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     let index = Index::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
     Rights::of(evaluation, command).check_prefixes(&index)?;
 
-    store(evaluation, &index)
+    store(evaluation, index)
 }
 
 /// `FT.ALTER index [SKIPINITIALSCAN] SCHEMA ADD field ...`
 pub(super) fn alter(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut index = find_own(evaluation, command)?;
     index.alter(&command.args[2..]).map_err(refusal)?;
-    store(evaluation, &index)
+    store(evaluation, index)
 }
 
 /// `FT.SYNUPDATE index group [SKIPINITIALSCAN] term ...`
 pub(super) fn update_synonyms(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut index = find_own(evaluation, command)?;
     index.update_synonyms(&command.args[2..]).map_err(refusal)?;
-    store(evaluation, &index)
+    store(evaluation, index)
 }
 
 /// `FT.SYNDUMP index`

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
-use dstore_search::Dictionary;
+use dstore_search::{Dictionaries, Dictionary};
 
 use super::documents::refusal;
 use crate::eval::catalog;
@@ -12,8 +12,20 @@ use crate::eval::stop::Stop;
 /// The work to sort a byte of terms.
 const SORTING_WORK: usize = 20;
 
+/// The most dictionaries of one FT.SPELLCHECK, which has them all in memory.
+const NAMED_MAX: usize = 8;
+
+/// The dictionaries that the options of FT.SPELLCHECK name.
+pub(super) fn named_in<'a>(evaluation: &Evaluation<'_>, options: &'a [Bytes]) -> Result<Dictionaries<'a>, Stop> {
+    let names = options.windows(3).filter(|words| words[0].eq_ignore_ascii_case(b"TERMS")).map(|words| &words[2]);
+    if names.clone().count() > NAMED_MAX {
+        return Err(Stop::Reply(Reply::error(format!("ERR TERMS may be given {NAMED_MAX} times"))));
+    }
+    names.map(|name| Ok((name, find(evaluation, name)?))).collect()
+}
+
 /// The dictionary with this name; an empty one does not exist.
-pub(super) fn find(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Dictionary, Stop> {
+fn find(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Dictionary, Stop> {
     let record = catalog::dictionary(evaluation, name)?.unwrap_or_default();
     evaluation.spend(record.len() * SORTING_WORK)?;
     Ok(Dictionary::from_record(record))

@@ -115,13 +115,14 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     /// Shows the document in a slot, if there is one.
     fn show(&self, key: &[u8], slot: Slot, each: &mut Visitor<'_>) -> Result<(), Error> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(()) };
+        let version = record.head.version;
         if self.kind == Kind::Json {
             let value = json::load(self.evaluation, record).map_err(|why| self.stop(why))?;
-            return each(Document { key, content: Content::Json(&value) });
+            return each(Document { key, version, content: Content::Json(&value) });
         }
         let fields = self.fields(slot).map_err(|why| self.stop(why))?;
         // All fields of the hash may have expired.
-        if fields.is_empty() { Ok(()) } else { each(Document { key, content: Content::Hash(&fields) }) }
+        if fields.is_empty() { Ok(()) } else { each(Document { key, version, content: Content::Hash(&fields) }) }
     }
 
     fn fields(&self, slot: Slot) -> Result<Vec<(Bytes, Bytes)>, Stop> {

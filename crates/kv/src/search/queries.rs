@@ -5,18 +5,16 @@ use dstore_resp::{ProtocolVersion, Reply};
 use dstore_search::{Documents, Error, Index};
 
 use super::documents::StoredDocuments;
-use super::{config, definitions};
+use super::{config, definitions, dictionaries};
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
-
-type Answer = fn(&Index, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>;
 
 /// Answers a command. `query_at` is the place of its query among the arguments behind the index.
 fn answer(
     evaluation: &Evaluation<'_>,
     command: Command<'_>,
     query_at: Option<usize>,
-    answer: Answer,
+    answer: impl Fn(&Index, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>,
 ) -> Result<Reply, Stop> {
     let (index, mut args) = (definitions::find(evaluation, command)?, command.args[2..].to_vec());
     if let Some(at) = query_at.filter(|at| *at < args.len())
@@ -53,7 +51,10 @@ pub(super) fn explain_cli(evaluation: &mut Evaluation<'_>, command: Command<'_>)
 
 /// `FT.SPELLCHECK index query [option ...]`
 pub(super) fn spell_check(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    answer(evaluation, command, Some(0), dstore_search::spell_check)
+    let dictionaries = dictionaries::named_in(evaluation, &command.args[3..])?;
+    answer(evaluation, command, Some(0), |index, args, protocol, documents| {
+        dstore_search::spell_check(index, args, protocol, documents, &dictionaries)
+    })
 }
 
 /// `FT.PROFILE index SEARCH|AGGREGATE [LIMITED] QUERY query [option ...]`

@@ -29,6 +29,9 @@ fn flat(reply: &Reply) -> String {
         Reply::Bulk(text) | Reply::Error(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Integer(number) => number.to_string(),
         Reply::Array(replies) => replies.iter().map(flat).collect::<Vec<_>>().join(" "),
+        Reply::Map(pairs) => {
+            pairs.iter().map(|(name, value)| flat(name) + " " + &flat(value)).collect::<Vec<_>>().join(" ")
+        }
         other => format!("{other:?}"),
     }
 }
@@ -39,7 +42,7 @@ pub(crate) fn said(store: &mut Store, args: &[&str]) -> String {
 
 /// Runs lines of the form `request => start of the reply`.
 #[track_caller]
-fn converse(store: &mut Store, lines: &str) {
+pub(crate) fn converse(store: &mut Store, lines: &str) {
     for (request, expected) in lines.lines().map(|line| line.trim().split_once(" => ").unwrap()) {
         let reply = flat(&store.run(&words(request)));
         assert!(reply.starts_with(expected), "{request:.200}: {reply:.200}");

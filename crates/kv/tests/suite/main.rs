@@ -23,5 +23,6 @@ mod model;
 mod recorded;
 mod redis;
 mod scripts;
+mod search_extras;
 mod streams;
 mod support;

@@ -8,7 +8,7 @@ use dstore_gateway::{ClientStats, LocalNode};
 use dstore_kv::Shared;
 use dstore_raft::NodeId;
 use dstore_resp::{CommandId, Reply, help};
-use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::{Engine, EngineStats};
 use dstore_wire::channels::Expires;
 use dstore_wire::databases::QuotaOverview;
@@ -95,6 +95,9 @@ pub(super) fn info(
             sections.push(section(title, &lines(&info)));
         }
     }
+    if everything || has("search") {
+        sections.push(section("Search", &search_lines(node, &info)?));
+    }
     // It has a line for each range of the cluster, so only its name brings it.
     if has("placement")
         && let Some(placement) = placement(node, now)?
@@ -102,6 +105,19 @@ pub(super) fn info(
         sections.push(section("Placement", &placement_text::lines(&placement)));
     }
     Ok(Reply::Text(sections.join("\r\n").into()))
+}
+
+/// It reads the definitions of all indexes, so it is not shown by default.
+fn search_lines(node: &NodeView<'_, impl Engine>, info: &Info<'_>) -> Result<Vec<String>, NodeError> {
+    let kinds = metadata::scan(node.ranges.engine(), catalog::SPAN, usize::MAX, |_, record| record.first().copied())?;
+    Ok(vec![
+        format!("search_number_of_indexes:{}", kinds.iter().filter(|&&kind| kind == catalog::INDEX).count()),
+        format!("search_default_dialect:{}", info.shared.search_dialect.unwrap_or(1)),
+        "search_minimal_term_prefix:2".to_owned(),
+        "search_minimal_stem_length:4".to_owned(),
+        "search_query_timeout_ms:0".to_owned(),
+        "search_timeout_policy:fail".to_owned(),
+    ])
 }
 
 fn section(title: &str, lines: &[String]) -> String {

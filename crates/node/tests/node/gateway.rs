@@ -460,6 +460,7 @@ fn info_has_redis_s_sections_and_counts_what_happens() {
     let everything = driver.settle(client, "INFO everything");
     for wanted in [
         "# Modules",
+        "search_number_of_indexes:0",
         "cmdstat_set:calls=2,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=0",
         "cmdstat_incr:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=1",
         "errorstat_ERR:count=3",

@@ -24,6 +24,8 @@ pub(super) struct Columns<'s> {
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, Input<'s>)>,
     loads_whole_hash: bool,
+    /// Whether KNN or SORTBY has ordered the rows.
+    pub(super) is_ordered: bool,
     slots: usize,
 }
 
@@ -78,6 +80,11 @@ impl<'s> Columns<'s> {
             self.inputs.push((slot, input));
         }
         slot
+    }
+
+    /// The order in which Redis would have the rows, if they come in another one.
+    pub(super) fn order_of_writes(&mut self) -> Option<(Slot, Direction)> {
+        (!self.is_ordered).then(|| (self.hidden_input(Input::Version), Direction::Ascending))
     }
 
     /// LOAD of one field. It does not replace a property that is already loaded or computed.

@@ -18,6 +18,8 @@ const MATCHED_TERMS_MAX: usize = 100;
 /// Where the value of a slot comes from.
 pub(super) enum Input<'s> {
     Key,
+    /// A text that sorts like the version of the last write.
+    Version,
     Score,
     MatchedTerms,
     /// A position in the query's distances.
@@ -58,6 +60,7 @@ impl Input<'_> {
         let load = |locator| Value::load(locator, document, dialect, budget);
         Ok(match (self, document.content) {
             (Input::Key, _) => Some(Value::from_text(document.key)),
+            (Input::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
             (Input::Score, _) => Some(Value::Number(found.score)),
             (Input::MatchedTerms, _) => {
                 Some(Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect()))

@@ -76,7 +76,7 @@ fn run(
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
     let query = Query::parse(index, request.query, &request.options, documents)?;
-    let plan = Plan::new(&index.schema, request, query.distance_names(), documents)?;
+    let plan = Plan::new(&index.schema, request, &query, documents)?;
     let mut pipeline = Pipeline::new(&plan, documents);
     let visited = for_each_match(index, &query, request.adds_scores, documents, &mut |found| {
         let scope = Scope::new(documents);

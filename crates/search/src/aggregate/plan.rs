@@ -11,6 +11,7 @@ use super::sort::{Direction, Window};
 use crate::documents::Budget;
 use crate::error::Error;
 use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
+use crate::query::Query;
 use crate::schema::Schema;
 
 /// The work and the memory to parse one byte of an expression or a path, at worst.
@@ -64,11 +65,12 @@ impl<'s> Plan<'s> {
     pub(super) fn new(
         schema: &'s Schema,
         request: &Request<'_>,
-        distance_names: &[Bytes],
+        query: &Query,
         budget: &dyn Budget,
     ) -> Result<Plan<'s>, Error> {
         let mut columns = Columns::of_documents(schema);
-        for (at, name) in distance_names.iter().enumerate() {
+        columns.is_ordered = query.nearest.is_some();
+        for (at, name) in query.distance_names().iter().enumerate() {
             columns.define_input(name, Input::Distance(at));
         }
         if request.adds_scores {
@@ -88,6 +90,7 @@ impl<'s> Plan<'s> {
                 }
                 Clause::Filter(expression) => steps.push(Step::Filter(Formula::new(expression, &mut columns, budget)?)),
                 Clause::Arrange(Arrangement { order: Some(order), window }) => {
+                    columns.is_ordered = true;
                     steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(Window::OF_SORT)));
                 }
                 Clause::Arrange(Arrangement { order: None, window }) => steps.extend(window.map(Step::Limit)),

@@ -62,7 +62,7 @@ impl Reducer {
             "FIRST_VALUE" => {
                 let slot = property(args)?;
                 let by = if args.accept("BY") { Some((property(args)?, parse_direction(args))) } else { None };
-                (Some(slot), Function::First(by))
+                (Some(slot), Function::First(by.or_else(|| columns.order_of_writes())))
             }
             "COLLECT" => (None, Function::Collect(Collect::new(args, columns, budget)?)),
             _ => return refuse(format!("No such reducer: {name}")),

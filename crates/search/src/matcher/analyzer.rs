@@ -35,15 +35,24 @@ pub(super) struct Analyzer<'a> {
     index: &'a Index,
     /// Holds the memory of the cache.
     scope: Scope<'a>,
-    /// From a word with its language and its field's options to a part of `forms`.
+    /// From a word with its language, epoch and its field's options to a part of `forms`.
     cache: Table<Range<usize>>,
     forms: Vec<Form>,
     word: Vec<u8>,
+    /// That of the current document.
+    epoch: u64,
 }
 
 impl<'a> Analyzer<'a> {
     pub(super) fn new(index: &'a Index, budget: &'a dyn Budget) -> Analyzer<'a> {
-        Analyzer { index, scope: Scope::new(budget), cache: Table::default(), forms: Vec::new(), word: Vec::new() }
+        Analyzer {
+            index,
+            scope: Scope::new(budget),
+            cache: Table::default(),
+            forms: Vec::new(),
+            word: Vec::new(),
+            epoch: 0,
+        }
     }
 
     /// Posts the words of these fields. Returns their number, with their weights.
@@ -53,6 +62,7 @@ impl<'a> Analyzer<'a> {
         fields: &[(usize, TextOptions)],
         terms: &mut Terms<'_>,
     ) -> Result<u32, Error> {
+        self.epoch = summary.epoch;
         let (mut position, mut length) = (0u32, 0u32);
         for &(at, options) in fields {
             let field = &self.index.schema.fields[at];
@@ -65,7 +75,7 @@ impl<'a> Analyzer<'a> {
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
                 // As in Redis, an empty text takes a position even if it is not indexed.
                 position = position.saturating_add((text.is_empty() && !field.indexes_empty).into());
-                for word in words(text).chain(empty) {
+                for word in words(text, summary.language).chain(empty) {
                     let Some(forms) = self.forms(&text[word], summary.language, options, terms)? else { continue };
                     position = position.saturating_add(1);
                     length = length.saturating_add(weight);
@@ -100,6 +110,7 @@ impl<'a> Analyzer<'a> {
         }
         let word_len = self.word.len();
         self.word.extend([language.number(), options.stems.into(), options.phonetic.into()]);
+        self.word.extend(self.epoch.to_le_bytes());
         if let Some(known) = self.cache.get(&self.word) {
             return Ok(Some(&self.forms[known.clone()]));
         }
@@ -127,7 +138,8 @@ impl<'a> Analyzer<'a> {
         {
             add(&marked(SOUND_MARK, &sound), false)?;
         }
-        for group in self.index.groups_of(word) {
+        for group in self.index.groups_of(word).filter(|group| !self.index.skips.hides_synonym(word, group, self.epoch))
+        {
             add(&marked(SYNONYM_MARK, group), false)?;
         }
         self.scope.hold(CACHE_ENTRY_BYTES + word_len + size_of_val(&self.forms[start..]))?;

@@ -178,6 +178,9 @@ impl Test<'_, '_> {
             Condition::Geo { field, circle } => {
                 self.any_item(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
             }
+            Condition::Shape { field, clause } => {
+                clause.admits(self.summary.texts(*field), self.budget)?.then_some(Hit::Unscored)
+            }
             Condition::Near { clause, radius } => self.is_near(clause, Some(*radius))?.then_some(Hit::Unscored),
             Condition::Missing { field } => self.summary.is_missing(*field).then_some(Hit::Unscored),
             Condition::And(children, proximity) => group(GroupKind::Intersection, self.all(children, *proximity)?),

@@ -1,4 +1,4 @@
-//! The grammar of clauses that name a field: tags, numbers, circles and vectors.
+//! The grammar of clauses that name a field: tags, numbers, circles, shapes and vectors.
 
 use bytes::Bytes;
 
@@ -11,6 +11,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::geo::{Circle, Point};
 use crate::numbers::{general, parse_float};
 use crate::schema::Kind;
+use crate::shape::{Relation, ShapeClause};
 use crate::text::{Pattern, PatternKind, fold};
 use crate::vector::Origin;
 
@@ -121,6 +122,10 @@ impl<'a> Parser<'a> {
                 ));
             }
             Condition::Near { clause, radius }
+        } else if let Some((_, relation)) = Relation::NAMES.into_iter().find(|(word, _)| self.lexer.is_at(word))
+            && !self.is_dialect_1()
+        {
+            self.shape(name, relation)?
         } else {
             let low = self.bound("lower")?;
             let is_single = low.inclusive && !self.is_dialect_1() && self.lexer.token == Token::Sign(b']');
@@ -138,6 +143,17 @@ impl<'a> Parser<'a> {
         };
         self.lexer.expect(b']')?;
         Ok(condition.into())
+    }
+
+    fn shape(&mut self, name: Place<'_>, relation: Relation) -> Result<Condition, Error> {
+        self.lexer.advance();
+        let Token::Atom(Atom::Parameter(_)) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
+        let field = self.known_field(name)?;
+        let Kind::Shape(coordinates) = self.index.schema.fields[field].kind else {
+            return Err(name.error("Expected a GEOSHAPE field"));
+        };
+        let clause = Box::new(ShapeClause::new(relation, self.take_text()?, coordinates, self.budget)?);
+        Ok(Condition::Shape { field, clause })
     }
 
     fn comparison(&mut self, name: Place<'_>, sign: &str) -> Result<Node, Error> {

@@ -1,6 +1,7 @@
 //! [`Query`]: a parsed query, with its parameters filled in and its fields resolved.
 
 mod attributes;
+mod chinese;
 mod expand;
 mod filters;
 mod lexer;

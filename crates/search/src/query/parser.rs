@@ -16,7 +16,7 @@ use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::text::{Pattern, PatternKind, folded, words};
+use crate::text::{Language, Pattern, PatternKind, folded, words};
 
 const FUZZY_EDITS_MAX: usize = 3;
 /// About the memory and the work of one leaf, in the query and in its matcher.
@@ -29,7 +29,7 @@ pub(super) struct Parser<'a> {
     pub(super) options: &'a QueryOptions,
     pub(super) lexer: Lexer<'a>,
     pub(super) distance_names: Vec<Bytes>,
-    budget: &'a dyn Budget,
+    pub(super) budget: &'a dyn Budget,
     probes: Vec<Probe>,
     depth: usize,
     /// After `@field:` of a TEXT field. From dialect 2 on, no other field may be named there.
@@ -37,7 +37,7 @@ pub(super) struct Parser<'a> {
 }
 
 #[derive(Clone, Copy)]
-enum Operator {
+pub(super) enum Operator {
     And,
     Or,
 }
@@ -123,7 +123,7 @@ impl<'a> Parser<'a> {
         Condition::Probe(self.probes.len() - 1).into()
     }
 
-    fn term(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
+    pub(super) fn term(&mut self, kind: PatternKind, text: Vec<u8>, expands: bool) -> Node {
         self.probe(Probe { tag_field: None, patterns: vec![Pattern { kind, text: folded(text) }], expands })
     }
 
@@ -208,15 +208,13 @@ impl<'a> Parser<'a> {
     fn leaf(&mut self) -> Parsed {
         match self.lexer.token {
             Token::Sign(b'%') => self.fuzzy().map(Some),
+            Token::Sign(b'"') if self.is_chinese() => self.chinese_phrase_of_tokens().map(Some),
             Token::Sign(b'"') => self.phrase_of_tokens(),
             Token::Atom(Atom::Quoted(_)) => self.phrase().map(Some),
             Token::Pattern(kind, _) => {
                 let text = self.take_text()?;
-                Ok(Some(self.term(
-                    kind,
-                    if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) },
-                    false,
-                )))
+                self.pattern(kind, if kind == PatternKind::Wildcard { text.to_vec() } else { unescaped(text) })
+                    .map(Some)
             }
             Token::Atom(_) if self.is_dialect_1() => self.run_of_words(),
             _ if self.lexer.is_at("ismissing") && self.lexer.second() == Token::Sign(b'(') => self.missing().map(Some),
@@ -226,7 +224,11 @@ impl<'a> Parser<'a> {
 
     fn word(&mut self, may_expand: bool) -> Parsed {
         let is_parameter = matches!(self.lexer.token, Token::Atom(Atom::Parameter(_)));
-        let text = folded(unescaped(self.take_text()?));
+        let text = self.take_text()?;
+        if self.is_chinese() && !text.is_ascii() {
+            return self.chinese_words(text);
+        }
+        let text = folded(unescaped(text));
         if !is_parameter && !self.options.no_stop_words && self.index.options.stop_words.contains(&text) {
             return Ok(None);
         }
@@ -256,7 +258,7 @@ impl<'a> Parser<'a> {
         let Token::Atom(_) = self.lexer.token else { return Err(self.lexer.syntax_error()) };
         let text = unescaped(self.take_text()?);
         (0..edits).try_for_each(|_| self.lexer.expect(b'%'))?;
-        Ok(self.term(PatternKind::Fuzzy(edits), text, false))
+        self.pattern(PatternKind::Fuzzy(edits), text)
     }
 
     /// A phrase from dialect 2 on. It is cut into words like a document.
@@ -265,8 +267,11 @@ impl<'a> Parser<'a> {
         if text.is_empty() {
             return Ok(self.term(PatternKind::Exact, Vec::new(), false));
         }
+        if self.is_chinese() {
+            return self.chinese_phrase(text);
+        }
         let mut parts = Vec::new();
-        for word in words(text) {
+        for word in words(text, Language::default()) {
             self.pay(0)?;
             parts.push(self.term(PatternKind::Exact, unescaped(&text[word]), false));
         }
@@ -292,12 +297,12 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn phrase_of(words: Vec<Node>) -> Node {
+pub(super) fn phrase_of(words: Vec<Node>) -> Node {
     Condition::And(words, Proximity { is_phrase: true, ..Proximity::default() }).into()
 }
 
 /// Combines operands. As in Redis, `(a b) c` becomes `a b c`, which matters for SLOP.
-fn join(operator: Operator, mut parts: Vec<Node>) -> Parsed {
+pub(super) fn join(operator: Operator, mut parts: Vec<Node>) -> Parsed {
     let [first, _, ..] = &mut parts[..] else { return Ok(parts.pop()) };
     if first.fields == FieldMask::MAX
         && first.weight == 1.0

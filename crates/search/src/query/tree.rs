@@ -6,6 +6,7 @@ use crate::error::{Error, excerpt};
 use crate::geo::Circle;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
+use crate::shape::ShapeClause;
 use crate::text::Pattern;
 use crate::vector::Origin;
 
@@ -36,6 +37,10 @@ pub(crate) enum Condition {
     Geo {
         field: usize,
         circle: Box<Circle>,
+    },
+    Shape {
+        field: usize,
+        clause: Box<ShapeClause>,
     },
     Near {
         clause: Box<VectorClause>,

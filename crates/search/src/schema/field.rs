@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::{FieldMask, Locator, Source, VectorOptions};
 use crate::arguments::{Arguments, keyword};
 use crate::error::{Error, excerpt, refuse};
+use crate::shape::Coordinates;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
@@ -31,6 +32,7 @@ pub(crate) enum Kind {
     Tag(TagOptions),
     Numeric,
     Geo,
+    Shape(Coordinates),
     Vector(VectorOptions),
 }
 
@@ -55,6 +57,7 @@ impl Kind {
             Kind::Tag(_) => "TAG",
             Kind::Numeric => "NUMERIC",
             Kind::Geo => "GEO",
+            Kind::Shape(_) => "GEOSHAPE",
             Kind::Vector(_) => "VECTOR",
         }
     }
@@ -69,7 +72,11 @@ impl Kind {
             "NUMERIC" => Kind::Numeric,
             "GEO" => Kind::Geo,
             "VECTOR" => Kind::Vector(VectorOptions::parse(args)?),
-            "GEOSHAPE" => return refuse(format!("GEOSHAPE is not supported (field `{name}`)")),
+            "GEOSHAPE" => {
+                let named =
+                    [Coordinates::Flat, Coordinates::Spherical].into_iter().find(|system| args.accept(system.name()));
+                Kind::Shape(named.unwrap_or(Coordinates::Spherical))
+            }
             _ => return refuse(format!("Invalid field type for field `{name}`")),
         })
     }

@@ -160,7 +160,8 @@ impl<'a> Highlighter<'a> {
         }
         let scope = Scope::new(self.budget);
         let occurrences = self.occurrences(text, options, &scope)?;
-        let mut writer = Writer { text, tags: tags.unwrap_or_default(), budget: &scope, out: Vec::new() };
+        let mut writer =
+            Writer { text, language: self.language, tags: tags.unwrap_or_default(), budget: &scope, out: Vec::new() };
         match fragments {
             Some(fragments) if !occurrences.is_empty() => writer.fragments(&occurrences, fragments)?,
             Some(fragments) if tags.is_none() => writer.beginning(fragments)?,
@@ -172,14 +173,18 @@ impl<'a> Highlighter<'a> {
 
     fn occurrences(&mut self, text: &[u8], options: TextOptions, scope: &Scope<'_>) -> Result<Vec<Occurrence>, Error> {
         scope.spend(20 * text.len())?;
-        let (mut occurrences, mut position) = (Vec::new(), 0);
-        for bytes in words(text) {
+        let (mut occurrences, mut position) = (Vec::<Occurrence>::new(), 0);
+        for bytes in words(text, self.language) {
             let Some(mut terms) = self.matcher.terms_of(&text[bytes.clone()], self.language, options)? else {
                 continue;
             };
             if let Some(term) = terms.find(|term| self.matched.contains(term)) {
                 scope.hold(2 * size_of::<Occurrence>())?;
-                occurrences.push(Occurrence { bytes, position, term });
+                match occurrences.last_mut() {
+                    // Pairs of Chinese characters overlap or touch.
+                    Some(last) if bytes.start <= last.bytes.end => last.bytes.end = bytes.end,
+                    _ => occurrences.push(Occurrence { bytes, position, term }),
+                }
             }
             position += 1;
         }
@@ -188,6 +193,7 @@ impl<'a> Highlighter<'a> {
 }
 
 struct Writer<'a> {
+    language: Language,
     text: &'a [u8],
     tags: Tags<'a>,
     budget: &'a dyn Budget,
@@ -255,14 +261,28 @@ impl Writer<'_> {
         Ok(())
     }
 
+    /// Whether a character of several bytes begins here in a Chinese text. It may be cut there without a separator.
+    fn is_chinese_at(&self, at: usize) -> bool {
+        self.language == Language::Chinese && self.text[at] >= 0xC0
+    }
+
     /// The start of the first word after a separator in this part of the text, or else the part's end.
     fn next_word(&self, part: Range<usize>) -> usize {
+        if let Some(at) = part.clone().find(|&at| self.is_chinese_at(at)) {
+            return at;
+        }
         let in_word = |at: &usize| !is_separator(self.text[*at]);
         part.clone().skip_while(in_word).find(in_word).unwrap_or(part.end)
     }
 
     /// The end of the last word before a separator in this part of the text.
     fn last_word_end(&self, part: Range<usize>) -> Option<usize> {
+        if self.language == Language::Chinese && part.end == self.text.len() {
+            return Some(part.end);
+        }
+        if let Some(at) = part.clone().rfind(|&at| self.is_chinese_at(at)) {
+            return Some(at);
+        }
         let in_word = |at: &usize| !is_separator(self.text[*at]);
         part.rev().skip_while(in_word).find(in_word).map(|last| last + 1)
     }

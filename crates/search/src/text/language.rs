@@ -5,19 +5,21 @@ use std::borrow::Cow;
 use frostem::{Algorithm, Stemmer};
 use rphonetic::{DoubleMetaphone, Encoder};
 
-use crate::arguments::keyword;
 use crate::error::{Error, refuse};
 
 /// A longer word has neither stem nor sound. No language has such words, and the libraries do not count their work.
 const WORD_BYTES_MAX: usize = 128;
 
-/// One of Redis's languages. The features of `frostem` in the workspace's manifest list them.
+/// One of Redis's languages. The features of `frostem` in the workspace's manifest list the stemmed ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Language(Algorithm);
+pub(crate) enum Language {
+    Stemmed(Algorithm),
+    Chinese,
+}
 
 impl Default for Language {
     fn default() -> Language {
-        Language(Algorithm::English)
+        Language::Stemmed(Algorithm::English)
     }
 }
 
@@ -26,32 +28,37 @@ impl Language {
         Algorithm::all()
             .iter()
             .copied()
-            .map(Language)
+            .map(Language::Stemmed)
+            .chain([Language::Chinese])
             .find(|language| name.eq_ignore_ascii_case(language.name().as_bytes()))
     }
 
-    /// The language that an option names. `unknown` is the error if Redis does not know it either.
+    /// The language that an option names. `unknown` is the error for any other name.
     pub(crate) fn parse(name: &[u8], unknown: &str) -> Result<Language, Error> {
-        match Language::named(name) {
-            Some(language) => Ok(language),
-            None if keyword(name) == "CHINESE" => refuse("LANGUAGE chinese is not supported"),
-            None => refuse(unknown),
-        }
+        Language::named(name).map_or_else(|| refuse(unknown), Ok)
     }
 
     pub(crate) fn name(self) -> &'static str {
-        // Snowball 3 gave the name to another algorithm than Redis uses.
-        if self.0 == Algorithm::DutchPorter { "dutch" } else { self.0.name() }
+        match self {
+            // Snowball 3 gave the name to another algorithm than Redis uses.
+            Language::Stemmed(Algorithm::DutchPorter) => "dutch",
+            Language::Stemmed(algorithm) => algorithm.name(),
+            Language::Chinese => "chinese",
+        }
     }
 
     /// Tells languages apart in memory. It must not be stored.
     pub(crate) fn number(self) -> u8 {
-        self.0 as u8
+        match self {
+            Language::Stemmed(algorithm) => algorithm as u8,
+            Language::Chinese => u8::MAX,
+        }
     }
 
     pub(crate) fn stem(self, word: &[u8]) -> Cow<'_, [u8]> {
+        let Language::Stemmed(algorithm) = self else { return word.into() };
         match str::from_utf8(word) {
-            Ok(text) if word.len() <= WORD_BYTES_MAX => match Stemmer::new(self.0).stem(text) {
+            Ok(text) if word.len() <= WORD_BYTES_MAX => match Stemmer::new(algorithm).stem(text) {
                 Cow::Borrowed(stem) => stem.as_bytes().into(),
                 Cow::Owned(stem) => stem.into_bytes().into(),
             },

@@ -2,12 +2,14 @@
 //!
 //! The terms of a word are the word in lower case, `+` with its stem, `<` with its sound, and `~` with each of its groups of synonyms.
 
+mod chinese;
 mod language;
 mod pattern;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+pub(crate) use chinese::is_han;
 pub(crate) use language::{Language, sound};
 pub(crate) use pattern::{PATTERN_BYTES_MAX, Pattern, PatternKind};
 
@@ -34,8 +36,24 @@ pub(crate) fn is_separator(byte: u8) -> bool {
     SEPARATORS[usize::from(byte)]
 }
 
-/// Where the words of a text are. A separator after a backslash belongs to its word.
-pub(crate) fn words(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
+/// Where the words of a text are. In Chinese they overlap.
+pub(crate) fn words(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
+    let (mut parts, mut part) = (separated(text), 0..0);
+    std::iter::from_fn(move || {
+        if language != Language::Chinese {
+            return parts.next();
+        }
+        loop {
+            match chinese::take_word(text, &mut part) {
+                None => part = parts.next()?,
+                word => return word,
+            }
+        }
+    })
+}
+
+/// The parts of a text between separators. A separator after a backslash belongs to its part.
+fn separated(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     let mut end = 0;
     std::iter::from_fn(move || {
         let start = end + text.get(end..)?.iter().position(|&byte| !is_separator(byte))?;

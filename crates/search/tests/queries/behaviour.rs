@@ -29,9 +29,7 @@ fn a_failed_alter_changes_nothing() {
 
 #[test]
 fn missing_features_are_refused() {
-    for definition in ["SCHEMA s GEOSHAPE", "TEMPORARY 5 SCHEMA t TEXT", "LANGUAGE chinese SCHEMA t TEXT"] {
-        assert!(refusal(definition).contains("is not supported"), "{definition}");
-    }
+    assert!(refusal("TEMPORARY 5 SCHEMA t TEXT").contains("is not supported"));
     for option in ["WITHSCORES EXPLAINSCORE", "FORMAT EXPAND", "EXPANDER mine"] {
         assert!(Fixture::new("SCHEMA t TEXT").search("*", option).contains("supported"), "{option}");
     }
@@ -125,7 +123,9 @@ fn summarize_shortens_only_long_texts() {
 #[test]
 fn spelling_suggests_the_commonest_words_first() {
     let fixture = Fixture::with("SCHEMA t TEXT", &["dig dog", "dog cat"]);
-    assert_eq!(fixture.run(spell_check, "dag cat", ""), "TERM dag 1.0000 dog 0.5000 dig");
+    let reply =
+        fixture.run(|index, args, protocol, all| spell_check(index, args, protocol, all, &[].into()), "dag cat", "");
+    assert_eq!(reply, "TERM dag 1.0000 dog 0.5000 dig");
 }
 
 #[test]

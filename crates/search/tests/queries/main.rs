@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on stops")]
 
 mod behaviour;
+mod chinese;
 mod limits;
 mod properties;
+mod shapes;
 mod support;

@@ -16,10 +16,13 @@ const BAD_FORMAT: &str = "ERR Bad data format";
 const MODULE_TYPE: u8 = 7;
 const ENCODING_VERSION: u16 = 1;
 const RDB_VERSION: u16 = 10;
+/// The RDB version and the checksum.
+const FOOTER_BYTES: usize = 10;
 
 /// The parts of a DUMP payload, if it has suggestions.
 pub(crate) fn parts(dumped: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
-    let parts = ModuleParts::new(dumped.strip_prefix(&[MODULE_TYPE])?, string_bytes_max).ok()?;
+    let (value, _) = dumped.strip_prefix(&[MODULE_TYPE])?.split_last_chunk::<FOOTER_BYTES>()?;
+    let parts = ModuleParts::new(value, string_bytes_max).ok()?;
     (parts.name() == ModuleName::SUGGESTIONS && parts.version() == ENCODING_VERSION).then_some(parts)
 }
 

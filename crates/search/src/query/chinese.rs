@@ -1,0 +1,81 @@
+//! Turns the Chinese words of a query into the pairs of characters under which documents are found.
+
+use super::lexer::{Token, unescaped};
+use super::parser::{Operator, Parsed, Parser, join, phrase_of};
+use super::{Condition, Node};
+use crate::error::{Error, refuse};
+use crate::text::{Language, PatternKind, folded, is_han, words};
+
+fn han_count(word: &[u8]) -> usize {
+    word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()
+}
+
+impl Parser<'_> {
+    pub(super) fn is_chinese(&self) -> bool {
+        self.options.language.unwrap_or(self.index.options.language) == Language::Chinese
+    }
+
+    /// The words of a text, cut like a document.
+    fn cut<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
+        // A pair may become two leaves.
+        words(text, Language::Chinese).map(|word| self.pay(0).and(self.pay(0)).map(|()| &text[word])).collect()
+    }
+
+    /// The leaves for words other than stop words. A single character stands for all pairs that begin with it.
+    fn leaves(&mut self, words: &[&[u8]], expands: bool) -> Vec<Node> {
+        let mut leaves = Vec::new();
+        for word in words.iter().map(|word| folded(unescaped(word))) {
+            let kind = if han_count(&word) == 1 { PatternKind::Prefix } else { PatternKind::Exact };
+            if self.options.no_stop_words || !self.index.options.stop_words.contains(&word) {
+                leaves.push(self.term(kind, word, expands));
+            }
+        }
+        leaves
+    }
+
+    /// A document must have each character beside one of its neighbours in the query. So it may have the real words apart.
+    pub(super) fn chinese_words(&mut self, text: &[u8]) -> Parsed {
+        let mut parts = Vec::new();
+        for run in self.cut(text)?.split_inclusive(|word| han_count(word) < 2) {
+            parts.extend(self.leaves(&run[..1], true));
+            if let [_, inner @ .., last_pair, _] = run {
+                for pairs in inner.windows(2) {
+                    parts.extend(join(Operator::Or, self.leaves(pairs, false))?);
+                }
+                parts.extend(self.leaves(&[last_pair], true));
+            }
+        }
+        join(Operator::And, parts)
+    }
+
+    pub(super) fn chinese_phrase(&mut self, text: &[u8]) -> Result<Node, Error> {
+        let mut words = self.cut(text)?;
+        if matches!(words[..], [.., pair, _] if han_count(pair) == 2) {
+            words.pop();
+        }
+        let leaves = self.leaves(&words, false);
+        Ok(if leaves.is_empty() { Condition::Nothing.into() } else { phrase_of(leaves) })
+    }
+
+    /// A phrase of dialect 1.
+    pub(super) fn chinese_phrase_of_tokens(&mut self) -> Result<Node, Error> {
+        self.lexer.advance();
+        let mut texts = Vec::new();
+        while let Token::Atom(_) = self.lexer.token {
+            texts.push(self.take_text()?);
+        }
+        self.lexer.expect(b'"')?;
+        self.chinese_phrase(&texts.join(&b' '))
+    }
+
+    /// A pattern in any language. Chinese words have no known ends, so a prefix or suffix is found anywhere.
+    pub(super) fn pattern(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
+        if !self.is_chinese() || han_count(&text) == 0 {
+            return Ok(self.term(kind, text, false));
+        }
+        if matches!(kind, PatternKind::Wildcard | PatternKind::Fuzzy(_)) || text.iter().any(u8::is_ascii) {
+            return refuse("A Chinese pattern must be a prefix, suffix or infix of only Chinese characters");
+        }
+        self.chinese_phrase(&text)
+    }
+}

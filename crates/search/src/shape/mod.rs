@@ -1,0 +1,175 @@
+//! [`Shape`]: the points and polygons of GEOSHAPE fields, and their relations.
+//!
+//! A polygon is an outer ring with holes, so its relations follow from those of single rings. The libraries for this know only the plane,
+//! and cannot count their work.
+
+mod ring;
+mod space;
+mod wkt;
+
+use bytes::Bytes;
+
+use ring::{Place, Ring};
+pub(crate) use space::Coordinates;
+use space::Vertex;
+
+use crate::documents::{Budget, Scope};
+use crate::error::{Error, refuse};
+
+/// The most points of a shape.
+pub const SHAPE_POINTS_MAX: usize = 100_000;
+
+/// How the shape of a document relates to that of the query. FT.EXPLAIN shows the numbers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Relation {
+    Contains = 1,
+    Within = 2,
+    Disjoint = 3,
+    Intersects = 4,
+}
+
+impl Relation {
+    pub(crate) const NAMES: [(&str, Relation); 4] = [
+        ("CONTAINS", Relation::Contains),
+        ("WITHIN", Relation::Within),
+        ("DISJOINT", Relation::Disjoint),
+        ("INTERSECTS", Relation::Intersects),
+    ];
+}
+
+/// A clause such as `[WITHIN $shape]`.
+#[derive(Debug)]
+pub(crate) struct ShapeClause {
+    pub(crate) relation: Relation,
+    pub(crate) text: Bytes,
+    coordinates: Coordinates,
+    shape: Shape,
+}
+
+impl ShapeClause {
+    pub(crate) fn new(
+        relation: Relation,
+        text: &[u8],
+        coordinates: Coordinates,
+        budget: &dyn Budget,
+    ) -> Result<ShapeClause, Error> {
+        match Shape::parse(text, coordinates, budget).and_then(|shape| shape.check(budget).map(|()| shape)) {
+            Ok(shape) => Ok(ShapeClause { relation, text: Bytes::copy_from_slice(text), coordinates, shape }),
+            Err(Error::Refused(why)) => refuse(format!("Error querying geoshape index: {why}")),
+            Err(stopped) => Err(stopped),
+        }
+    }
+
+    /// Whether one of a document's texts is a valid shape with the relation.
+    pub(crate) fn admits<'t>(&self, texts: impl Iterator<Item = &'t [u8]>, budget: &dyn Budget) -> Result<bool, Error> {
+        for text in texts {
+            match self.test(text, &Scope::new(budget)) {
+                Ok(false) | Err(Error::Refused(_)) => {}
+                result => return result,
+            }
+        }
+        Ok(false)
+    }
+
+    fn test(&self, text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
+        let shape = Shape::parse(text, self.coordinates, budget)?;
+        let holds = match self.relation {
+            Relation::Contains => self.shape.is_within(&shape, budget)?,
+            Relation::Within => shape.is_within(&self.shape, budget)?,
+            Relation::Disjoint => !shape.intersects(&self.shape, budget)?,
+            Relation::Intersects => shape.intersects(&self.shape, budget)?,
+        };
+        // Most shapes do not match, and need no check.
+        if holds {
+            shape.check(budget)?;
+        }
+        Ok(holds)
+    }
+}
+
+#[derive(Debug)]
+enum Shape {
+    Point(Vertex),
+    Polygon(Polygon),
+}
+
+#[derive(Debug)]
+struct Polygon {
+    shell: Ring,
+    holes: Vec<Ring>,
+}
+
+fn any_ring(rings: &[Ring], test: impl Fn(&Ring) -> Result<bool, Error>) -> Result<bool, Error> {
+    rings.iter().map(test).find(|result| *result != Ok(false)).unwrap_or(Ok(false))
+}
+
+fn invalid<T>(flaw: &str) -> Result<T, Error> {
+    refuse(format!("invalid geometry: Geometry has {flaw}"))
+}
+
+impl Shape {
+    /// Refuses a polygon whose rings cross, or whose holes are misplaced.
+    fn check(&self, budget: &dyn Budget) -> Result<(), Error> {
+        let Shape::Polygon(Polygon { shell, holes }) = self else { return Ok(()) };
+        if shell.touches_itself(budget)? || any_ring(holes, |hole| hole.touches_itself(budget))? {
+            return invalid("invalid self-intersections");
+        }
+        for (at, hole) in holes.iter().enumerate() {
+            let course = hole.course(shell, budget)?;
+            if course.runs_outside || !course.runs_inside {
+                return invalid("interior rings defined outside the outer boundary");
+            }
+            if any_ring(&holes[..at], |other| hole.overlaps(other, budget))? {
+                return invalid("overlapping interior rings");
+            }
+        }
+        Ok(())
+    }
+
+    /// A point on the boundary is not within a polygon. As in Redis, nothing is within a point.
+    fn is_within(&self, other: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
+        match (self, other) {
+            (_, Shape::Point(_)) => Ok(false),
+            (Shape::Point(point), Shape::Polygon(outer)) => Ok(outer.locate(*point, budget)? == Place::Inside),
+            (Shape::Polygon(inner), Shape::Polygon(outer)) => {
+                let cuts_inner = |hole: &Ring| {
+                    Ok(hole.overlaps(&inner.shell, budget)?
+                        && !any_ring(&inner.holes, |own| hole.is_within(own, budget))?)
+                };
+                Ok(inner.shell.is_within(&outer.shell, budget)? && !any_ring(&outer.holes, cuts_inner)?)
+            }
+        }
+    }
+
+    fn intersects(&self, other: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
+        match (self, other) {
+            (Shape::Point(one), Shape::Point(other)) => Ok(one == other),
+            (Shape::Point(point), Shape::Polygon(polygon)) | (Shape::Polygon(polygon), Shape::Point(point)) => {
+                Ok(polygon.locate(*point, budget)? != Place::Outside)
+            }
+            (Shape::Polygon(one), Shape::Polygon(other)) => {
+                Ok(one.meets(&other.shell, budget)? || other.meets(&one.shell, budget)?)
+            }
+        }
+    }
+}
+
+impl Polygon {
+    fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Place, Error> {
+        for hole in &self.holes {
+            match hole.locate(point, budget)? {
+                Place::Inside => return Ok(Place::Outside),
+                Place::Boundary => return Ok(Place::Boundary),
+                Place::Outside => {}
+            }
+        }
+        self.shell.locate(point, budget)
+    }
+
+    /// Whether it has a point of the ring's line.
+    fn meets(&self, ring: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
+        let course = ring.course(&self.shell, budget)?;
+        let surrounds = |hole: &Ring| ring.course(hole, budget).map(|course| course.runs_inside && !course.touches);
+        Ok(course.touches || (course.runs_inside && !any_ring(&self.holes, surrounds)?))
+    }
+}

@@ -1,0 +1,173 @@
+//! [`Ring`]: a closed line, and where points and other rings lie relative to it.
+//!
+//! No point of intersection is ever computed: all answers follow from the side of an edge on which a vertex lies.
+
+use super::invalid;
+use super::space::{Bounds, Coordinates, Vertex};
+use crate::documents::Budget;
+use crate::error::Error;
+
+/// The work to compare an edge with a point or another edge.
+const EDGE_WORK: usize = 50;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Inside,
+    Boundary,
+    Outside,
+}
+
+/// Where the line of a ring runs, relative to another ring.
+#[derive(Default)]
+pub(super) struct Course {
+    pub(super) runs_inside: bool,
+    pub(super) runs_outside: bool,
+    pub(super) touches: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Ring {
+    coordinates: Coordinates,
+    /// At least three, with the inside to their left. Neighbours differ, also the last and the first.
+    vertices: Vec<Vertex>,
+    /// Around its line. On the sphere, the inside may bulge out of them.
+    bounds: Bounds,
+    zenith: Vertex,
+}
+
+impl Ring {
+    /// The vertices may go round in either direction, and need not repeat the first one.
+    pub(super) fn new(mut vertices: Vec<Vertex>, coordinates: Coordinates) -> Result<Ring, Error> {
+        vertices.dedup();
+        if vertices.first() == vertices.last() {
+            vertices.pop();
+        }
+        let [first, _, _, ..] = vertices[..] else { return invalid("too few points") };
+        let Some(zenith) = coordinates.zenith(&vertices) else { return invalid("the size of a hemisphere") };
+        let mut ring = Ring { coordinates, vertices, bounds: Bounds::of(first), zenith };
+        ring.bounds = ring.edges().map(|edge| coordinates.bounds(edge)).fold(ring.bounds, Bounds::with);
+        // The area of its projection onto a plane, which keeps edges straight.
+        let area: f64 = ring.edges().map(|[from, to]| first.turn(from, to) / (from.dot(zenith) * to.dot(zenith))).sum();
+        if area < 0.0 {
+            ring.vertices.reverse();
+        }
+        Ok(ring)
+    }
+
+    fn edge(&self, at: usize) -> [Vertex; 2] {
+        [at, at + 1].map(|at| self.vertices[at % self.vertices.len()])
+    }
+
+    fn edges(&self) -> impl Iterator<Item = [Vertex; 2]> {
+        (0..self.vertices.len()).map(|at| self.edge(at))
+    }
+
+    /// Counts the edges between a point and the outside.
+    pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Place, Error> {
+        budget.spend(EDGE_WORK)?;
+        let space = self.coordinates;
+        // The bounds of the diagonal have room for the bulge of the inside.
+        if point.dot(self.zenith) <= 0.0 || !space.bounds([self.bounds.low, self.bounds.high]).meets(&Bounds::of(point))
+        {
+            return Ok(Place::Outside);
+        }
+        budget.spend(EDGE_WORK * self.vertices.len())?;
+        let (ray, mut is_inside) = ([point, space.far_point(self.zenith, &self.bounds)], false);
+        for edge in self.edges() {
+            if space.is_on(edge, point) {
+                return Ok(Place::Boundary);
+            }
+            // A vertex on the ray counts as right of it.
+            let sides = edge.map(|end| if space.side(ray, end) > 0 { 1 } else { -1 });
+            is_inside ^= sides[0] != sides[1] && ray.map(|end| space.side(edge, end)) == [sides[1], sides[0]];
+        }
+        Ok(if is_inside { Place::Inside } else { Place::Outside })
+    }
+
+    /// The line can change sides only where it meets the other ring. So it is enough to see where it goes on from there.
+    pub(super) fn course(&self, other: &Ring, budget: &dyn Budget) -> Result<Course, Error> {
+        let (space, mut course) = (self.coordinates, Course::default());
+        let has_both_sides = self.any_near_edges(other, budget, |own, at| {
+            let (line @ [from, to], edge) = (self.edge(own), other.edge(at));
+            let side = if edge[0] != to && space.is_on(line, edge[0]) {
+                other.side_of_corner(at, to)
+            } else if !edge.contains(&from) && space.is_on(edge, from) {
+                space.side(edge, to)
+            } else {
+                return space.cross(line, edge);
+            };
+            course.touches = true;
+            course.runs_inside |= side > 0;
+            course.runs_outside |= side < 0;
+            course.runs_inside && course.runs_outside
+        })?;
+        if has_both_sides {
+            return Ok(Course { runs_inside: true, runs_outside: true, touches: true });
+        }
+        if !course.touches {
+            course.runs_inside = other.locate(self.vertices[0], budget)? == Place::Inside;
+            course.runs_outside = !course.runs_inside;
+        }
+        Ok(course)
+    }
+
+    /// Whether the way from a vertex to a point begins inside (1), outside (-1) or along an edge (0).
+    fn side_of_corner(&self, at: usize, point: Vertex) -> i8 {
+        let (before, after) = (self.edge(at + self.vertices.len() - 1), self.edge(at));
+        let [one, other] = [before, after].map(|edge| self.coordinates.side(edge, point));
+        if self.coordinates.side(before, after[1]) > 0 { one.min(other) } else { one.max(other) }
+    }
+
+    pub(super) fn is_within(&self, other: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
+        Ok(!self.course(other, budget)?.runs_outside)
+    }
+
+    /// Whether the insides have a common point.
+    pub(super) fn overlaps(&self, other: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
+        Ok(self.course(other, budget)?.runs_inside || other.is_within(self, budget)?)
+    }
+
+    pub(super) fn touches_itself(&self, budget: &dyn Budget) -> Result<bool, Error> {
+        let space = self.coordinates;
+        self.any_near_edges(self, budget, |one, other| {
+            let is_apart = one != other && (one + 1) % self.vertices.len() != other;
+            is_apart
+                && (space.is_on(self.edge(one), self.vertices[other]) || space.cross(self.edge(one), self.edge(other)))
+        })
+    }
+
+    /// Tests each pair of an own edge and an edge of the other ring whose bounds meet. It sweeps along one axis.
+    fn any_near_edges(
+        &self,
+        other: &Ring,
+        budget: &dyn Budget,
+        mut test: impl FnMut(usize, usize) -> bool,
+    ) -> Result<bool, Error> {
+        if !self.bounds.meets(&other.bounds) {
+            return Ok(false);
+        }
+        budget.spend(2 * EDGE_WORK * (self.vertices.len() + other.vertices.len()))?;
+        let axis = self.bounds.longest_axis();
+        let mut waiting = [(self, other), (other, self)].map(|(ring, near)| {
+            let all = ring.edges().map(|edge| ring.coordinates.bounds(edge)).enumerate();
+            let mut edges = Vec::from_iter(all.filter(|(_, bounds)| bounds.meets(&near.bounds)));
+            edges.sort_unstable_by(|(_, one), (_, other)| other.low.0[axis].total_cmp(&one.low.0[axis]));
+            edges
+        });
+        while let [Some(own), Some(theirs)] = waiting.each_ref().map(|edges| edges.last().copied()) {
+            let first = usize::from(theirs.1.low.0[axis] < own.1.low.0[axis]);
+            let (at, bounds) = [own, theirs][first];
+            waiting[first].pop();
+            for (later, near) in
+                waiting[1 - first].iter().rev().take_while(|(_, near)| near.low.0[axis] <= bounds.high.0[axis])
+            {
+                let (meets, pair) = (bounds.meets(near), [at, *later]);
+                budget.spend(if meets { EDGE_WORK } else { 10 })?;
+                if meets && test(pair[first], pair[1 - first]) {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}

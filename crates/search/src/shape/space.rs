@@ -1,0 +1,143 @@
+//! [`Coordinates`]: the plane or the sphere, and all that differs between them.
+//!
+//! A point of the plane is the vector (x, y, 1), and a point of the sphere is a unit vector. An edge is the shortest line between its ends.
+
+use std::ops::Sub;
+
+/// Products of larger coordinates could overflow.
+const COORDINATE_MAX: f64 = 1e100;
+/// On the sphere, a point this near to an edge lies on it. It covers the rounding of sines, and is about 25 nanometres on Earth.
+const TOLERANCE: f64 = 4e-15;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct Vertex(pub(super) [f64; 3]);
+
+impl Sub for Vertex {
+    type Output = Vertex;
+
+    fn sub(self, other: Vertex) -> Vertex {
+        self.zip(other, f64::sub)
+    }
+}
+
+impl Vertex {
+    fn zip(self, other: Vertex, combine: impl Fn(f64, f64) -> f64) -> Vertex {
+        Vertex(std::array::from_fn(|axis| combine(self.0[axis], other.0[axis])))
+    }
+
+    pub(super) fn dot(self, other: Vertex) -> f64 {
+        self.zip(other, |one, other| one * other).0.iter().sum()
+    }
+
+    fn length(self) -> f64 {
+        self.dot(self).sqrt()
+    }
+
+    /// Positive if the way through the three points turns left. In the plane it is twice the area of their triangle.
+    pub(super) fn turn(self, second: Vertex, third: Vertex) -> f64 {
+        let (Vertex([a, b, c]), Vertex([x, y, z])) = (second - self, third - self);
+        self.dot(Vertex([b * z - c * y, c * x - a * z, a * y - b * x]))
+    }
+}
+
+/// A box along the axes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    pub(super) low: Vertex,
+    pub(super) high: Vertex,
+}
+
+impl Bounds {
+    pub(super) fn of(point: Vertex) -> Bounds {
+        Bounds { low: point, high: point }
+    }
+
+    pub(super) fn with(self, other: Bounds) -> Bounds {
+        Bounds { low: self.low.zip(other.low, f64::min), high: self.high.zip(other.high, f64::max) }
+    }
+
+    pub(super) fn meets(&self, other: &Bounds) -> bool {
+        (0..3).all(|axis| self.low.0[axis] <= other.high.0[axis] && other.low.0[axis] <= self.high.0[axis])
+    }
+
+    pub(super) fn longest_axis(&self) -> usize {
+        let Vertex(size) = self.high - self.low;
+        (0..3).max_by(|&one, &other| size[one].total_cmp(&size[other])).unwrap_or(0)
+    }
+}
+
+/// The coordinate system of a GEOSHAPE field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coordinates {
+    Flat,
+    /// Longitude and latitude in degrees.
+    Spherical,
+}
+
+impl Coordinates {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Coordinates::Flat => "FLAT",
+            Coordinates::Spherical => "SPHERICAL",
+        }
+    }
+
+    /// None if a coordinate is out of range.
+    pub(super) fn vertex(self, x: f64, y: f64) -> Option<Vertex> {
+        if self == Coordinates::Flat {
+            return (x.abs() <= COORDINATE_MAX && y.abs() <= COORDINATE_MAX).then_some(Vertex([x, y, 1.0]));
+        }
+        // All names of one place must give the same vector.
+        let longitude = if y.abs() == 90.0 { 0.0 } else { x - 360.0 * (x / 360.0 + 0.5).floor() };
+        let ((east, front), (up, width)) = (longitude.to_radians().sin_cos(), y.to_radians().sin_cos());
+        (x.abs() <= 360.0 && y.abs() <= 90.0).then_some(Vertex([width * front, width * east, up]))
+    }
+
+    /// 1 if a point is to the left of an edge's line, -1 if it is to the right, and 0 if it is on the line.
+    pub(super) fn side(self, [from, to]: [Vertex; 2], point: Vertex) -> i8 {
+        let flat = |Vertex([x, y, _])| robust::Coord { x, y };
+        let (turn, tolerance) = match self {
+            Coordinates::Flat => (robust::orient2d(flat(from), flat(to), flat(point)), 0.0),
+            Coordinates::Spherical => (from.turn(to, point), TOLERANCE * (to - from).length()),
+        };
+        i8::from(turn > tolerance) - i8::from(turn < -tolerance)
+    }
+
+    /// Whether a point lies on an edge, or at one of its ends.
+    pub(super) fn is_on(self, edge: [Vertex; 2], point: Vertex) -> bool {
+        (edge[0] - point).dot(edge[1] - point) <= 0.0 && self.side(edge, point) == 0
+    }
+
+    /// Whether two edges cross between their ends. Lines on a sphere meet twice, and the signs tell at which place.
+    pub(super) fn cross(self, one: [Vertex; 2], other: [Vertex; 2]) -> bool {
+        let side = self.side(one, other[0]);
+        side != 0 && self.side(one, other[1]) == -side && one.map(|end| self.side(other, end)) == [-side, side]
+    }
+
+    pub(super) fn bounds(self, [from, to]: [Vertex; 2]) -> Bounds {
+        let bulge = if self == Coordinates::Flat { 0.0 } else { (to - from).dot(to - from) / 4.0 + TOLERANCE };
+        let Bounds { low, high } = Bounds::of(from).with(Bounds::of(to));
+        Bounds { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
+    }
+
+    /// A direction that has all vertices in front of it. None if they do not clearly fit into one hemisphere.
+    pub(super) fn zenith(self, vertices: &[Vertex]) -> Option<Vertex> {
+        if self == Coordinates::Flat {
+            return Some(Vertex([0.0, 0.0, 1.0]));
+        }
+        let add = |one: Vertex, other| one.zip(other, |one, other| one + other);
+        let Bounds { low, high } = vertices.iter().copied().map(Bounds::of).reduce(Bounds::with)?;
+        let middles = [add(low, high), vertices.iter().copied().reduce(add)?];
+        middles.into_iter().find(|middle| vertices.iter().all(|vertex| vertex.dot(*middle) > 1e-6))
+    }
+
+    /// A point outside a ring with this zenith and these bounds.
+    pub(super) fn far_point(self, Vertex([x, y, _]): Vertex, bounds: &Bounds) -> Vertex {
+        let width = x.hypot(y);
+        match self {
+            Coordinates::Flat => Vertex([2.0 * bounds.high.0[0].abs() + 1.0, bounds.high.0[1], 1.0]),
+            Coordinates::Spherical if width == 0.0 => Vertex([1.0, 0.0, 0.0]),
+            Coordinates::Spherical => Vertex([-y / width, x / width, 0.0]),
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Reads the well-known text (WKT) of a POINT or a POLYGON.
+
+use super::{Coordinates, Polygon, Ring, SHAPE_POINTS_MAX, Shape, Vertex, invalid};
+use crate::arguments::keyword;
+use crate::documents::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::numbers::parse_float;
+
+/// About the work and the memory of one point of a ring.
+const POINT_COST: usize = 200;
+
+impl Shape {
+    /// The budget holds the shape's memory.
+    pub(super) fn parse(text: &[u8], coordinates: Coordinates, budget: &dyn Budget) -> Result<Shape, Error> {
+        budget.spend(100 + 4 * text.len())?;
+        let mut reader = Reader { rest: text, coordinates, budget, points: 0 };
+        let shape = match keyword(reader.word()).as_str() {
+            "POINT" => match reader.list(Reader::vertex)?[..] {
+                [point] => Shape::Point(point),
+                _ => return invalid("too many points"),
+            },
+            "POLYGON" => {
+                let mut rings = reader.list(|reader| Ring::new(reader.list(Reader::vertex)?, coordinates))?;
+                Shape::Polygon(Polygon { shell: rings.remove(0), holes: rings })
+            }
+            _ => return refuse("unknown geometry type"),
+        };
+        if reader.rest.trim_ascii().is_empty() { Ok(shape) } else { reader.expected("the end") }
+    }
+}
+
+struct Reader<'a> {
+    rest: &'a [u8],
+    coordinates: Coordinates,
+    budget: &'a dyn Budget,
+    points: usize,
+}
+
+impl<'a> Reader<'a> {
+    fn expected<T>(&self, what: &str) -> Result<T, Error> {
+        refuse(format!("Expected {what} at '{}'", excerpt(self.rest.trim_ascii())))
+    }
+
+    fn accept(&mut self, sign: u8) -> bool {
+        self.rest.trim_ascii_start().strip_prefix(&[sign]).map(|rest| self.rest = rest).is_some()
+    }
+
+    fn word(&mut self) -> &'a [u8] {
+        let text = self.rest.trim_ascii_start();
+        let len = text.iter().take_while(|byte| !byte.is_ascii_whitespace() && !b"(),".contains(byte)).count();
+        self.rest = &text[len..];
+        &text[..len]
+    }
+
+    /// Reads at least one item in parentheses.
+    fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Error>) -> Result<Vec<T>, Error> {
+        if !self.accept(b'(') {
+            return self.expected("'('");
+        }
+        let mut items = vec![item(self)?];
+        while self.accept(b',') {
+            items.push(item(self)?);
+        }
+        if self.accept(b')') { Ok(items) } else { self.expected("')'") }
+    }
+
+    fn vertex(&mut self) -> Result<Vertex, Error> {
+        self.points += 1;
+        if self.points > SHAPE_POINTS_MAX {
+            return refuse(format!("A shape is limited to {SHAPE_POINTS_MAX} points"));
+        }
+        self.budget.spend(POINT_COST)?;
+        self.budget.hold(POINT_COST)?;
+        let pair = parse_float(self.word()).zip(parse_float(self.word()));
+        pair.and_then(|(x, y)| self.coordinates.vertex(x, y))
+            .map_or_else(|| invalid("point(s) with invalid coordinate(s)"), Ok)
+    }
+}

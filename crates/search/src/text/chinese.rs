@@ -1,0 +1,34 @@
+//! Chinese has no spaces, so each Han character begins a "word" that also has the next one: 喜欢编程 becomes 喜欢, 欢编, 编程 and 程.
+//!
+//! These pairs find any part of a text, also a name that no dictionary has. They need no tables, and never change between versions.
+
+use std::ops::Range;
+
+/// The blocks and planes of ideographs.
+pub(crate) fn is_han(character: char) -> bool {
+    matches!(character, '\u{3007}' | '\u{3400}'..='\u{9FFF}' | '\u{F900}'..='\u{FAFF}' | '\u{20000}'..='\u{3FFFF}')
+}
+
+/// Line breaks, and the spaces and punctuation beyond ASCII.
+fn is_punctuation(character: char) -> bool {
+    matches!(character, '\n' | '\r' | '\u{A0}' | '·' | '\u{2000}'..='\u{206F}' | '\u{3000}'..='\u{303F}' | '\u{FE30}'..='\u{FE6F}')
+        || matches!(character, '！'..='／' | '：'..='＠' | '［'..='｀' | '｛'..='･')
+}
+
+/// Takes the next word from a part of a text that has no ASCII separators.
+pub(super) fn take_word(text: &[u8], part: &mut Range<usize>) -> Option<Range<usize>> {
+    let text = &text[..part.end];
+    let char_at = |at: usize| text[at..text.len().min(at + 4)].utf8_chunks().next()?.valid().chars().next();
+    while let Some(sign) = char_at(part.start).filter(|&sign| is_punctuation(sign) && !is_han(sign)) {
+        part.start += sign.len_utf8();
+    }
+    let han_len = |at| char_at(at).filter(|&character| is_han(character)).map(char::len_utf8);
+    let start = part.start;
+    if let Some(len) = han_len(start) {
+        part.start += len;
+        return Some(start..part.start + han_len(part.start).unwrap_or(0));
+    }
+    let ends_word = |&at: &usize| char_at(at).is_some_and(|next| is_han(next) || is_punctuation(next));
+    part.start = part.clone().find(ends_word).unwrap_or(part.end);
+    (start < part.start).then_some(start..part.start)
+}
