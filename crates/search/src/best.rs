@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 
 /// The rows with the lowest ranks so far.
@@ -22,6 +22,11 @@ struct Ranked<R, T> {
 impl<R: Ord, T> Best<R, T> {
     pub(crate) fn new(rows_max: usize) -> Best<R, T> {
         Best { heap: BinaryHeap::new(), rows_max }
+    }
+
+    /// The rank that a row must be below, once there are enough rows.
+    pub(crate) fn bar(&self) -> Option<&R> {
+        self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }
 
     /// Adds a row if it is among the best. `bytes` is the memory that the rank and the row point to.

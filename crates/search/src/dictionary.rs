@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::{Buf, BufMut, Bytes};
 
 use crate::arguments::{Arguments, keyword};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::text::{PATTERN_BYTES_MAX, Pattern, folded};
 

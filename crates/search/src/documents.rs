@@ -1,21 +1,10 @@
-//! What the caller provides: [`Documents`] to search, and a [`Budget`] of work and memory.
-
-use std::cell::Cell;
+//! What the caller provides: the [`Documents`] to search.
 
 use bytes::Bytes;
-use dstore_json::{Stopped, Value};
+use dstore_json::Value;
 
 use crate::error::Error;
-
-/// Is told of work and memory, and may end the command with [`Error::Stopped`].
-pub trait Budget {
-    /// Counts work. A unit is about a nanosecond.
-    fn spend(&self, work: usize) -> Result<(), Error>;
-    /// Counts memory, until it is released or the command ends.
-    fn hold(&self, bytes: usize) -> Result<(), Error>;
-    /// Gives back memory that was held.
-    fn release(&self, bytes: usize);
-}
+use crate::segment::{Pages, Segment};
 
 /// The value of a key.
 #[derive(Clone, Copy, Debug)]
@@ -50,63 +39,25 @@ pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
 /// The keys that have an index's type and one of its prefixes. They must not change during a command, which may visit them several times.
 ///
-/// A visitor uses the budget, but calls neither `visit` nor `load`.
-pub trait Documents: Budget {
-    /// Shows each document once, in the order of the keys.
+/// Each document either has a visible row in one segment, or is *loose*. A visitor may call any method but `visit`.
+pub trait Documents: Pages {
+    /// The segments of the index.
+    fn segments(&self) -> Result<&[Segment], Error>;
+    /// Shows each loose document once, in the order of the keys.
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Shows the document with this key, if `visit` would show it.
+    /// Shows the document with this key, if there is one.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
-}
-
-/// A budget for temporary memory: dropping it releases all that it holds.
-pub(crate) struct Scope<'b> {
-    budget: &'b dyn Budget,
-    held_bytes: Cell<usize>,
-}
-
-impl<'b> Scope<'b> {
-    pub(crate) fn new(budget: &'b dyn Budget) -> Scope<'b> {
-        Scope { budget, held_bytes: Cell::new(0) }
-    }
-
-    pub(crate) fn held_bytes(&self) -> usize {
-        self.held_bytes.get()
-    }
-
-    pub(crate) fn release_all(&self) {
-        self.budget.release(self.held_bytes.take());
+    /// What is still to be indexed, as far as the last visit has shown it.
+    fn backlog(&self) -> Backlog {
+        Backlog::default()
     }
 }
 
-impl Drop for Scope<'_> {
-    fn drop(&mut self) {
-        self.release_all();
-    }
-}
-
-impl Budget for Scope<'_> {
-    fn spend(&self, work: usize) -> Result<(), Error> {
-        self.budget.spend(work)
-    }
-
-    fn hold(&self, bytes: usize) -> Result<(), Error> {
-        self.budget.hold(bytes)?;
-        self.held_bytes.update(|held| held + bytes);
-        Ok(())
-    }
-
-    fn release(&self, bytes: usize) {
-        self.held_bytes.update(|held| held - bytes);
-        self.budget.release(bytes);
-    }
-}
-
-impl dstore_json::Budget for Scope<'_> {
-    fn spend(&self, work: usize) -> Result<(), Stopped> {
-        Budget::spend(self, work).map_err(|_| Stopped)
-    }
-
-    fn hold(&self, bytes: usize) -> Result<(), Stopped> {
-        Budget::hold(self, bytes).map_err(|_| Stopped)
-    }
+/// What an index has not yet put into segments.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    /// The keys that were written lately.
+    pub changed: usize,
+    /// The documents that the first scan has not reached.
+    pub unscanned: usize,
 }

@@ -33,3 +33,8 @@ pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, Error> {
 pub(crate) fn excerpt(bytes: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&bytes[..bytes.len().min(EXCERPT_BYTES_MAX)])
 }
+
+#[cold]
+pub(crate) fn damaged() -> Error {
+    Error::Refused("ERR a segment of the index is damaged; run `dstore cluster check`".into())
+}

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
-use crate::documents::{Budget, Documents};
+use crate::budget::Budget;
+use crate::documents::Documents;
 use crate::error::{Error, excerpt};
 use crate::geo::{Circle, Point};
 use crate::index::Index;

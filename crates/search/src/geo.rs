@@ -66,6 +66,12 @@ impl Circle {
         Ok(Circle { centre, radius, unit, radius_m: radius * unit_m })
     }
 
+    /// The least and the greatest latitude within it, with room for errors of rounding.
+    pub(crate) fn latitudes(&self) -> [f64; 2] {
+        let reach = (self.radius_m / EARTH_RADIUS_M).to_degrees() + 1e-6;
+        [self.centre.latitude - reach, self.centre.latitude + reach]
+    }
+
     pub(crate) fn contains(&self, point: Point) -> bool {
         self.centre.distance_m(point) <= self.radius_m
     }

@@ -14,12 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
 use dstore_resp::Reply;
+use sha2::{Digest as _, Sha256};
 
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
 use crate::numbers::parse_float;
 use crate::schema::{Kind, Locator, Schema, Source};
+use crate::segment::digest_of;
+use crate::segment::format::SEGMENT_FORMAT;
 use crate::skips::{Skips, Subject};
 use crate::text::{Language, StopWords, folded};
 
@@ -307,6 +310,11 @@ impl Index {
             }
         }
         stored
+    }
+
+    /// Names all that its segments depend on: the definition, and the format of this build.
+    pub fn id(&self) -> [u8; 16] {
+        digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode()))
     }
 
     /// Reads the stored form.

@@ -1,20 +1,25 @@
 //! FT.INFO and FT.TAGVALS: what an index contains.
 //!
-//! Clients read FT.INFO partly by position, so it has Redis's entries in Redis's order. Figures about stored postings are zero.
+//! Clients read FT.INFO partly by position, so it has Redis's entries in Redis's order. Figures about Redis's own structures are zero.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
-use crate::documents::{Documents, Scope};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Backlog, Document, Documents};
 use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::schema::{Field, Kind, Source};
+use crate::segment::format::{KEYS, TermKind};
 use crate::summary::{Admission, Summary};
 use crate::text::{Language, StopWords};
 
 type Entry = (&'static str, Reply);
+
+/// Clients wait while an index says that it is `indexing`. Answers are always complete, so that pays only with more documents than this.
+const AWAITED_DOCUMENTS_MIN: usize = 1000;
 
 const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
     text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
@@ -25,13 +30,13 @@ const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_
 #[derive(Clone, Default)]
 struct Failures {
     count: i64,
-    /// The reason and the key of the last one.
+    /// The highest key among them, with its reason.
     last: Option<(Bytes, Bytes)>,
 }
 
 impl Failures {
     fn entry(self) -> Entry {
-        let (reason, key) = self.last.unwrap_or(("N/A".into(), "N/A".into()));
+        let (key, reason) = self.last.unwrap_or(("N/A".into(), "N/A".into()));
         let entries = [
             ("indexing failures", Reply::Integer(self.count)),
             ("last indexing error", Reply::Status(reason)),
@@ -41,7 +46,53 @@ impl Failures {
     }
 }
 
-/// FT.INFO. It reads all documents, to count them.
+/// What an index has.
+#[derive(Default)]
+struct Census {
+    count: i64,
+    failures: Failures,
+    field_failures: Vec<Failures>,
+    /// The size of its segments.
+    bytes: u64,
+}
+
+impl Census {
+    fn take(index: &Index, documents: &dyn Documents) -> Result<Census, Error> {
+        let mut census =
+            Census { field_failures: vec![Failures::default(); index.schema.fields.len()], ..Census::default() };
+        for segment in documents.segments()? {
+            census.count += segment.listed(documents)?.len() as i64;
+            census.bytes += segment.stored().files().map(|file| file.bytes).sum::<u64>();
+            for field in 0..index.schema.fields.len() {
+                let failed = segment.marked(TermKind::Failed, field, documents)?;
+                if let Some(last) = failed.max() {
+                    let mut add = |document: Document<'_>| census.add(index, document, failed.len() as i64, documents);
+                    documents.load(segment.column(KEYS, documents)?.get(last)?, &mut add)?;
+                }
+            }
+        }
+        documents.visit(&mut |document| census.add(index, document, 1, documents))?;
+        Ok(census)
+    }
+
+    /// Adds `count` documents like this one.
+    fn add(&mut self, index: &Index, document: Document<'_>, count: i64, budget: &dyn Budget) -> Result<(), Error> {
+        match Summary::of(index, document, &Scope::new(budget))? {
+            Admission::Indexed(_) => self.count += count,
+            Admission::Filtered => {}
+            Admission::Failed { field, reason } => {
+                let last = Some((Bytes::copy_from_slice(document.key), Bytes::from(reason)));
+                for failures in [&mut self.failures, &mut self.field_failures[field]] {
+                    failures.count += count;
+                    failures.last = failures.last.take().max(last.clone());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// FT.INFO.
 ///
 /// # Errors
 ///
@@ -54,23 +105,9 @@ pub fn info(
 ) -> Result<Reply, Error> {
     let Index { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
-    let mut count = 0;
-    let mut failures = Failures::default();
-    let mut field_failures = vec![Failures::default(); schema.fields.len()];
-    documents.visit(&mut |document| {
-        match Summary::of(index, document, &Scope::new(documents))? {
-            Admission::Indexed(_) => count += 1,
-            Admission::Filtered => {}
-            Admission::Failed { field, reason } => {
-                let last = (Bytes::from(reason), Bytes::copy_from_slice(document.key));
-                for failures in [&mut failures, &mut field_failures[field]] {
-                    failures.count += 1;
-                    failures.last = Some(last.clone());
-                }
-            }
-        }
-        Ok(())
-    })?;
+    let Census { count, failures, field_failures, bytes } = Census::take(index, documents)?;
+    let Backlog { changed, unscanned } = documents.backlog();
+    let awaited = if unscanned > AWAITED_DOCUMENTS_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
     let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
     let index_options = flags([
@@ -88,11 +125,12 @@ pub fn info(
         ("num_docs", Reply::Integer(count)),
         ("max_doc_id", Reply::Integer(count)),
     ];
-    entries.extend(integers("num_terms num_records").chain(doubles("inverted_sz_mb vector_index_sz_mb")));
+    let size = ("inverted_sz_mb", Reply::Double(bytes as f64 / f64::from(1 << 20)));
+    entries.extend(integers("num_terms num_records").chain([size]).chain(doubles("vector_index_sz_mb")));
     entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZES)));
     entries.push(("hash_indexing_failures", Reply::Integer(failures.count)));
-    entries.extend(doubles("total_indexing_time").chain(integers("indexing")));
-    entries.push(("percent_indexed", Reply::Double(1.0)));
+    entries.extend(doubles("total_indexing_time").chain([("indexing", Reply::Integer((awaited > 0.0).into()))]));
+    entries.push(("percent_indexed", Reply::Double(1.0 - awaited / awaited.max(count.max(1) as f64))));
     entries.extend(integers("number_of_uses cleaning"));
     entries.push(("gc_stats", map(doubles(GC_STATS))));
     entries.push(("cursor_stats", map(integers("global_idle global_total index_capacity index_total"))));
@@ -107,6 +145,7 @@ pub fn info(
     let statistics =
         schema.fields.iter().zip(field_failures).map(|(field, failures)| map(names(field).chain([failures.entry()])));
     entries.push(("field statistics", Reply::Array(statistics.collect())));
+    entries.push(("pending_keys", Reply::Integer((changed + unscanned) as i64)));
     Ok(map(entries))
 }
 
@@ -192,17 +231,21 @@ pub fn tag_values(
         return refuse("Not a tag field");
     }
     let mut tags: BTreeSet<Bytes> = BTreeSet::new();
+    let mut add = |tag: &[u8]| {
+        documents.spend(200)?;
+        if !tags.contains(tag) {
+            documents.hold(tag.len() + 2 * size_of::<Reply>())?;
+            tags.insert(Bytes::copy_from_slice(tag));
+        }
+        Ok(())
+    };
+    for segment in documents.segments()? {
+        segment.visit_terms(TermKind::Tag, field, documents, |tag, _| add(tag).map(|()| true))?;
+    }
     documents.visit(&mut |document| {
         let scope = Scope::new(documents);
         let Admission::Indexed(summary) = Summary::of(index, document, &scope)? else { return Ok(()) };
-        summary.for_each_tag(index, field, documents, |tag| {
-            documents.spend(200)?;
-            if !tags.contains(tag) {
-                documents.hold(tag.len() + 2 * size_of::<Reply>())?;
-                tags.insert(Bytes::copy_from_slice(tag));
-            }
-            Ok(())
-        })
+        summary.for_each_tag(index, field, documents, &mut add)
     })?;
     Ok(Reply::Set(tags.into_iter().map(Reply::Bulk).collect()))
 }

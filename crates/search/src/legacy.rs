@@ -4,7 +4,8 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use crate::arguments::{Arguments, keyword};
-use crate::documents::{Content, Documents, Scope};
+use crate::budget::Scope;
+use crate::documents::{Content, Documents};
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::numbers::parse_float;

@@ -1,8 +1,8 @@
 //! The language of Redis's search: definitions of indexes, queries and aggregations.
 //!
-//! The crate is pure, and stores nothing. An [`Index`] is only a definition. A command such as [`search()`] reads the [`Documents`] under
-//! the index's prefixes, makes a *summary* of each one, and gives that to the *matcher* of the query. So an answer is as current as the
-//! caller's view of the data, and costs time in proportion to all documents of the index.
+//! The crate is pure. An [`Index`] is only a definition. A [`Builder`] turns documents into a [`Segment`], whose pages the caller stores. A
+//! command such as [`search()`] reads the segments, and the [`Documents`] that are in none. Both go through the same *matcher*, so an answer
+//! does not depend on which documents have segments.
 //!
 //! All work and all growing memory are reported to a [`Budget`], which may stop the command. Arguments are those after the index's name.
 //!
@@ -22,6 +22,9 @@
 mod aggregate;
 mod arguments;
 mod best;
+mod budget;
+mod builder;
+mod codes;
 mod dictionary;
 mod documents;
 mod error;
@@ -40,6 +43,7 @@ mod query;
 mod schema;
 mod score;
 mod search;
+mod segment;
 mod shape;
 mod skips;
 mod spelling;
@@ -49,8 +53,10 @@ mod values;
 mod vector;
 
 pub use aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
+pub use budget::Budget;
+pub use builder::{Builder, INDEXED_BYTES_MAX};
 pub use dictionary::{DICTIONARY_BYTES_MAX, Dictionaries, Dictionary};
-pub use documents::{Budget, Content, Document, Documents, Visitor};
+pub use documents::{Backlog, Content, Document, Documents, Visitor};
 pub use error::Error;
 pub use explain::{explain, explain_cli};
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
@@ -63,5 +69,6 @@ pub use profile::profile;
 pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use schema::{DIMENSIONS_MAX, FIELDS_MAX, Source, TEXT_FIELDS_MAX};
 pub use search::{RESULTS_MAX, search};
+pub use segment::{File, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
 pub use shape::SHAPE_POINTS_MAX;
 pub use spelling::spell_check;

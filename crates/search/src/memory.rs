@@ -1,20 +1,28 @@
 //! [`MemoryDocuments`]: documents in memory, for examples, tests and fuzzers.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_json::Value;
 
-use crate::documents::{Budget, Content, Document, Documents, Visitor};
+use crate::budget::Budget;
+use crate::builder::Builder;
+use crate::documents::{Content, Document, Documents, Visitor};
 use crate::error::Error;
 use crate::index::Index;
 use crate::schema::Source;
+use crate::segment::{Page, Pages, Segment, SegmentCache};
 
 /// Hashes and JSON documents in memory.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDocuments {
     values: BTreeMap<Vec<u8>, Stored>,
+    segments: Vec<Segment>,
+    /// The keys that these segments answer for.
+    covered: BTreeSet<Vec<u8>>,
+    pages: Vec<Page>,
+    cache: SegmentCache,
 }
 
 #[derive(Clone, Debug)]
@@ -37,6 +45,24 @@ impl MemoryDocuments {
     /// Removes a key.
     pub fn remove(&mut self, key: &[u8]) {
         self.values.remove(key);
+    }
+
+    /// The same documents, with some of them in one more segment. They must not change afterwards, nor serve another index.
+    #[must_use]
+    pub fn with_segment(&self, index: &Index, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
+        let (documents, mut result) =
+            (self.of(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
+        let built = Builder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
+            documents.visit(&mut |document| {
+                if takes(document.key) && builder.add(document, None).is_ok() {
+                    result.covered.insert(document.key.to_vec());
+                }
+                Ok(())
+            })?;
+            Ok(builder.finish(&mut result.pages))
+        });
+        result.segments.extend(built.expect("the budget is unlimited"));
+        result
     }
 
     /// The documents of an index, with an unlimited budget.
@@ -86,9 +112,29 @@ impl View<'_> {
     }
 }
 
+impl Pages for View<'_> {
+    fn cache(&self) -> &SegmentCache {
+        &self.documents.cache
+    }
+
+    fn page(&self, _: usize, file: u64, number: u32) -> Result<Option<Bytes>, Error> {
+        Ok(self
+            .documents
+            .pages
+            .iter()
+            .find(|page| (page.file, page.number) == (file, number))
+            .map(|page| page.bytes.clone()))
+    }
+}
+
 impl Documents for View<'_> {
+    fn segments(&self) -> Result<&[Segment], Error> {
+        Ok(&self.documents.segments)
+    }
+
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.documents.values.iter().try_for_each(|(key, stored)| self.show(key, stored, each))
+        let mut loose = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
+        loose.try_for_each(|(key, stored)| self.show(key, stored, each))
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {

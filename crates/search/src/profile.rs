@@ -6,9 +6,11 @@ use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
-use crate::documents::{Budget, Documents, Visitor};
+use crate::budget::Budget;
+use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
 use crate::index::Index;
+use crate::segment::{Pages, Segment, SegmentCache};
 
 /// FT.PROFILE, in the shape of Redis 8.
 ///
@@ -41,6 +43,7 @@ pub fn profile(
     let shard = Reply::Map(vec![
         entry("Iterators profile", step("SCAN", counted.visited.get())),
         entry("Result processors profile", Reply::Array(vec![step("Loader", counted.loaded.get())])),
+        entry("Segments", Reply::Integer(documents.segments()?.len() as i64)),
     ]);
     let profile =
         Reply::Map(vec![entry("Shards", Reply::Array(vec![shard])), entry("Coordinator", Reply::Map(Vec::new()))]);
@@ -71,7 +74,21 @@ impl Budget for Counted<'_> {
     }
 }
 
+impl Pages for Counted<'_> {
+    fn cache(&self) -> &SegmentCache {
+        self.documents.cache()
+    }
+
+    fn page(&self, section: usize, file: u64, number: u32) -> Result<Option<Bytes>, Error> {
+        self.documents.page(section, file, number)
+    }
+}
+
 impl Documents for Counted<'_> {
+    fn segments(&self) -> Result<&[Segment], Error> {
+        self.documents.segments()
+    }
+
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.documents.visit(&mut |document| {
             self.visited.update(|count| count + 1);

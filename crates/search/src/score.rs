@@ -2,7 +2,6 @@
 
 use crate::matcher::{Detail, GroupKind, Hit, Terms};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
-use crate::summary::Summary;
 
 /// BM25's saturation of frequencies. Redis has it in single precision, which shows in the scores.
 const K1: f32 = 1.2;
@@ -47,13 +46,13 @@ pub(crate) fn detail(query: &Query) -> Detail {
 }
 
 /// The document's own score; for HAMMING, the likeness of the payloads.
-pub(crate) fn prior(options: &QueryOptions, summary: &Summary<'_>) -> f64 {
-    match (options.scorer, &options.payload, summary.payload) {
+pub(crate) fn prior(options: &QueryOptions, score: f32, payload: Option<&[u8]>) -> f64 {
+    match (options.scorer, &options.payload, payload) {
         (Scorer::Hamming, Some(wanted), Some(own)) if wanted.len() == own.len() && !own.is_empty() => {
             1.0 / (1.0 + wanted.iter().zip(own).map(|(a, b)| f64::from((a ^ b).count_ones())).sum::<f64>())
         }
         (Scorer::Hamming, ..) => 0.0,
-        _ => summary.score.into(),
+        _ => score.into(),
     }
 }
 

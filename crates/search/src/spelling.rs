@@ -8,12 +8,11 @@ use dstore_resp::{ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
 use crate::dictionary::{CustomTerms, Dictionaries};
-use crate::documents::{Documents, Scope};
+use crate::documents::Documents;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
-use crate::matcher::{Detail, Matcher};
+use crate::matches::count_terms;
 use crate::query::{Query, QueryOptions};
-use crate::summary::{Admission, Summary};
 use crate::text::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// FT.SPELLCHECK. The score of a suggestion is the part of the documents that have it.
@@ -30,19 +29,10 @@ pub fn spell_check(
 ) -> Result<Reply, Error> {
     let mut custom = CustomTerms::new(dictionaries);
     let (query, checked) = fuzzy_query(index, args, &mut custom, documents)?;
-    let mut matcher = Matcher::new(index, &query, Detail::Verdict, documents)?;
-    let mut total = 0.0;
-    documents.visit(&mut |document| {
-        if let Admission::Indexed(summary) = Summary::of(index, document, &Scope::new(documents))? {
-            matcher.read(&summary)?;
-            matcher.terms.count_document();
-            total += 1.0;
-        }
-        Ok(())
-    })?;
+    let (terms, total) = count_terms(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
     let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | SOUND_MARK | SYNONYM_MARK, ..]);
-    for term in matcher.terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
+    for term in terms.all().iter().filter(|term| term.documents > 0 && is_word(&term.text)) {
         documents.hold(term.probes.len() * (4 * size_of::<Reply>() + term.text.len()))?;
         for &probe in &term.probes {
             similar[probe].push((Reverse(term.documents), &term.text[..]));
@@ -60,7 +50,7 @@ pub fn spell_check(
         similar[probe].extend(included.difference(&indexed).map(|text| (Reverse(0), *text)));
         similar[probe].sort();
         let suggestions = similar[probe].iter().map(|&(Reverse(count), text)| {
-            match (protocol, Reply::Double(count as f64 / f64::max(total, 1.0))) {
+            match (protocol, Reply::Double(count as f64 / total.max(1) as f64)) {
                 (ProtocolVersion::Resp2, score) => Reply::Array(vec![score, bulk(text)]),
                 (ProtocolVersion::Resp3, score) => Reply::Map(vec![(bulk(text), score)]),
             }

@@ -6,7 +6,8 @@
 use dstore_json::Value;
 use smallvec::SmallVec;
 
-use crate::documents::{Budget, Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
 use crate::geo::Point;
 use crate::index::Index;
@@ -97,6 +98,21 @@ impl<'a> Summary<'a> {
             summary.payload = field.text(document, budget)?;
         }
         Ok(Admission::Indexed(summary))
+    }
+
+    /// A summary in which all fields are missing.
+    pub(crate) fn empty(index: &Index) -> Summary<'a> {
+        Summary {
+            fields: vec![None; index.schema.fields.len()],
+            language: index.options.language,
+            epoch: 0,
+            score: 0.0,
+            payload: None,
+        }
+    }
+
+    pub(crate) fn set_items(&mut self, field: usize, items: Option<Items<'a>>) {
+        self.fields[field] = items;
     }
 
     pub(crate) fn is_missing(&self, field: usize) -> bool {

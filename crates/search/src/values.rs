@@ -3,16 +3,27 @@
 use bytes::Bytes;
 use dstore_json::Value;
 
-use crate::documents::{Budget, Content, Document, Scope};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::{Field, Kind, Locator};
+use crate::segment::format::SortValue;
 use crate::text::folded;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Loaded {
     Number(f64),
     Text(Bytes),
+}
+
+impl Loaded {
+    pub(crate) fn as_sort_value(&self) -> SortValue<'_> {
+        match self {
+            Loaded::Number(number) => SortValue::Number(*number),
+            Loaded::Text(text) => SortValue::Text(text),
+        }
+    }
 }
 
 /// A field or path as RETURN shows it. Of JSON, dialects 1 and 2 show the first value unless it is null, and later ones an array of all.

@@ -66,6 +66,25 @@ impl Element {
         }
     }
 
+    /// The elements of a vector, as distances see them.
+    pub(crate) fn numbers(self, vector: Vector<'_>) -> Vec<f64> {
+        fn all<const BYTES: usize, T: Into<f64>>(blob: &[u8], decode: impl Fn([u8; BYTES]) -> T) -> Vec<f64> {
+            blob.as_chunks().0.iter().map(|bytes| decode(*bytes).into()).collect()
+        }
+        let blob = match vector {
+            Vector::Blob(blob) => blob,
+            Vector::Numbers(numbers) => &self.encode(numbers),
+        };
+        match self {
+            Element::Float32 => all(blob, f32::from_le_bytes),
+            Element::Float64 => all(blob, f64::from_le_bytes),
+            Element::Float16 => all(blob, widen_f16),
+            Element::BFloat16 => all(blob, bf16::from_le_bytes),
+            Element::Int8 => all(blob, i8::from_le_bytes),
+            Element::UInt8 => all(blob, u8::from_le_bytes),
+        }
+    }
+
     /// Rounds a distance to the precision that Redis has for this type.
     pub(crate) fn round(self, distance: f64) -> f64 {
         if self == Element::Float64 { distance } else { f64::from(distance as f32) }
@@ -163,6 +182,14 @@ pub(crate) struct Origin {
 impl Origin {
     pub(crate) fn new(element: Element, metric: Metric, blob: bytes::Bytes) -> Origin {
         Origin { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
+    }
+
+    pub(crate) fn metric(&self) -> Metric {
+        self.metric
+    }
+
+    pub(crate) fn numbers(&self) -> Vec<f64> {
+        self.element.numbers(Vector::Blob(&self.blob))
     }
 
     /// The work of one distance.

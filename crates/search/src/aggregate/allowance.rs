@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, refuse};
 
 /// About a second. Without it, a short request could run for years in little memory: a GROUPBY of lists visits all their combinations.

@@ -9,7 +9,7 @@ use super::request::bare;
 use super::row::{Row, Slot};
 use super::sort::{Direction, Sorter, Window, parse_order};
 use crate::arguments::Arguments;
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::{Error, refuse};
 use crate::expression::Value;
 

@@ -9,7 +9,7 @@ use super::columns::Columns;
 use super::reducer::{Accumulator, Reducer};
 use super::request::{Reduce, bare};
 use super::row::{Row, Slot};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 

@@ -5,7 +5,8 @@
 use bytes::Bytes;
 
 use super::row::{Row, Slot};
-use crate::documents::{Budget, Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::expression::Value;
 use crate::matches::Match;

@@ -27,7 +27,8 @@ use plan::Plan;
 use request::Request;
 pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
 
-use crate::documents::{Documents, Scope};
+use crate::budget::Scope;
+use crate::documents::Documents;
 use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::matches::for_each_match;

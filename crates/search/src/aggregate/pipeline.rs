@@ -11,7 +11,7 @@ use super::plan::{Formula, Plan, Step};
 use super::reply;
 use super::row::{Row, Slot};
 use super::sort::{Sorter, Window};
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::Error;
 
 /// A step with its state. A scope holds the memory of the state.

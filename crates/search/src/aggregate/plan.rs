@@ -8,7 +8,7 @@ use super::input::Input;
 use super::request::{Arrangement, Clause, Request};
 use super::row::{Row, Slot};
 use super::sort::{Direction, Window};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::{EXPRESSION_BYTES_MAX, Expression, Value};
 use crate::query::Query;

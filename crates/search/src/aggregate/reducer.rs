@@ -9,7 +9,7 @@ use super::row::{Row, Slot};
 use super::sort::{Direction, SortKey};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::best::rank_of;
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 

@@ -5,7 +5,7 @@ use dstore_resp::{ProtocolVersion, Reply};
 
 use super::plan::Plan;
 use super::row::Row;
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::Value;
 use crate::numbers::shown;

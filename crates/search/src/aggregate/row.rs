@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::Value;
 

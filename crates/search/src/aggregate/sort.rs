@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::row::{Row, Slot};
 use crate::arguments::{Arguments, keyword};
 use crate::best::Best;
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 

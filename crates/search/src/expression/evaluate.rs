@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use super::functions::{Body, Call, Function, quoted};
 use super::{Expression, Node, Operator, Value, time};
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::{Error, excerpt, refuse};
 
 /// Gives the value of the property at a position of [`Expression::properties`], if it has one.

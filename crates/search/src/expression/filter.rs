@@ -1,7 +1,8 @@
 //! [`Filter`]: the expression that chooses the documents of an index.
 
 use super::{Expression, KEY, Value};
-use crate::documents::{Budget, Document, Scope};
+use crate::budget::{Budget, Scope};
+use crate::documents::Document;
 use crate::error::Error;
 use crate::schema::{Locator, Schema, Source};
 

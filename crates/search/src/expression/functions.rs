@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::{Value, strings, time};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::Point;
 

@@ -4,7 +4,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::documents::{Budget, Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::schema::Schema;
 

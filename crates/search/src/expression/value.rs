@@ -6,7 +6,8 @@ use bytes::Bytes;
 use dstore_json::Value as Json;
 
 use crate::best::rank_of;
-use crate::documents::{Budget, Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::Locator;

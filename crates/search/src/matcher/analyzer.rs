@@ -5,10 +5,10 @@
 use std::ops::Range;
 
 use super::terms::{Table, TermId, Terms};
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::index::Index;
-use crate::schema::TextOptions;
+use crate::schema::{FieldMask, Kind, TextOptions};
 use crate::summary::Summary;
 use crate::text::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
 
@@ -31,8 +31,10 @@ pub(super) struct Form {
     is_stem: bool,
 }
 
-pub(super) struct Analyzer<'a> {
+pub(crate) struct Analyzer<'a> {
     index: &'a Index,
+    /// The fields whose words are needed.
+    fields: Vec<(usize, TextOptions)>,
     /// Holds the memory of the cache.
     scope: Scope<'a>,
     /// From a word with its language, epoch and its field's options to a part of `forms`.
@@ -44,9 +46,15 @@ pub(super) struct Analyzer<'a> {
 }
 
 impl<'a> Analyzer<'a> {
-    pub(super) fn new(index: &'a Index, budget: &'a dyn Budget) -> Analyzer<'a> {
+    pub(crate) fn new(index: &'a Index, needed: FieldMask, budget: &'a dyn Budget) -> Analyzer<'a> {
+        let fields =
+            Vec::from_iter(index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
+                Kind::Text(options) if field.mask & needed != 0 => Some((position, options)),
+                _ => None,
+            }));
         Analyzer {
             index,
+            fields,
             scope: Scope::new(budget),
             cache: Table::default(),
             forms: Vec::new(),
@@ -55,16 +63,12 @@ impl<'a> Analyzer<'a> {
         }
     }
 
-    /// Posts the words of these fields. Returns their number, with their weights.
-    pub(super) fn read(
-        &mut self,
-        summary: &Summary<'_>,
-        fields: &[(usize, TextOptions)],
-        terms: &mut Terms<'_>,
-    ) -> Result<u32, Error> {
+    /// Posts the words of a document. Returns their number, with their weights.
+    pub(crate) fn read(&mut self, summary: &Summary<'_>, terms: &mut Terms<'_>) -> Result<u32, Error> {
         self.epoch = summary.epoch;
         let (mut position, mut length) = (0u32, 0u32);
-        for &(at, options) in fields {
+        for needed in 0..self.fields.len() {
+            let (at, options) = self.fields[needed];
             let field = &self.index.schema.fields[at];
             let [weight, stem_weight] = [1.0, STEM_WEIGHT].map(|part| ((options.weight.trunc() * part) as u32).max(1));
             for (value, text) in summary.texts(at).enumerate() {

@@ -6,14 +6,14 @@ mod terms;
 
 use smallvec::{SmallVec, smallvec};
 
-use analyzer::Analyzer;
+pub(crate) use analyzer::Analyzer;
 pub(crate) use terms::{TermId, Terms};
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::index::Index;
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
-use crate::schema::{FieldMask, Kind, TextOptions};
+use crate::schema::{FieldMask, TextOptions};
 use crate::summary::{Item, Summary};
 use crate::text::{Language, PatternKind};
 
@@ -74,6 +74,8 @@ pub(crate) enum Detail {
     Positions,
     /// How often it has any other term.
     AllTerms,
+    /// Where it has those. Only a segment needs that.
+    AllPositions,
 }
 
 pub(crate) struct Matcher<'a> {
@@ -82,8 +84,7 @@ pub(crate) struct Matcher<'a> {
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
     pub(crate) terms: Terms<'a>,
-    /// The fields whose words are needed.
-    text_fields: Vec<(usize, TextOptions)>,
+
     tag_fields: Vec<usize>,
 }
 
@@ -97,20 +98,16 @@ impl<'a> Matcher<'a> {
         let mut searched: FieldMask = 0;
         query.root.walk(&mut |node| match node.condition {
             Condition::Probe(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
-            Condition::And(_, proximity) if proximity::limit(proximity, query.options.proximity).is_some() => {
+            _ if limits_proximity(node, query) => {
                 detail = detail.max(Detail::Positions);
             }
             _ => {}
         });
         // As in Redis, frequencies and positions count through all fields.
         let needed = if detail == Detail::Verdict { searched } else { FieldMask::MAX };
-        let text_fields = index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
-            Kind::Text(options) if field.mask & needed != 0 => Some((position, options)),
-            _ => None,
-        });
         let terms = Terms::new(&query.probes, detail, budget)?;
-        let (text_fields, tag_fields) = (text_fields.collect(), terms.tag_fields().collect());
-        Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, budget), terms, text_fields, tag_fields })
+        let tag_fields = terms.tag_fields().collect();
+        Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, tag_fields })
     }
 
     /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: its words, with their weights.
@@ -119,7 +116,7 @@ impl<'a> Matcher<'a> {
         for &field in &self.tag_fields {
             summary.for_each_tag(self.index, field, self.budget, |tag| self.terms.post_tag(field, tag))?;
         }
-        self.analyzer.read(summary, &self.text_fields, &mut self.terms)
+        self.analyzer.read(summary, &mut self.terms)
     }
 
     /// The query's terms that a word of a document stands for. None if it is a stop word.
@@ -135,12 +132,22 @@ impl<'a> Matcher<'a> {
 
     /// Tests the current document. With KNN, a match is only a candidate. `scope` holds the memory of the hit.
     pub(crate) fn test(&self, summary: &Summary<'_>, scope: &dyn Budget) -> Result<Option<(Hit, Distances)>, Error> {
-        let distances = smallvec![None; self.query.distance_names().len()];
+        let Some((hit, distances)) = self.test_filter(summary, scope)? else { return Ok(None) };
+        let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
         let mut test = Test { query: self.query, terms: &self.terms, summary, budget: scope, distances };
-        let Some(hit) = test.node(&self.query.root)? else { return Ok(None) };
-        let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, test.distances))) };
         let hit = if let Hit::Everything = hit { Hit::Unscored } else { hit };
         Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
+    }
+
+    /// The same without KNN.
+    pub(crate) fn test_filter(
+        &self,
+        summary: &Summary<'_>,
+        scope: &dyn Budget,
+    ) -> Result<Option<(Hit, Distances)>, Error> {
+        let distances = smallvec![None; self.query.distance_names().len()];
+        let mut test = Test { query: self.query, terms: &self.terms, summary, budget: scope, distances };
+        Ok(test.node(&self.query.root)?.map(|hit| (hit, test.distances)))
     }
 
     /// How far apart the parts of a hit are in the current document: at least 1.
@@ -148,6 +155,11 @@ impl<'a> Matcher<'a> {
         let Hit::Group { kind: GroupKind::Intersection | GroupKind::Union, hits, .. } = hit else { return Ok(1) };
         proximity::spread(hits, &self.terms, self.budget)
     }
+}
+
+/// Whether a node is a phrase, or another intersection that needs the positions of its words.
+pub(crate) fn limits_proximity(node: &Node, query: &Query) -> bool {
+    matches!(node.condition, Condition::And(_, own) if proximity::limit(own, query.options.proximity).is_some())
 }
 
 /// The test of one document.

@@ -1,7 +1,7 @@
 //! How near to each other the words of a document are: phrases, SLOP and INORDER. Parts without words, such as tags, do not count.
 
 use super::{Hit, Terms};
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::query::Proximity;
 

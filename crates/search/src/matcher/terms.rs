@@ -2,11 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use smallvec::SmallVec;
+
 use super::{Detail, Hit};
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::query::Probe;
 use crate::schema::FieldMask;
+use crate::segment::format::Details;
 use crate::text::{Pattern, PatternKind, SOUND_MARK, SYNONYM_MARK};
 
 /// Clients choose the keys, so the hash has a random seed. Nothing iterates over such a table, and so the seed never shows.
@@ -26,12 +29,12 @@ pub(crate) struct Term {
 }
 
 #[derive(Default)]
-struct Posting {
+pub(crate) struct Posting {
     /// Its occurrences, with their weights. 0 if the document lacks the term.
-    frequency: u32,
-    fields: FieldMask,
+    pub(crate) frequency: u32,
+    pub(crate) fields: FieldMask,
     /// Ascending. Empty for a tag, or if positions are not needed.
-    positions: Vec<u32>,
+    pub(crate) positions: SmallVec<[u32; 4]>,
 }
 
 /// The terms of all TEXT fields, or the tags of one field.
@@ -51,6 +54,8 @@ pub(crate) struct Terms<'a> {
     /// By TAG field.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
+    /// How many of them the query spells out. They come first.
+    spelled: usize,
     /// The terms of the current document.
     present: Vec<TermId>,
     /// The same for each probe.
@@ -59,14 +64,15 @@ pub(crate) struct Terms<'a> {
 }
 
 impl<'a> Terms<'a> {
-    pub(super) fn new(probes: &'a [Probe], detail: Detail, budget: &'a dyn Budget) -> Result<Terms<'a>, Error> {
+    pub(crate) fn new(probes: &'a [Probe], detail: Detail, budget: &'a dyn Budget) -> Result<Terms<'a>, Error> {
         let mut terms = Terms {
             probes,
             detail,
             budget,
             postings: Scope::new(budget),
-            dictionaries: BTreeMap::from_iter((detail == Detail::AllTerms).then(Default::default)),
+            dictionaries: BTreeMap::from_iter((detail >= Detail::AllTerms).then(Default::default)),
             terms: Vec::new(),
+            spelled: 0,
             present: Vec::new(),
             found: vec![Vec::new(); probes.len()],
             frequency_max: 0,
@@ -88,6 +94,7 @@ impl<'a> Terms<'a> {
                 }
             }
         }
+        terms.spelled = terms.terms.len();
         Ok(terms)
     }
 
@@ -110,7 +117,12 @@ impl<'a> Terms<'a> {
 
     /// The id of a term of a TEXT field, if it matters.
     pub(super) fn find(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
-        self.intern(None, text, self.detail == Detail::AllTerms)
+        self.intern(None, text, self.detail >= Detail::AllTerms)
+    }
+
+    /// The id of a term or tag, if the query looks for it.
+    pub(crate) fn sought(&mut self, tag_field: Option<usize>, text: &[u8]) -> Result<Option<TermId>, Error> {
+        Ok(self.intern(tag_field, text, false)?.filter(|id| !self.terms[id.0].probes.is_empty()))
     }
 
     /// The id of a term or tag. A new one gets an id if it is wanted, or if a pattern matches it.
@@ -136,7 +148,7 @@ impl<'a> Terms<'a> {
         Ok(Some(id))
     }
 
-    pub(super) fn clear_postings(&mut self) {
+    pub(crate) fn clear_postings(&mut self) {
         for id in self.present.drain(..) {
             let term = &mut self.terms[id.0];
             term.posting = Posting::default();
@@ -176,11 +188,32 @@ impl<'a> Terms<'a> {
         posting.fields |= field;
         self.frequency_max = self.frequency_max.max(frequency);
         let term = &mut self.terms[id.0];
-        if self.detail >= Detail::Positions && !term.probes.is_empty() {
+        if self.detail == Detail::AllPositions || (self.detail >= Detail::Positions && !term.probes.is_empty()) {
             self.postings.hold(2 * size_of::<u32>())?;
             term.posting.positions.push(position);
         }
         Ok(())
+    }
+
+    /// Takes the posting of the current document from a segment.
+    pub(crate) fn post_stored(&mut self, id: TermId, details: Details<'_>) -> Result<(), Error> {
+        let needs_positions = self.detail >= Detail::Positions;
+        let posting = self.posting(id)?;
+        (posting.frequency, posting.fields) = (details.frequency, details.fields);
+        if needs_positions {
+            posting.positions.extend(details.positions());
+        }
+        Ok(())
+    }
+
+    /// The postings of the current document, each with the place of its term in [`Terms::all`].
+    pub(crate) fn postings(&self) -> impl Iterator<Item = (usize, &Posting)> {
+        self.present.iter().map(|id| (id.0, &self.terms[id.0].posting))
+    }
+
+    /// Adds documents to the count of a term.
+    pub(crate) fn count(&mut self, id: TermId, documents: u64) {
+        self.terms[id.0].documents += documents;
     }
 
     /// Adds the current document to the counts of its terms.
@@ -215,7 +248,8 @@ impl<'a> Terms<'a> {
             }
         }
         // A sum of floats depends on its order, and documents with the same terms must tie.
-        hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(*term) } else { None });
+        let place = |id: &TermId| (id.0.min(self.spelled), &self.terms[id.0].text);
+        hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)
     }
 }

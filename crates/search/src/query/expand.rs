@@ -2,7 +2,7 @@
 
 use super::parser::LEAF_COST;
 use super::{Condition, Node, Probe, Query};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::schema::FieldMask;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 pub(crate) use options::{QueryOptions, Scorer};
 pub(crate) use tree::{Condition, Interval, Nearest, Node, Probe, Proximity, VectorClause};
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, refuse};
 use crate::index::Index;
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::lexer::{Atom, Lexer, Token, unescaped};
 use super::{Condition, Node, Probe, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::numbers::parse_float;

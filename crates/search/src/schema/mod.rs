@@ -13,7 +13,8 @@ pub use vector::DIMENSIONS_MAX;
 pub(crate) use vector::{Algorithm, VectorOptions};
 
 use crate::arguments::Arguments;
-use crate::documents::{Budget, Content, Document, Scope};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt, refuse};
 
 /// The most fields of an index, as in Redis.

@@ -8,7 +8,8 @@ use dstore_resp::Reply;
 
 use super::highlight::Highlighter;
 use super::request::{Request, Returned};
-use crate::documents::{Budget, Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::index::Index;
 use crate::numbers::{parse_float, shown};

@@ -7,7 +7,8 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::arguments::{Arguments, Bad};
-use crate::documents::{Budget, Document, Scope};
+use crate::budget::{Budget, Scope};
+use crate::documents::Document;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::matcher::{Detail, Matcher, TermId};

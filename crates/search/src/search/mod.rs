@@ -18,10 +18,11 @@ use crate::documents::Documents;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::matcher::Distances;
-use crate::matches::for_each_key;
+use crate::matches::{Wanted, count_matches, for_each_key};
 use crate::numbers::general;
 use crate::query::Query;
 use crate::schema::Field;
+use crate::segment::format::SortValue;
 use crate::values::{Loaded, sort_value};
 
 /// FT.SEARCH.
@@ -69,15 +70,16 @@ pub fn search(
 #[derive(Clone, Copy)]
 enum Order<'a> {
     Score,
-    Field(&'a Field),
+    /// With its place in the schema.
+    Field(usize, &'a Field),
     Distance(usize),
 }
 
 impl<'a> Order<'a> {
     fn new(index: &'a Index, request: &Request<'_>, query: &Query) -> Result<Order<'a>, Error> {
         let Some(name) = request.sort_by else { return Ok(Order::Score) };
-        match (index.schema.field(name), query.distance_names().iter().position(|distance| distance == name)) {
-            (Some(field), _) => Ok(Order::Field(field)),
+        match (index.schema.position(name), query.distance_names().iter().position(|distance| distance == name)) {
+            (Some(at), _) => Ok(Order::Field(at, &index.schema.fields[at])),
             (None, Some(distance)) => Ok(Order::Distance(distance)),
             (None, None) => refuse(format!("Property `{}` not loaded nor in schema", excerpt(name))),
         }
@@ -94,15 +96,37 @@ struct Row {
 
 /// The place of a row: by value, and then by key. A row without a value is last in both directions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
-    Ascending { is_missing: bool, value: Option<SortKey>, key: Bytes },
-    Descending(Reverse<(Option<SortKey>, Bytes)>),
+enum Rank<T> {
+    Ascending { is_missing: bool, value: Option<SortKey<T>>, key: T },
+    Descending(Reverse<(Option<SortKey<T>>, T)>),
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum SortKey {
+enum SortKey<T> {
     Number(u64),
-    Text(Bytes),
+    Text(T),
+}
+
+impl<T> Rank<T> {
+    #[inline]
+    fn new(value: Option<SortKey<T>>, key: T, descends: bool) -> Rank<T> {
+        if descends {
+            Rank::Descending(Reverse((value, key)))
+        } else {
+            Rank::Ascending { is_missing: value.is_none(), value, key }
+        }
+    }
+
+    /// The same rank with borrowed texts, or with its own.
+    #[inline]
+    fn map<'a, U>(&'a self, convert: impl Fn(&'a T) -> U) -> Rank<U> {
+        let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = self;
+        let value = value.as_ref().map(|value| match value {
+            SortKey::Number(number) => SortKey::Number(*number),
+            SortKey::Text(text) => SortKey::Text(convert(text)),
+        });
+        Rank::new(value, convert(key), matches!(self, Rank::Descending(_)))
+    }
 }
 
 /// Returns the number of matches, and the rows of the page.
@@ -113,39 +137,47 @@ fn rank(
     order: Order<'_>,
     documents: &dyn Documents,
 ) -> Result<(i64, Vec<Row>), Error> {
-    let with_scores = request.count > 0 && (request.with_scores || matches!(order, Order::Score));
-    let mut best = Best::new(request.offset + request.count);
-    let mut total = 0;
-    for_each_key(index, query, with_scores, documents, &mut |matched| {
+    if request.count == 0 {
+        return Ok((count_matches(index, query, documents)? as i64, Vec::new()));
+    }
+    let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
+    let wanted = Wanted { scores: request.with_scores || matches!(order, Order::Score), in_order: false, sort_field };
+    let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
+    for_each_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
-        if request.count == 0 {
+        let mut loaded = None;
+        let value = match (order, matched.sort_value) {
+            (Order::Score, _) => SortValue::Number(-matched.score),
+            (Order::Distance(name), _) => matched.distances[name].map_or(SortValue::Missing, SortValue::Number),
+            (Order::Field(_, field), SortValue::Unknown) => {
+                matched.with_document(documents, &mut |document| {
+                    sort_value(field, document, documents).map(|it| loaded = it)
+                })?;
+                loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value)
+            }
+            (Order::Field(..), stored) => stored,
+        };
+        let (sort_key, number, text_bytes) = match value {
+            SortValue::Number(number) => (Some(SortKey::Number(rank_of(number))), number, 0),
+            SortValue::Text(text) => (Some(SortKey::Text(text)), 0.0, text.len()),
+            SortValue::Missing | SortValue::Unknown => (None, 0.0, 0),
+        };
+        let rank = Rank::new(sort_key, matched.key, request.descending);
+        if best.bar().is_some_and(|bar| bar.map(Vec::as_slice) <= rank) {
             return Ok(());
         }
-        let key = Bytes::copy_from_slice(matched.key);
-        let mut row =
-            Row { key: key.clone(), score: matched.score, sort_value: None, distances: matched.distances.into() };
-        match order {
-            Order::Score => {}
-            Order::Distance(name) => row.sort_value = matched.distances[name].map(Loaded::Number),
-            Order::Field(field) => matched.with_document(documents, &mut |document| {
-                row.sort_value = sort_value(field, document, documents)?;
-                Ok(())
-            })?,
-        }
-        let (value, value_bytes) = match &row.sort_value {
-            Some(Loaded::Number(number)) => (Some(SortKey::Number(rank_of(*number))), 0),
-            Some(Loaded::Text(text)) => (Some(SortKey::Text(text.clone())), text.len()),
-            None => (matches!(order, Order::Score).then(|| SortKey::Number(rank_of(-row.score))), 0),
-        };
-        let bytes = key.len() + value_bytes + size_of_val(matched.distances);
-        let rank = if request.descending {
-            Rank::Descending(Reverse((value, key)))
-        } else {
-            Rank::Ascending { is_missing: value.is_none(), value, key }
-        };
-        best.offer(rank, row, bytes, documents)
+        let bytes = matched.key.len() + text_bytes + size_of_val(matched.distances);
+        best.offer(rank.map(|text| text.to_vec()), (matched.score, number, matched.distances.into()), bytes, documents)
     })?;
-    Ok((total, best.into_sorted().skip(request.offset).map(|(_, row)| row).collect()))
+    let page = best.into_sorted().skip(request.offset).map(|(rank, (score, number, distances))| {
+        let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = rank;
+        let sort_value = value.filter(|_| !matches!(order, Order::Score)).map(|value| match value {
+            SortKey::Number(_) => Loaded::Number(number),
+            SortKey::Text(text) => Loaded::Text(text.into()),
+        });
+        Row { key: key.into(), score, sort_value, distances }
+    });
+    Ok((total, page.collect()))
 }
 
 /// A part of a row in the reply, with its name in RESP3. None if the request does not ask for it.

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::highlight::Markup;
 use crate::arguments::{Arguments, keyword};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::index::Index;
 use crate::query::{Query, QueryOptions};

@@ -13,7 +13,7 @@ use ring::{Place, Ring};
 pub(crate) use space::Coordinates;
 use space::Vertex;
 
-use crate::documents::{Budget, Scope};
+use crate::budget::{Budget, Scope};
 use crate::error::{Error, refuse};
 
 /// The most points of a shape.

@@ -4,7 +4,7 @@
 
 use super::invalid;
 use super::space::{Bounds, Coordinates, Vertex};
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 
 /// The work to compare an edge with a point or another edge.

@@ -2,7 +2,7 @@
 
 use super::{Coordinates, Polygon, Ring, SHAPE_POINTS_MAX, Shape, Vertex, invalid};
 use crate::arguments::keyword;
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::numbers::parse_float;
 

@@ -1,6 +1,6 @@
 //! [`Pattern`]: a set of terms or tags, such as `hel*` or `%helo%`.
 
-use crate::documents::Budget;
+use crate::budget::Budget;
 use crate::error::Error;
 
 /// A shorter prefix, suffix or infix matches nothing: Redis's MINPREFIX.
@@ -29,6 +29,15 @@ pub(crate) struct Pattern {
 impl Pattern {
     pub(crate) fn exact(text: Vec<u8>) -> Pattern {
         Pattern { kind: PatternKind::Exact, text }
+    }
+
+    /// What all its terms begin with.
+    pub(crate) fn prefix(&self) -> &[u8] {
+        match self.kind {
+            PatternKind::Exact | PatternKind::Prefix => &self.text,
+            PatternKind::Wildcard => self.text.split(|byte| b"*?\\".contains(byte)).next().unwrap_or_default(),
+            PatternKind::Suffix | PatternKind::Infix | PatternKind::Fuzzy(_) => &[],
+        }
     }
 
     pub(crate) fn matches(&self, term: &[u8], budget: &dyn Budget) -> Result<bool, Error> {

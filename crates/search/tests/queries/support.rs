@@ -50,9 +50,28 @@ impl Fixture {
     /// The scalars of the reply with spaces between them, or the error.
     pub(crate) fn run(&self, command: Command, first: &str, options: &str) -> String {
         let args = [vec![first.to_owned().into()], words(options)].concat();
-        let documents = self.documents.within(&self.index, self.work_max, self.bytes_max);
-        command(&self.index, &args, ProtocolVersion::Resp2, &documents)
-            .map_or_else(|error| error.to_string(), |reply| show(&reply))
+        let run = |documents: &MemoryDocuments| {
+            let documents = documents.within(&self.index, self.work_max, self.bytes_max);
+            command(&self.index, &args, ProtocolVersion::Resp2, &documents)
+        };
+        let reply = run(&self.documents);
+        let shown = reply.as_ref().map_or_else(|error| error.to_string(), show);
+        // FT.INFO and FT.PROFILE tell about segments, and the cost depends on them.
+        if self.work_max.min(self.bytes_max) == usize::MAX
+            && !shown.contains("pending_keys")
+            && !shown.contains("Segments")
+        {
+            let third = |rest| move |key: &[u8]| key.last().is_some_and(|byte| byte % 3 == rest);
+            let mixed = self.documents.with_segment(&self.index, third(0)).with_segment(&self.index, third(1));
+            for documents in [mixed, self.documents.with_segment(&self.index, |_| true)] {
+                assert_eq!(
+                    format!("{:?}", run(&documents)),
+                    format!("{reply:?}"),
+                    "segments change the reply to {first} {options}"
+                );
+            }
+        }
+        shown
     }
 
     pub(crate) fn search(&self, query: &str, options: &str) -> String {

@@ -1,0 +1,70 @@
+//! [`Budget`]: the limits of a command's work and memory.
+
+use std::cell::Cell;
+
+use dstore_json::Stopped;
+
+use crate::error::Error;
+
+/// Is told of work and memory, and may end the command with [`Error::Stopped`].
+pub trait Budget {
+    /// Counts work. A unit is about a nanosecond.
+    fn spend(&self, work: usize) -> Result<(), Error>;
+    /// Counts memory, until it is released or the command ends.
+    fn hold(&self, bytes: usize) -> Result<(), Error>;
+    /// Gives back memory that was held.
+    fn release(&self, bytes: usize);
+}
+
+/// A budget for temporary memory: dropping it releases all that it holds.
+pub(crate) struct Scope<'b> {
+    budget: &'b dyn Budget,
+    held_bytes: Cell<usize>,
+}
+
+impl<'b> Scope<'b> {
+    pub(crate) fn new(budget: &'b dyn Budget) -> Scope<'b> {
+        Scope { budget, held_bytes: Cell::new(0) }
+    }
+
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.held_bytes.get()
+    }
+
+    pub(crate) fn release_all(&self) {
+        self.budget.release(self.held_bytes.take());
+    }
+}
+
+impl Drop for Scope<'_> {
+    fn drop(&mut self) {
+        self.release_all();
+    }
+}
+
+impl Budget for Scope<'_> {
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.budget.spend(work)
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Error> {
+        self.budget.hold(bytes)?;
+        self.held_bytes.update(|held| held + bytes);
+        Ok(())
+    }
+
+    fn release(&self, bytes: usize) {
+        self.held_bytes.update(|held| held - bytes);
+        self.budget.release(bytes);
+    }
+}
+
+impl dstore_json::Budget for Scope<'_> {
+    fn spend(&self, work: usize) -> Result<(), Stopped> {
+        Budget::spend(self, work).map_err(|_| Stopped)
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Stopped> {
+        Budget::hold(self, bytes).map_err(|_| Stopped)
+    }
+}

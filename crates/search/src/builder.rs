@@ -1,0 +1,212 @@
+//! [`Builder`]: makes a segment from documents. It reads them as the matcher does, so both agree on every term.
+
+use crate::budget::{Budget, Scope};
+use crate::codes;
+use crate::documents::Document;
+use crate::error::Error;
+use crate::index::Index;
+use crate::matcher::{Analyzer, Detail, Terms};
+use crate::schema::{Field, FieldMask, Kind};
+use crate::segment::format::{
+    self, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
+};
+use crate::segment::postings::Block;
+use crate::segment::{Page, Segment, SegmentWriter};
+use crate::summary::{Admission, Item, Summary};
+use crate::values::{Loaded, sort_value};
+
+/// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
+pub const INDEXED_BYTES_MAX: usize = 2 << 20;
+/// What a number, a point or a string counts for that limit, besides its length.
+const ITEM_BYTES: usize = 16;
+/// SORTBY reads a longer text from its document. A SORTABLE field has the second limit.
+const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
+/// The memory of a term besides its text.
+const TERM_BYTES: usize = 64;
+
+/// Makes one segment, in memory.
+pub struct Builder<'a> {
+    index: &'a Index,
+    budget: &'a dyn Budget,
+    analyzer: Analyzer<'a>,
+    terms: Terms<'a>,
+    /// The postings of each of these terms.
+    words: Vec<Block>,
+    /// The postings of all other kinds.
+    others: Vec<(Term, u32)>,
+    /// The strings of the next row, by table.
+    strings: Vec<Vec<u8>>,
+    writer: SegmentWriter,
+    rows: u32,
+    length: u64,
+    /// The memory of the postings.
+    bytes: usize,
+}
+
+impl<'a> Builder<'a> {
+    /// Begins a segment in the file with this number.
+    ///
+    /// # Errors
+    ///
+    /// If the budget ends.
+    pub fn new(index: &'a Index, file: u64, budget: &'a dyn Budget) -> Result<Builder<'a>, Error> {
+        let tables = sort_table(index.schema.fields.len());
+        Ok(Builder {
+            index,
+            budget,
+            analyzer: Analyzer::new(index, FieldMask::MAX, budget),
+            terms: Terms::new(&[], Detail::AllPositions, budget)?,
+            words: Vec::new(),
+            others: Vec::new(),
+            strings: vec![Vec::new(); tables],
+            writer: SegmentWriter::new(file, tables),
+            rows: 0,
+            length: 0,
+            bytes: 0,
+        })
+    }
+
+    /// A measure of its memory, which may be four times as much.
+    pub fn bytes(&self) -> usize {
+        self.bytes + self.writer.bytes() + TERM_BYTES * (self.words.len() + self.others.len())
+    }
+
+    /// Adds a document whose key is above all earlier ones. `deadline_ms` is the first time at which it or one of its fields expires.
+    ///
+    /// # Errors
+    ///
+    /// If the document is oversized, or the budget ends. Nothing was added then.
+    pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
+        let scope = Scope::new(self.budget);
+        match Summary::of(self.index, document, &scope)? {
+            // The filter may accept a hash once a field has expired.
+            Admission::Filtered if deadline_ms.is_none() => return Ok(()),
+            Admission::Filtered => self.mark(TermKind::Unlisted, 0),
+            Admission::Failed { field, .. } => {
+                self.mark(TermKind::Unlisted, 0);
+                self.mark(TermKind::Failed, field);
+            }
+            Admission::Indexed(summary) => {
+                let posted = self.others.len();
+                self.read(document, &summary).inspect_err(|_| {
+                    self.others.truncate(posted);
+                    self.strings.iter_mut().for_each(Vec::clear);
+                })?;
+            }
+        }
+        self.others.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
+        self.end_row(document.key);
+        Ok(())
+    }
+
+    /// Adds the key of a document that could not be read or added.
+    pub fn add_oversized(&mut self, key: &[u8]) {
+        self.mark(TermKind::Unlisted, 0);
+        self.mark(TermKind::Oversized, 0);
+        self.end_row(key);
+    }
+
+    fn mark(&mut self, kind: TermKind, field: usize) {
+        self.others.push((kind.term(field, b""), self.rows));
+    }
+
+    fn end_row(&mut self, key: &[u8]) {
+        self.writer.push(KEYS, key);
+        for (table, string) in self.strings.iter_mut().enumerate().skip(NORMS) {
+            self.writer.push(table, string);
+            string.clear();
+        }
+        self.rows += 1;
+    }
+
+    fn read(&mut self, document: Document<'_>, summary: &Summary<'_>) -> Result<(), Error> {
+        let fields = self.index.schema.fields.iter().enumerate();
+        let sizes =
+            fields.clone().flat_map(|(at, field)| summary.items(at).iter().map(|item| size_of_item(field, item)));
+        if sizes.sum::<usize>() > INDEXED_BYTES_MAX {
+            return Err(Error::Stopped);
+        }
+        for (at, field) in fields {
+            self.read_sort_value(at, field, document)?;
+            self.read_items(at, field, summary)?;
+        }
+        self.terms.clear_postings();
+        let length = self.analyzer.read(summary, &mut self.terms)?;
+        self.words.resize_with(self.terms.all().len(), Block::default);
+        let mut details = Vec::new();
+        for (term, posting) in self.terms.postings() {
+            details.clear();
+            Details::encode(posting.frequency, posting.fields, &posting.positions, &mut details);
+            self.words[term].push(self.rows, &details);
+            self.bytes += details.len();
+        }
+        self.strings[NORMS]
+            .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: summary.score }.encode());
+        self.length += u64::from(length);
+        Ok(())
+    }
+
+    fn read_sort_value(&mut self, at: usize, field: &Field, document: Document<'_>) -> Result<(), Error> {
+        let loaded = sort_value(field, document, self.budget)?;
+        let value = match &loaded {
+            Some(Loaded::Text(text)) if text.len() > SORTED_BYTES_MAX[usize::from(field.sortable)] => {
+                SortValue::Unknown
+            }
+            loaded => loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value),
+        };
+        value.encode(&mut self.strings[sort_table(at)]);
+        Ok(())
+    }
+
+    fn read_items(&mut self, at: usize, field: &Field, summary: &Summary<'_>) -> Result<(), Error> {
+        let items = &mut self.strings[item_table(at)];
+        items.extend((!summary.is_missing(at)).then_some(PRESENT));
+        for item in summary.items(at) {
+            match (item, &field.kind) {
+                (&Item::Number(number), _) => {
+                    items.extend(number.to_le_bytes());
+                    self.others.push((TermKind::Number.of_number(at, number), self.rows));
+                }
+                (&Item::Point(point), _) => {
+                    let mut term = TermKind::Point.of_number(at, point.latitude);
+                    term.extend(format::encode_point(point));
+                    items.extend(format::encode_point(point));
+                    self.others.push((term, self.rows));
+                }
+                (&Item::Vector(vector), Kind::Vector(options)) => {
+                    codes::encode(options.element, options.metric, vector, items)
+                }
+                _ => {}
+            }
+        }
+        summary.for_each_tag(self.index, at, self.budget, |tag| {
+            self.others.push((TermKind::Tag.term(at, tag), self.rows));
+            Ok(())
+        })
+    }
+
+    /// The segment, unless it has no rows. Its pages are added to `written`.
+    pub fn finish(mut self, written: &mut Vec<Page>) -> Option<Segment> {
+        self.others.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
+        self.others.dedup();
+        for postings in self.others.chunk_by(|a, b| a.0 == b.0) {
+            postings.iter().for_each(|(_, row)| self.writer.post(*row, b""));
+            self.writer.end_term(&postings[0].0);
+        }
+        let mut words = Vec::from_iter(self.terms.all().iter().map(|term| &term.text[..]).zip(&self.words));
+        words.sort_unstable_by_key(|(text, _)| *text);
+        for (text, postings) in words {
+            postings.iter().for_each(|(row, details)| self.writer.post(row, details));
+            self.writer.end_term(&TermKind::Word.term(0, text));
+        }
+        (self.rows > 0).then(|| self.writer.finish(self.length, written))
+    }
+}
+
+fn size_of_item(field: &Field, item: &Item<'_>) -> usize {
+    match (item, &field.kind) {
+        (Item::Text(text), _) => ITEM_BYTES + text.len(),
+        (_, Kind::Vector(options)) => ITEM_BYTES + options.dimensions,
+        _ => ITEM_BYTES,
+    }
+}

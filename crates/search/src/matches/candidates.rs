@@ -1,0 +1,208 @@
+//! [`Candidates`]: the rows of a segment that may match a query, found by operations on bitmaps.
+
+use std::ops::Range;
+
+use roaring::{MultiOps, RoaringBitmap};
+
+use crate::budget::Budget;
+use crate::codes::Estimator;
+use crate::error::Error;
+use crate::index::Index;
+use crate::matcher::{TermId, Terms, limits_proximity};
+use crate::query::{Condition, Interval, Node, Query};
+use crate::segment::format::{POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
+use crate::segment::postings::add_rows;
+use crate::segment::{Pages, Segment};
+use crate::text::PatternKind;
+
+/// So few rows are tested one by one, whatever the number of terms.
+const FEW_ROWS: u64 = 16;
+
+/// A term of the query that a segment has.
+pub(super) struct StoredTerm {
+    pub(super) id: TermId,
+    /// Its row in the tables of terms and postings.
+    pub(super) place: u32,
+    pub(super) rows: RoaringBitmap,
+}
+
+/// Looks up the terms of a query, and expands its patterns. `scope` holds their memory.
+pub(super) fn find_terms(
+    segment: &Segment,
+    query: &Query,
+    terms: &mut Terms<'_>,
+    pages: &dyn Pages,
+    scope: &dyn Budget,
+) -> Result<Vec<StoredTerm>, Error> {
+    let (mut texts, mut entries, mut spans) =
+        (segment.column(TERMS, pages)?, segment.column(POSTINGS, pages)?, Vec::new());
+    for probe in &query.probes {
+        let (kind, field) = probe.tag_field.map_or((TermKind::Word, 0), |field| (TermKind::Tag, field));
+        for pattern in &probe.patterns {
+            let term = kind.term(field, pattern.prefix());
+            let span = match pattern.kind {
+                PatternKind::Exact => texts.find(&term)?.map(|place| place..place + 1),
+                _ => Some(texts.between(&term, &term)?),
+            };
+            spans.extend(span.map(|span| (span, probe.tag_field)));
+        }
+    }
+    spans.sort_by_key(|(span, _)| span.start);
+    let (mut found, mut unread) = (Vec::new(), 0);
+    for (span, tag_field) in spans {
+        let places = span.start.max(unread)..span.end;
+        pages.spend(30 * places.len())?;
+        unread = unread.max(span.end);
+        for place in places {
+            let Some(id) = terms.sought(tag_field, value_of(texts.get(place)?))? else { continue };
+            let mut rows = RoaringBitmap::new();
+            add_rows(&mut entries, place, &mut rows)?;
+            scope.hold(4 * size_of::<StoredTerm>() + rows.serialized_size())?;
+            found.push(StoredTerm { id, place, rows });
+        }
+    }
+    Ok(found)
+}
+
+/// All rows that match, and perhaps others.
+pub(super) struct Candidates {
+    pub(super) rows: RoaringBitmap,
+    /// Whether all of them match.
+    pub(super) are_exact: bool,
+}
+
+impl Candidates {
+    fn exact(rows: RoaringBitmap) -> Candidates {
+        Candidates { rows, are_exact: true }
+    }
+}
+
+/// Finds the candidates of one query in one segment.
+pub(super) struct Sieve<'a> {
+    pub(super) index: &'a Index,
+    pub(super) query: &'a Query,
+    pub(super) segment: &'a Segment,
+    pub(super) pages: &'a dyn Pages,
+    /// The rows of each term of each probe.
+    pub(super) probes: Vec<Vec<&'a RoaringBitmap>>,
+}
+
+impl Sieve<'_> {
+    /// The candidates of a node among some rows.
+    pub(super) fn node(&self, node: &Node, among: &RoaringBitmap) -> Result<Candidates, Error> {
+        self.pages.spend(100 + among.serialized_size() / 16)?;
+        Ok(match &node.condition {
+            _ if among.is_empty() => Candidates::exact(RoaringBitmap::new()),
+            Condition::Nothing => Candidates::exact(RoaringBitmap::new()),
+            Condition::Everything | Condition::Optional(_) => Candidates::exact(among.clone()),
+            &Condition::Probe(probe) => {
+                let terms = self.probes[probe].iter().copied();
+                self.pages.spend(terms.clone().map(|rows| 50 + rows.serialized_size() / 4).sum())?;
+                let has_all_fields = || self.index.schema.text_fields(|_, _| true) & !node.fields == 0;
+                let are_exact = self.query.probes[probe].tag_field.is_some() || has_all_fields();
+                Candidates { rows: terms.union() & among, are_exact }
+            }
+            Condition::Numeric { field, interval } => Candidates::exact(self.in_interval(*field, interval, among)?),
+            Condition::Geo { field, circle } => {
+                let [south, north] = circle.latitudes().map(|latitude| TermKind::Point.of_number(*field, latitude));
+                let terms = self.segment.column(TERMS, self.pages)?.between(&south, &north)?;
+                let test = |items: &[u8]| points(items).any(|point| circle.contains(point));
+                let in_term = |term: &[u8]| term.get(south.len()..).is_some_and(test);
+                Candidates::exact(self.with_value(*field, terms, among, in_term, test)?)
+            }
+            Condition::Near { clause, radius } => {
+                let estimator = Estimator::new(&clause.origin);
+                let may_be_near =
+                    |codes: &[u8]| estimator.bounds(codes).is_some_and(|it| clause.origin.is_within(it.low, *radius));
+                Candidates {
+                    rows: self.with_items(clause.field, among, estimator.work(), may_be_near)?,
+                    are_exact: false,
+                }
+            }
+            Condition::Shape { field, .. } => {
+                Candidates { rows: self.with_items(*field, among, 10, |_| true)?, are_exact: false }
+            }
+            Condition::Missing { field } => Candidates::exact(among - self.with_items(*field, among, 10, |_| true)?),
+            Condition::And(children, _) => {
+                let mut all = self.intersection(children, among)?;
+                all.are_exact &= !limits_proximity(node, self.query);
+                all
+            }
+            Condition::Or(children) => {
+                children.iter().try_fold(Candidates::exact(RoaringBitmap::new()), |any, child| {
+                    let more = self.node(child, among)?;
+                    Ok::<_, Error>(Candidates {
+                        rows: any.rows | more.rows,
+                        are_exact: any.are_exact && more.are_exact,
+                    })
+                })?
+            }
+            Condition::Not(child) => match self.node(child, among)? {
+                Candidates { rows, are_exact: true } => Candidates::exact(among - rows),
+                _ => Candidates { rows: among.clone(), are_exact: false },
+            },
+        })
+    }
+
+    /// Each child looks only among the rows that the earlier ones have left. So those come last that cost time for each row.
+    fn intersection(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
+        let mut children = Vec::from_iter(children);
+        children.sort_by_key(|child| match child.condition {
+            Condition::Probe(_) => 0,
+            Condition::And(..) | Condition::Or(_) => 1,
+            Condition::Numeric { .. } | Condition::Geo { .. } => 2,
+            _ => 3,
+        });
+        let Some((first, others)) = children.split_first() else { return Ok(Candidates::exact(RoaringBitmap::new())) };
+        others.iter().try_fold(self.node(first, among)?, |all, child| {
+            let left = self.node(child, &all.rows)?;
+            Ok(Candidates { are_exact: all.are_exact && left.are_exact, ..left })
+        })
+    }
+
+    fn in_interval(&self, field: usize, interval: &Interval, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
+        let Interval { low, high } = interval;
+        let [first, last] = [low, high].map(|bound| TermKind::Number.of_number(field, bound.number));
+        let terms = self.segment.column(TERMS, self.pages)?.between(&first, &last)?;
+        let in_term = |term: &[u8]| (low.inclusive || *term != *first) && (high.inclusive || *term != *last);
+        self.with_value(field, terms, among, in_term, |items| numbers(items).any(|number| interval.contains(number)))
+    }
+
+    /// The rows with one of these terms that passes a test. If there are fewer rows than terms, their items are tested instead.
+    fn with_value(
+        &self,
+        field: usize,
+        terms: Range<u32>,
+        among: &RoaringBitmap,
+        in_term: impl Fn(&[u8]) -> bool,
+        in_items: impl Fn(&[u8]) -> bool,
+    ) -> Result<RoaringBitmap, Error> {
+        if among.len() <= FEW_ROWS + 2 * terms.len() as u64 {
+            return self.with_items(field, among, 30, in_items);
+        }
+        self.pages.spend(30 * terms.len())?;
+        let (mut texts, mut entries) =
+            (self.segment.column(TERMS, self.pages)?, self.segment.column(POSTINGS, self.pages)?);
+        let mut rows = RoaringBitmap::new();
+        for term in terms {
+            if in_term(texts.get(term)?) {
+                add_rows(&mut entries, term, &mut rows)?;
+            }
+        }
+        Ok(rows & among)
+    }
+
+    /// The rows that have a field, with items that pass a test.
+    fn with_items(
+        &self,
+        field: usize,
+        among: &RoaringBitmap,
+        work: usize,
+        test: impl Fn(&[u8]) -> bool,
+    ) -> Result<RoaringBitmap, Error> {
+        self.pages.spend(work * among.len() as usize)?;
+        let mut items = self.segment.column(item_table(field), self.pages)?;
+        let passes = |row| items.get(row).map(|items| items.get(1..).is_some_and(&test).then_some(row)).transpose();
+        among.iter().filter_map(passes).collect()
+    }
+}

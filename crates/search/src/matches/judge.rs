@@ -1,0 +1,106 @@
+//! [`Judge`]: tests whole documents, and keeps the counts that scores need.
+
+use super::candidates::{StoredTerm, find_terms};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Document, Documents};
+use crate::error::Error;
+use crate::index::Index;
+use crate::matcher::{Detail, Distances, Hit, Matcher};
+use crate::query::Query;
+use crate::score::{self, Evidence, Totals};
+use crate::segment::Segment;
+use crate::segment::format::Norms;
+use crate::summary::{Admission, Summary};
+
+/// What is known of a match before its score.
+pub(super) struct Found {
+    pub(super) evidence: Evidence,
+    pub(super) distances: Distances,
+}
+
+impl Found {
+    /// A match about which nothing is asked.
+    pub(super) fn unexplained() -> Found {
+        let evidence = Evidence { hit: Hit::Unscored, prior: 0.0, length: 0, frequency_max: 0, spread: 1 };
+        Found { evidence, distances: Distances::new() }
+    }
+
+    pub(super) fn bytes_len(&self) -> usize {
+        self.evidence.hit.bytes_len() + size_of_val(&self.distances[..])
+    }
+}
+
+pub(super) struct Judge<'a> {
+    pub(super) index: &'a Index,
+    pub(super) query: &'a Query,
+    pub(super) documents: &'a dyn Documents,
+    pub(super) detail: Detail,
+    pub(super) matcher: Matcher<'a>,
+    pub(super) totals: Totals,
+}
+
+impl<'a> Judge<'a> {
+    /// `scope` holds its memory.
+    pub(super) fn new(
+        index: &'a Index,
+        query: &'a Query,
+        detail: Detail,
+        documents: &'a dyn Documents,
+        scope: &'a dyn Budget,
+    ) -> Result<Judge<'a>, Error> {
+        let matcher = Matcher::new(index, query, detail, scope)?;
+        Ok(Judge { index, query, documents, detail, matcher, totals: Totals::default() })
+    }
+
+    /// Finds the query's terms in a segment, and adds the segment to the counts.
+    pub(super) fn count_segment(&mut self, segment: &Segment, scope: &dyn Budget) -> Result<Vec<StoredTerm>, Error> {
+        let found = find_terms(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
+        if self.detail > Detail::Verdict {
+            let listed = segment.listed(self.documents)?;
+            self.totals.documents += listed.len();
+            self.totals.length = self.totals.length.saturating_add(segment.length());
+            for term in &found {
+                self.matcher.terms.count(term.id, term.rows.intersection_len(&listed));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Tests a document. If it `is_new`, it is added to the counts.
+    pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<Found>, Error> {
+        let scope = Scope::new(self.documents);
+        let Admission::Indexed(summary) = Summary::of(self.index, document, &scope)? else { return Ok(None) };
+        let length = self.matcher.read(&summary)?;
+        if is_new {
+            self.totals.documents += 1;
+            self.totals.length = self.totals.length.saturating_add(length.into());
+            self.matcher.terms.count_document();
+        }
+        if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
+            return Ok(None);
+        }
+        let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: summary.score };
+        self.matcher.test(&summary, &scope)?.map(|matched| self.found(matched, norms, summary.payload)).transpose()
+    }
+
+    /// Loads and tests a document that is counted already.
+    pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
+        let (documents, mut found) = (self.documents, None);
+        documents.load(key, &mut |document| self.test(document, false).map(|tested| found = tested))?;
+        Ok(found)
+    }
+
+    /// The match of the matcher's current document.
+    #[inline]
+    pub(super) fn found(
+        &self,
+        (hit, distances): (Hit, Distances),
+        norms: Norms,
+        payload: Option<&[u8]>,
+    ) -> Result<Found, Error> {
+        let Norms { length, frequency_max, score } = norms;
+        let spread = if self.detail >= Detail::Positions { self.matcher.spread(&hit)? } else { 1 };
+        let prior = score::prior(&self.query.options, score, payload);
+        Ok(Found { evidence: Evidence { hit, prior, length, frequency_max, spread }, distances })
+    }
+}

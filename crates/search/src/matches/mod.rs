@@ -1,0 +1,350 @@
+//! The matches of a query among all documents, with their scores.
+//!
+//! ```text
+//!  segment ──> candidates ──> their postings ──┐
+//!  loose document ──> summary ──> its terms ───┴──> matcher ──> score
+//! ```
+//!
+//! Most scores depend on counts over all documents, which are known only after the walk over the loose ones. Until then its matches wait in
+//! memory, without their documents. If they are too many, they are dropped, and a second walk finds them again.
+
+mod candidates;
+mod judge;
+mod nearest;
+mod rows;
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+
+use bytes::Bytes;
+
+use self::judge::{Found, Judge};
+use self::nearest::Neighbours;
+use self::rows::{RowReader, Selection};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Document, Documents, Visitor};
+use crate::error::Error;
+use crate::index::Index;
+use crate::matcher::{Detail, Hit, Terms};
+use crate::query::{Query, Scorer};
+use crate::score::{self, Scoring};
+use crate::segment::Column;
+use crate::segment::format::{KEYS, SortValue, sort_table};
+use crate::summary::{Admission, Summary};
+
+/// The most memory for matches that wait for their scores: about 15,000 of them.
+const WAITING_BYTES_MAX: usize = 4 << 20;
+
+/// A document that matches.
+#[derive(Clone, Copy)]
+pub(crate) struct Match<'a> {
+    pub(crate) document: Document<'a>,
+    pub(crate) score: f64,
+    /// In the order of the query's names.
+    pub(crate) distances: &'a [Option<f64>],
+    hit: &'a Hit,
+    terms: &'a Terms<'a>,
+}
+
+impl<'a> Match<'a> {
+    /// The terms and tags that matched, in the order of the query.
+    pub(crate) fn terms(&self) -> Vec<&'a [u8]> {
+        let mut texts = Vec::new();
+        self.hit.for_each_term(&mut |term| texts.push(&self.terms.get(term).text[..]));
+        texts
+    }
+}
+
+/// A match whose document may have to be loaded again.
+pub(crate) struct MatchedKey<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) score: f64,
+    pub(crate) distances: &'a [Option<f64>],
+    /// The value of [`Wanted::sort_field`], if a segment has it.
+    pub(crate) sort_value: SortValue<'a>,
+    /// The document, during a walk.
+    document: Option<Document<'a>>,
+    hit: &'a Hit,
+    terms: &'a Terms<'a>,
+}
+
+impl MatchedKey<'_> {
+    pub(crate) fn with_document(&self, documents: &dyn Documents, each: &mut Visitor<'_>) -> Result<(), Error> {
+        match self.document {
+            Some(document) => each(document),
+            None => documents.load(self.key, each),
+        }
+    }
+}
+
+/// Shows the matches in the order of their keys, or after KNN the nearest first. Without scores, which cost more, each score is 0.
+pub(crate) fn for_each_match(
+    index: &Index,
+    query: &Query,
+    with_scores: bool,
+    documents: &dyn Documents,
+    each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
+) -> Result<(), Error> {
+    for_each_key(
+        index,
+        query,
+        Wanted { scores: with_scores, in_order: true, sort_field: None },
+        documents,
+        &mut |matched| {
+            let MatchedKey { score, distances, hit, terms, .. } = matched;
+            matched.with_document(documents, &mut |document| each(Match { document, score, distances, hit, terms }))
+        },
+    )
+}
+
+/// What a caller needs of the matches.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Wanted {
+    pub(crate) scores: bool,
+    /// In the order of their keys, and with their terms.
+    pub(crate) in_order: bool,
+    pub(crate) sort_field: Option<usize>,
+}
+
+type Receiver<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
+
+/// As [`for_each_match`], for a caller that needs few of the documents.
+pub(crate) fn for_each_key(
+    index: &Index,
+    query: &Query,
+    wanted: Wanted,
+    documents: &dyn Documents,
+    each: &mut Receiver<'_>,
+) -> Result<(), Error> {
+    let scope = Scope::new(documents);
+    let detail = if wanted.scores { score::detail(query) } else { Detail::Verdict };
+    let mut scan = Scan::new(Judge::new(index, query, detail, documents, &scope)?, &scope)?;
+    let mut highest: f64 = 0.0;
+    if detail > Detail::Verdict && query.options.scorer == Scorer::Bm25StdNorm {
+        scan.deliver(wanted, &mut |matched| {
+            highest = highest.max(matched.score);
+            Ok(())
+        })?;
+    }
+    if highest > 0.0 {
+        return scan.deliver(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }));
+    }
+    scan.deliver(wanted, each)
+}
+
+/// The number of matches.
+pub(crate) fn count_matches(index: &Index, query: &Query, documents: &dyn Documents) -> Result<u64, Error> {
+    let (scope, mut count) = (Scope::new(documents), 0);
+    let mut scan = Scan::new(Judge::new(index, query, Detail::Verdict, documents, &scope)?, &scope)?;
+    for mut selection in scan.selections.drain(..) {
+        selection.make_exact(&mut scan.judge)?;
+        count += selection.candidates.rows.len();
+    }
+    scan.deliver(Wanted::default(), &mut |_| {
+        count += 1;
+        Ok(())
+    })?;
+    Ok(count)
+}
+
+/// The terms of a query, each with the number of documents that have it; and the number of all documents.
+pub(crate) fn count_terms<'a>(
+    index: &'a Index,
+    query: &'a Query,
+    documents: &'a dyn Documents,
+) -> Result<(Terms<'a>, u64), Error> {
+    let mut judge = Judge::new(index, query, Detail::Frequencies, documents, documents)?;
+    for segment in documents.segments()? {
+        judge.count_segment(segment, &Scope::new(documents))?;
+    }
+    walk(&mut judge, true, |_, _, _| Ok(()))?;
+    Ok((judge.matcher.terms, judge.totals.documents))
+}
+
+/// The keys of the documents that are in an index: those that FT.DROPINDEX DD deletes.
+///
+/// # Errors
+///
+/// If the budget ends.
+pub fn indexed_keys(index: &Index, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
+    let mut keys = Vec::new();
+    let mut keep = |key: &[u8]| {
+        documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
+    };
+    for segment in documents.segments()? {
+        let mut column = segment.column(KEYS, documents)?;
+        segment.listed(documents)?.iter().try_for_each(|row| keep(column.get(row)?))?;
+    }
+    documents.visit(&mut |document| {
+        if let Admission::Indexed(_) = Summary::of(index, document, &Scope::new(documents))? {
+            keep(document.key)?;
+        }
+        Ok(())
+    })?;
+    Ok(keys)
+}
+
+/// A match with its key.
+type Kept = (Vec<u8>, Found);
+
+/// A search whose counts are complete.
+struct Scan<'a> {
+    judge: Judge<'a>,
+    selections: Vec<Selection<'a>>,
+    /// All other matches; none if a walk must find them.
+    kept: Option<Vec<Kept>>,
+}
+
+impl<'a> Scan<'a> {
+    /// `scope` holds its memory.
+    fn new(mut judge: Judge<'a>, scope: &dyn Budget) -> Result<Scan<'a>, Error> {
+        let mut selections = Vec::new();
+        for segment in if named_keys(&judge).is_some() { &[] } else { judge.documents.segments()? } {
+            selections.extend(Selection::of(segment, &mut judge, scope)?);
+        }
+        let kept = match &judge.query.nearest {
+            Some(nearest) => {
+                let mut neighbours = Neighbours::new(nearest, scope);
+                neighbours.offer_rows(std::mem::take(&mut selections), &mut judge)?;
+                walk(&mut judge, true, |_, document, found| neighbours.offer(document.key, found))?;
+                Some(neighbours.into_sorted())
+            }
+            None if judge.detail > Detail::Verdict => keep_all(&mut judge, scope)?,
+            None => None,
+        };
+        Ok(Scan { judge, selections, kept })
+    }
+
+    fn deliver(&mut self, wanted: Wanted, each: &mut Receiver<'_>) -> Result<(), Error> {
+        let Scan { judge, selections, kept } = self;
+        let mut delivery = Delivery { wanted, each, streams: Vec::new(), ahead: BinaryHeap::new() };
+        if !wanted.in_order {
+            // A search that is too long for the loop should end before it has used its time there.
+            judge.documents.spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
+        }
+        selections.iter().try_for_each(|selection| delivery.add(selection, judge))?;
+        match kept {
+            Some(kept) => kept.iter().try_for_each(|(key, found)| delivery.show(key, None, found, judge))?,
+            None => {
+                walk(judge, false, |judge, document, found| delivery.show(document.key, Some(document), &found, judge))?
+            }
+        }
+        delivery.show_rows_before(None, judge)
+    }
+}
+
+/// The keys of INKEYS, if no other document matters.
+fn named_keys<'a>(judge: &Judge<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
+    judge.query.options.in_keys.as_ref().filter(|_| judge.detail == Detail::Verdict)
+}
+
+/// Shows the matches among the loose documents. The first walk counts them all.
+fn walk<'a>(
+    judge: &mut Judge<'a>,
+    is_first: bool,
+    mut each: impl FnMut(&mut Judge<'a>, Document<'_>, Found) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let (documents, named) = (judge.documents, named_keys(judge));
+    let mut visit =
+        |document: Document<'_>| judge.test(document, is_first)?.map_or(Ok(()), |found| each(judge, document, found));
+    match named {
+        Some(keys) => keys.iter().try_for_each(|key| documents.load(key, &mut visit)),
+        None => documents.visit(&mut visit),
+    }
+}
+
+/// The matches of a first walk, unless they are too many.
+fn keep_all(judge: &mut Judge<'_>, budget: &dyn Budget) -> Result<Option<Vec<Kept>>, Error> {
+    let (mut kept, mut held_bytes) = (Some(Vec::new()), 0);
+    walk(judge, true, |_, document, found| {
+        let Some(matches) = &mut kept else { return Ok(()) };
+        let bytes = 2 * size_of::<Kept>() + document.key.len() + found.bytes_len();
+        if held_bytes + bytes > WAITING_BYTES_MAX {
+            kept = None;
+            budget.release(held_bytes);
+        } else {
+            budget.hold(bytes)?;
+            held_bytes += bytes;
+            matches.push((document.key.to_vec(), found));
+        }
+        Ok(())
+    })?;
+    Ok(kept)
+}
+
+/// Passes matches to their receiver. If their order is wanted, it merges the rows of all segments with the loose documents.
+struct Delivery<'a, 'r> {
+    wanted: Wanted,
+    each: &'a mut Receiver<'r>,
+    /// For each segment: its reader, its keys, and its candidates behind the next one.
+    streams: Vec<(RowReader<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
+    /// The next key and row of each stream.
+    ahead: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,
+}
+
+impl<'a> Delivery<'a, '_> {
+    fn add(&mut self, selection: &'a Selection<'a>, judge: &mut Judge<'_>) -> Result<(), Error> {
+        let Wanted { scores, in_order, sort_field } = self.wanted;
+        let column = |table| selection.segment.column(table, selection.documents);
+        let (mut keys, mut sort_values) = (column(KEYS)?, sort_field.map(sort_table).map(column).transpose()?);
+        let (mut reader, mut rows) =
+            (RowReader::new(selection, scores || in_order, judge)?, selection.candidates.rows.iter());
+        if in_order && let Some(row) = rows.next() {
+            self.ahead.push(Reverse((keys.get(row)?.to_vec(), row, self.streams.len())));
+            self.streams.push((reader, keys, rows));
+            return Ok(());
+        }
+        for row in rows {
+            let Some(found) = reader.test(row, judge)? else { continue };
+            let mut matched = matched(keys.get(row)?, &found, scores, judge);
+            if let Some(values) = &mut sort_values {
+                matched.sort_value = SortValue::decode(values.get(row)?);
+            }
+            (self.each)(matched)?;
+        }
+        Ok(())
+    }
+
+    fn show(
+        &mut self,
+        key: &[u8],
+        document: Option<Document<'_>>,
+        found: &Found,
+        judge: &mut Judge<'_>,
+    ) -> Result<(), Error> {
+        self.show_rows_before(Some(key), judge)?;
+        judge.documents.spend(30 + found.bytes_len())?;
+        (self.each)(MatchedKey { document, ..matched(key, found, self.wanted.scores, judge) })
+    }
+
+    fn show_rows_before(&mut self, end: Option<&[u8]>, judge: &mut Judge<'_>) -> Result<(), Error> {
+        while let Some(mut lowest) = self.ahead.peek_mut().filter(|lowest| end.is_none_or(|end| lowest.0.0[..] < *end))
+        {
+            let Reverse((key, row, at)) = &mut *lowest;
+            let (reader, keys, rows) = &mut self.streams[*at];
+            if let Some(found) = reader.test(*row, judge)? {
+                (self.each)(matched(key, &found, self.wanted.scores, judge))?;
+            }
+            match rows.next() {
+                Some(next) => {
+                    keys.get(next)?.clone_into(key);
+                    *row = next;
+                }
+                None => _ = PeekMut::pop(lowest),
+            }
+        }
+        Ok(())
+    }
+}
+
+#[inline]
+fn matched<'a>(key: &'a [u8], found: &'a Found, with_score: bool, judge: &'a Judge<'a>) -> MatchedKey<'a> {
+    let (Found { evidence, distances }, terms) = (found, &judge.matcher.terms);
+    let score = if with_score {
+        Scoring { options: &judge.query.options, terms, totals: judge.totals }.score(evidence)
+    } else {
+        0.0
+    };
+    MatchedKey { key, score, distances, sort_value: SortValue::Unknown, document: None, hit: &evidence.hit, terms }
+}

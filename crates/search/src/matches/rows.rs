@@ -1,0 +1,173 @@
+//! The matches in one segment: a [`Selection`] of its rows, and a [`RowReader`] that gives these to the matcher.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+
+use super::candidates::{Candidates, Sieve};
+use super::judge::{Found, Judge};
+use crate::budget::{Budget, Scope};
+use crate::documents::Documents;
+use crate::error::Error;
+use crate::matcher::TermId;
+use crate::query::{Condition, Scorer};
+use crate::schema::Kind;
+use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS, item_table, numbers, points};
+use crate::segment::postings::Cursor;
+use crate::segment::{Column, Segment};
+use crate::summary::{Item, Summary};
+
+/// The candidates of a query in a segment.
+pub(super) struct Selection<'a> {
+    pub(super) segment: &'a Segment,
+    pub(super) documents: &'a dyn Documents,
+    pub(super) candidates: Candidates,
+    /// The query's terms, each with its place in the segment.
+    terms: Vec<(TermId, u32)>,
+}
+
+impl<'a> Selection<'a> {
+    /// Adds a segment to the judge's counts, and returns its candidates if it has any. `kept` holds their memory.
+    pub(super) fn of(
+        segment: &'a Segment,
+        judge: &mut Judge<'a>,
+        kept: &dyn Budget,
+    ) -> Result<Option<Selection<'a>>, Error> {
+        let Judge { index, query, documents, .. } = *judge;
+        let scope = Scope::new(documents);
+        let found = judge.count_segment(segment, &scope)?;
+        let mut probes = vec![Vec::new(); query.probes.len()];
+        for term in &found {
+            for &probe in &judge.matcher.terms.get(term.id).probes {
+                probes[probe].push(&term.rows);
+            }
+        }
+        let mut among = segment.listed(documents)?;
+        if let Some(keys) = &query.options.in_keys {
+            *among.to_mut() &= segment.rows_of(keys.iter().map(|key| &key[..]), documents)?;
+        }
+        let candidates = Sieve { index, query, segment, pages: documents, probes }.node(&query.root, &among)?;
+        if candidates.rows.is_empty() {
+            return Ok(None);
+        }
+        let terms = Vec::from_iter(found.iter().map(|term| (term.id, term.place)));
+        kept.hold(candidates.rows.serialized_size() + size_of_val(&terms[..]))?;
+        Ok(Some(Selection { segment, documents, candidates, terms }))
+    }
+
+    /// Removes the candidates that do not match.
+    pub(super) fn make_exact(&mut self, judge: &mut Judge<'a>) -> Result<(), Error> {
+        if !self.candidates.are_exact {
+            let mut reader = RowReader::new(self, false, judge)?;
+            let matches = |row| reader.test(row, judge).map(|found| found.and(Some(row))).transpose();
+            let rows = self.candidates.rows.iter().filter_map(matches).collect::<Result<_, _>>()?;
+            self.candidates = Candidates { rows, are_exact: true };
+        }
+        Ok(())
+    }
+}
+
+/// Tests the candidates of a segment, in ascending order.
+pub(super) enum RowReader<'a> {
+    /// All match, and nobody asks why.
+    Certain,
+    Postings(Box<PostingReader<'a>>),
+    /// The segment lacks something that the query needs. This is its table of keys.
+    Documents(Column<'a>),
+}
+
+impl<'a> RowReader<'a> {
+    pub(super) fn new(
+        selection: &Selection<'a>,
+        needs_evidence: bool,
+        judge: &Judge<'_>,
+    ) -> Result<RowReader<'a>, Error> {
+        let (mut fields, mut needs_documents) =
+            (Vec::new(), needs_evidence && judge.query.options.scorer == Scorer::Hamming);
+        judge.query.root.walk(&mut |node| match node.condition {
+            Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } => {
+                fields.push(field)
+            }
+            Condition::Shape { .. } | Condition::Near { .. } => needs_documents = true,
+            _ => {}
+        });
+        let column = |table| selection.segment.column(table, selection.documents);
+        if needs_documents {
+            return Ok(RowReader::Documents(column(KEYS)?));
+        } else if selection.candidates.are_exact && !needs_evidence {
+            return Ok(RowReader::Certain);
+        }
+        fields.sort_unstable();
+        fields.dedup();
+        let mut reader = Box::new(PostingReader {
+            scope: Scope::new(selection.documents),
+            cursors: Vec::with_capacity(selection.terms.len()),
+            ahead: BinaryHeap::new(),
+            items: fields
+                .into_iter()
+                .map(|field| Ok((field, column(item_table(field))?)))
+                .collect::<Result<_, Error>>()?,
+            norms: column(NORMS)?,
+            summary: Summary::empty(judge.index),
+        });
+        let (mut entries, first) = (column(POSTINGS)?, selection.candidates.rows.min().unwrap_or(0));
+        for (at, &(id, place)) in selection.terms.iter().enumerate() {
+            let mut cursor = Cursor::new(&entries);
+            reader.scope.hold(cursor.open(&mut entries, place)?)?;
+            reader.ahead.extend(cursor.advance(first)?.map(|row| Reverse((row, at))));
+            reader.cursors.push((id, cursor));
+        }
+        Ok(RowReader::Postings(reader))
+    }
+
+    #[inline]
+    pub(super) fn test(&mut self, row: u32, judge: &mut Judge<'_>) -> Result<Option<Found>, Error> {
+        match self {
+            RowReader::Certain => Ok(Some(Found::unexplained())),
+            RowReader::Postings(reader) => reader.test(row, judge),
+            RowReader::Documents(keys) => judge.test_key(keys.get(row)?),
+        }
+    }
+}
+
+/// Shows the matcher a row as if it had read the document.
+pub(super) struct PostingReader<'a> {
+    /// Holds the memory of the cursors.
+    scope: Scope<'a>,
+    cursors: Vec<(TermId, Cursor<'a>)>,
+    /// The row of each cursor that has one, the lowest first.
+    ahead: BinaryHeap<Reverse<(u32, usize)>>,
+    /// The fields whose values the query tests.
+    items: Vec<(usize, Column<'a>)>,
+    norms: Column<'a>,
+    summary: Summary<'static>,
+}
+
+impl PostingReader<'_> {
+    fn test(&mut self, row: u32, judge: &mut Judge<'_>) -> Result<Option<Found>, Error> {
+        judge.matcher.terms.clear_postings();
+        while let Some(mut lowest) = self.ahead.peek_mut().filter(|lowest| lowest.0.0 <= row) {
+            let Reverse((current, at)) = *lowest;
+            let (id, cursor) = &mut self.cursors[at];
+            if current == row {
+                judge.matcher.terms.post_stored(*id, Details::decode(cursor.details())?)?;
+            }
+            match cursor.advance(row)? {
+                Some(next) => *lowest = Reverse((next, at)),
+                None => _ = PeekMut::pop(lowest),
+            }
+        }
+        for (field, column) in &mut self.items {
+            let items = column.get(row)?.get(1..).map(|items| match judge.index.schema.fields[*field].kind {
+                Kind::Numeric => numbers(items).map(Item::Number).collect(),
+                Kind::Geo => points(items).map(Item::Point).collect(),
+                _ => Default::default(),
+            });
+            self.summary.set_items(*field, items);
+        }
+        let Some(matched) = judge.matcher.test_filter(&self.summary, &Scope::new(judge.documents))? else {
+            return Ok(None);
+        };
+        judge.found(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
+    }
+}

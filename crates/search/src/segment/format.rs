@@ -1,0 +1,232 @@
+//! The tables of a segment, and what their strings mean.
+//!
+//! ```text
+//!  table     one string for each   content
+//!  0         term, sorted          kind | field:u16 | value; big-endian
+//!  1         term                  its postings
+//!  2         row, sorted           the document's key
+//!  3         row                   length:u32 | highest frequency:u32 | score:f32; little-endian, as below
+//!  4 + 2f    row                   what field f sorts by: nothing, 00 | f64, 01 | text, or 02 if that is too long
+//!  5 + 2f    row                   nothing if the field is missing, else 01 | its numbers, points or codes of vectors
+//!
+//!  details of a word = frequency | length | mask of its fields | distance to the position before ...
+//! ```
+
+use smallvec::SmallVec;
+
+use super::file::File;
+use super::postings::{put_varint, take_varint};
+use super::table::Table;
+use crate::best::rank_of;
+use crate::error::{Error, damaged};
+use crate::geo::Point;
+
+/// Changes with this format, and with any rule by which documents become terms. Indexes are then built again.
+pub(crate) const SEGMENT_FORMAT: u8 = 1;
+
+pub(crate) const TERMS: usize = 0;
+pub(crate) const POSTINGS: usize = 1;
+pub(crate) const KEYS: usize = 2;
+pub(crate) const NORMS: usize = 3;
+
+pub(crate) const fn sort_table(field: usize) -> usize {
+    4 + 2 * field
+}
+
+pub(crate) const fn item_table(field: usize) -> usize {
+    5 + 2 * field
+}
+
+/// The first byte of the items of a field that is not missing.
+pub(crate) const PRESENT: u8 = 1;
+
+/// What the caller stores about a segment.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StoredSegment {
+    /// The file with its tables.
+    #[prost(message, required, tag = 1)]
+    pub tables: File,
+    /// A file with the bitmap of the rows that are not hidden; none if all are visible.
+    #[prost(message, optional, tag = 2)]
+    pub mask: Option<File>,
+    /// The number of its rows.
+    #[prost(uint32, tag = 3)]
+    pub rows: u32,
+    /// How many of them are visible.
+    #[prost(uint32, tag = 4)]
+    pub visible_rows: u32,
+    /// The sum of the lengths of these documents.
+    #[prost(uint64, tag = 5)]
+    pub(super) length: u64,
+}
+
+impl StoredSegment {
+    /// Its one or two files.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        [&self.tables].into_iter().chain(&self.mask)
+    }
+}
+
+/// The root of the file of tables.
+#[derive(Clone, prost::Message)]
+pub(super) struct Root {
+    #[prost(message, repeated, tag = 1)]
+    pub(super) tables: Vec<Table>,
+    /// A bit for each kind that has terms.
+    #[prost(uint32, tag = 2)]
+    pub(super) kinds: u32,
+}
+
+pub(crate) type Term = SmallVec<[u8; 32]>;
+
+/// What a term says about its rows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum TermKind {
+    /// They match no query: the filter or a wrong value keeps them out of the index, or they are oversized.
+    Unlisted = 0,
+    /// The field has a value of the wrong type.
+    Failed = 1,
+    /// They are too large for a segment, so each search must read them.
+    Oversized = 2,
+    /// The key or one of its fields expires at this time.
+    Deadline = 3,
+    Number = 4,
+    /// The latitude, so that a circle is within one span of terms; then the point as in the table of items.
+    Point = 5,
+    Tag = 6,
+    /// A term of any TEXT field.
+    Word = 7,
+}
+
+impl TermKind {
+    /// The bytes of a term before its value.
+    pub(crate) const HEAD_BYTES: usize = 3;
+
+    /// A kind that belongs to no field has field 0.
+    pub(crate) fn term(self, field: usize, value: &[u8]) -> Term {
+        let [high, low] = (field as u16).to_be_bytes();
+        let mut term = Term::from_slice(&[self as u8, high, low]);
+        term.extend_from_slice(value);
+        term
+    }
+
+    /// A term that sorts as the number does.
+    pub(crate) fn of_number(self, field: usize, number: f64) -> Term {
+        self.term(field, &rank_of(number).to_be_bytes())
+    }
+}
+
+/// The value in a term.
+pub(crate) fn value_of(term: &[u8]) -> &[u8] {
+    term.get(TermKind::HEAD_BYTES..).unwrap_or_default()
+}
+
+pub(crate) fn numbers(items: &[u8]) -> impl Iterator<Item = f64> {
+    items.as_chunks().0.iter().copied().map(f64::from_le_bytes)
+}
+
+pub(crate) fn encode_point(point: Point) -> impl Iterator<Item = u8> {
+    [point.longitude, point.latitude].into_iter().flat_map(f64::to_le_bytes)
+}
+
+pub(crate) fn points(items: &[u8]) -> impl Iterator<Item = Point> {
+    let mut numbers = numbers(items);
+    std::iter::from_fn(move || Some(Point { longitude: numbers.next()?, latitude: numbers.next()? }))
+}
+
+/// What scores need to know of a whole document.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Norms {
+    pub(crate) length: u32,
+    pub(crate) frequency_max: u32,
+    pub(crate) score: f32,
+}
+
+impl Norms {
+    pub(crate) fn encode(self) -> impl Iterator<Item = u8> {
+        [self.length, self.frequency_max, self.score.to_bits()].into_iter().flat_map(u32::to_le_bytes)
+    }
+
+    /// An unlisted row has no bytes here, and so zeros.
+    #[inline]
+    pub(crate) fn decode(stored: &[u8]) -> Norms {
+        let words = stored.as_chunks().0.first_chunk().copied().unwrap_or_default();
+        let [length, frequency_max, score] = words.map(u32::from_le_bytes);
+        Norms { length, frequency_max, score: f32::from_bits(score) }
+    }
+}
+
+/// What a document sorts by.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SortValue<'a> {
+    Missing,
+    Number(f64),
+    Text(&'a [u8]),
+    /// Only the document has it.
+    Unknown,
+}
+
+impl SortValue<'_> {
+    pub(crate) fn encode(self, out: &mut Vec<u8>) {
+        match self {
+            SortValue::Missing => {}
+            SortValue::Number(number) => out.extend([0].into_iter().chain(number.to_le_bytes())),
+            SortValue::Text(text) => out.extend([1].iter().chain(text)),
+            SortValue::Unknown => out.push(2),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn decode(stored: &[u8]) -> SortValue<'_> {
+        match stored {
+            [] => SortValue::Missing,
+            [0, number @ ..] => numbers(number).next().map_or(SortValue::Unknown, SortValue::Number),
+            [1, text @ ..] => SortValue::Text(text),
+            _ => SortValue::Unknown,
+        }
+    }
+}
+
+/// How a document has a term.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Details<'a> {
+    pub(crate) frequency: u32,
+    pub(crate) fields: u128,
+    distances: &'a [u8],
+}
+
+impl Details<'_> {
+    pub(crate) fn encode(frequency: u32, fields: u128, positions: &[u32], out: &mut Vec<u8>) {
+        let mask_len = size_of::<u128>() - fields.leading_zeros() as usize / 8;
+        put_varint(out, frequency);
+        out.push(mask_len as u8);
+        out.extend(fields.to_le_bytes().into_iter().take(mask_len));
+        let mut last = 0;
+        for &position in positions {
+            put_varint(out, position - std::mem::replace(&mut last, position));
+        }
+    }
+
+    /// A tag has no bytes here.
+    #[inline]
+    pub(crate) fn decode(mut stored: &[u8]) -> Result<Details<'_>, Error> {
+        let Some(frequency) = take_varint(&mut stored) else {
+            return Ok(Details { frequency: 1, fields: 0, distances: &[] });
+        };
+        let (&mask_len, rest) = stored.split_first().ok_or_else(damaged)?;
+        let (mask, distances) = rest.split_at_checked(mask_len.into()).ok_or_else(damaged)?;
+        Ok(Details {
+            frequency,
+            fields: mask.iter().rfold(0, |fields, &byte| fields << 8 | u128::from(byte)),
+            distances,
+        })
+    }
+
+    pub(crate) fn positions(mut self) -> impl Iterator<Item = u32> {
+        let mut position = 0u32;
+        std::iter::from_fn(move || {
+            position = position.saturating_add(take_varint(&mut self.distances)?);
+            Some(position)
+        })
+    }
+}

@@ -1,0 +1,35 @@
+//! A *segment* indexes some documents, and never changes. It has a *row* for each of them, in the order of their keys.
+//!
+//! ```text
+//!  documents ──Builder──> segment ──┐
+//!  documents ──Builder──> segment ──┴──Merge──> segment
+//! ```
+//!
+//! When a document changes, its row is *hidden*: for one search, or for good by a second file that lists the other rows.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `file`, `cache` | files that consist of pages, and the cache of those |
+//! | `table` | lists of byte strings within a file |
+//! | `postings` | the rows that have one term |
+//! | `format` | the tables of a segment, and the encoding of terms and values |
+//! | `reader`, `writer` | an open segment, and one that is being written |
+//! | `merge` | one segment from several |
+
+mod cache;
+mod file;
+pub(crate) mod format;
+mod merge;
+pub(crate) mod postings;
+mod reader;
+mod table;
+mod writer;
+
+pub use cache::SegmentCache;
+pub(crate) use file::digest_of;
+pub use file::{File, Page, Pages};
+pub use format::StoredSegment;
+pub use merge::Merge;
+pub use reader::Segment;
+pub(crate) use table::Column;
+pub(crate) use writer::SegmentWriter;

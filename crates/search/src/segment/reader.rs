@@ -1,0 +1,257 @@
+//! [`Segment`]: an open segment, and the rows of it that count.
+
+use std::borrow::Cow;
+use std::hash::BuildHasher;
+use std::ops::Range;
+use std::sync::Arc;
+
+use foldhash::quality::FixedState;
+use prost::Message as _;
+use roaring::RoaringBitmap;
+use sha2::{Digest as _, Sha256};
+
+use super::cache::Part;
+use super::file::{FileReader, FileWriter, Page, Pages, digest_of};
+use super::format::{KEYS, NORMS, Norms, POSTINGS, Root, StoredSegment, TERMS, TermKind, value_of};
+use super::postings::{Cursor, add_rows, encode_bitmap, read_bitmap};
+use super::table::Column;
+use crate::error::{Error, damaged};
+
+/// A decoded root takes at most about this multiple of its stored size.
+const ROOT_GROWTH: usize = 4;
+
+/// An open segment. Each method that takes [`Pages`] fails if those fail, or if the segment is damaged.
+#[derive(Clone, Debug)]
+pub struct Segment {
+    stored: StoredSegment,
+    section: usize,
+    pub(super) root: Arc<Root>,
+    pub(super) visible: Arc<RoaringBitmap>,
+    /// The sum of the lengths of the visible documents.
+    length: u64,
+}
+
+fn bitmap_of(span: Range<u32>) -> RoaringBitmap {
+    let mut rows = RoaringBitmap::new();
+    rows.insert_range(span);
+    rows
+}
+
+impl Segment {
+    /// Opens a segment. `section` is passed back to [`Pages::page`].
+    pub fn open(stored: StoredSegment, section: usize, pages: &dyn Pages) -> Result<Segment, Error> {
+        let file = FileReader { pages, section, file: &stored.tables };
+        let root = file.cached(Part::Root, || {
+            let chunk = file.read(stored.tables.root)?;
+            Ok((Root::decode(&chunk[..]).map_err(|_| damaged())?, ROOT_GROWTH * chunk.len()))
+        })?;
+        let Some(mask) = &stored.mask else { return Ok(Segment::whole(stored, section, root)) };
+        let file = FileReader { file: mask, ..file };
+        let visible = file.cached(Part::Root, || Ok((read_bitmap(file, mask.root)?, mask.bytes as usize)))?;
+        Ok(Segment { length: stored.length, stored, section, root, visible })
+    }
+
+    pub(super) fn whole(stored: StoredSegment, section: usize, root: Arc<Root>) -> Segment {
+        Segment { visible: bitmap_of(0..stored.rows).into(), length: stored.length, stored, section, root }
+    }
+
+    /// The segment as it was opened.
+    pub fn stored(&self) -> &StoredSegment {
+        &self.stored
+    }
+
+    /// The segment with the rows that are visible now. If that takes a new file, it has the number `file`, and its pages are added.
+    pub fn store(self, file: u64, pages: &mut Vec<Page>) -> StoredSegment {
+        let visible_rows = self.visible.len() as u32;
+        if visible_rows == self.stored.visible_rows {
+            return self.stored;
+        }
+        let mask = FileWriter::new(file).finish(&encode_bitmap(Arc::unwrap_or_clone(self.visible)), pages);
+        StoredSegment { mask: Some(mask), visible_rows, length: self.length, ..self.stored }
+    }
+
+    /// Whether all rows are hidden.
+    pub fn is_empty(&self) -> bool {
+        self.visible.is_empty()
+    }
+
+    pub(crate) fn length(&self) -> u64 {
+        self.length
+    }
+
+    fn file<'a>(&'a self, pages: &'a dyn Pages) -> FileReader<'a> {
+        FileReader { pages, section: self.section, file: &self.stored.tables }
+    }
+
+    pub(crate) fn column<'a>(&'a self, table: usize, pages: &'a dyn Pages) -> Result<Column<'a>, Error> {
+        Ok(Column::new(self.file(pages), self.root.tables.get(table).ok_or_else(damaged)?))
+    }
+
+    /// The visible rows whose documents are in the index.
+    pub(crate) fn listed(&self, pages: &dyn Pages) -> Result<Cow<'_, RoaringBitmap>, Error> {
+        let unlisted = self.marked(TermKind::Unlisted, 0, pages)?;
+        Ok(if unlisted.is_empty() { Cow::Borrowed(&*self.visible) } else { Cow::Owned(&*self.visible - unlisted) })
+    }
+
+    /// The visible rows with the one term of a kind and a field.
+    pub(crate) fn marked(&self, kind: TermKind, field: usize, pages: &dyn Pages) -> Result<RoaringBitmap, Error> {
+        let mut found = RoaringBitmap::new();
+        self.visit_terms(kind, field, pages, |_, rows| {
+            found = rows;
+            Ok(false)
+        })?;
+        Ok(found)
+    }
+
+    /// Shows the values of a kind and a field that visible rows have, with these rows, in order, while `each` returns true.
+    pub(crate) fn visit_terms(
+        &self,
+        kind: TermKind,
+        field: usize,
+        pages: &dyn Pages,
+        mut each: impl FnMut(&[u8], RoaringBitmap) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        if self.root.kinds & 1 << kind as u8 == 0 {
+            return Ok(());
+        }
+        let (mut terms, mut entries, head) =
+            (self.column(TERMS, pages)?, self.column(POSTINGS, pages)?, kind.term(field, b""));
+        let mut span = terms.between(&head, &head)?;
+        if let TermKind::Deadline = kind {
+            span.start = span.start.max(self.first_deadline(span.clone(), pages)?);
+        }
+        for term in span {
+            let rows = self.visible_with(&mut entries, term)?;
+            if !rows.is_empty() && !each(value_of(terms.get(term)?), rows)? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn visible_with(&self, entries: &mut Column<'_>, term: u32) -> Result<RoaringBitmap, Error> {
+        let mut rows = RoaringBitmap::new();
+        add_rows(entries, term, &mut rows)?;
+        Ok(rows & &*self.visible)
+    }
+
+    /// The first of these terms that has a row in the stored mask. Keys are removed in the order of their deadlines, so many may have none.
+    fn first_deadline(&self, terms: Range<u32>, pages: &dyn Pages) -> Result<u32, Error> {
+        let Some(mask) = &self.stored.mask else { return Ok(0) };
+        let first = self.file(pages).cached(Part::FirstDeadline(mask.digest()?), || {
+            let (stored, mut entries) =
+                (Segment::open(self.stored.clone(), self.section, pages)?, self.column(POSTINGS, pages)?);
+            let mut first = terms.start;
+            while first < terms.end && stored.visible_with(&mut entries, first)?.is_empty() {
+                first += 1;
+            }
+            Ok((first, 0))
+        })?;
+        Ok(*first)
+    }
+
+    /// The rows of those of these keys that the segment has.
+    pub(crate) fn rows_of<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k [u8]>,
+        pages: &dyn Pages,
+    ) -> Result<RoaringBitmap, Error> {
+        let mut column = self.column(KEYS, pages)?;
+        keys.filter_map(|key| column.find(key).transpose()).collect()
+    }
+
+    /// Hides the rows of these keys. Sorted keys cost less.
+    pub fn hide_keys<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>, pages: &dyn Pages) -> Result<(), Error> {
+        self.hide(&self.rows_of(keys, pages)?, pages)
+    }
+
+    /// Hides the rows from this key on.
+    pub fn hide_from(&mut self, key: &[u8], pages: &dyn Pages) -> Result<(), Error> {
+        self.hide(&bitmap_of(self.column(KEYS, pages)?.seek(key)?..self.stored.rows), pages)
+    }
+
+    /// Hides the rows whose keys are not allowed. The verdicts are cached under `rights`, so they must depend on nothing else.
+    pub fn hide_forbidden(
+        &mut self,
+        rights: &[u8],
+        allows: impl Fn(&[u8]) -> bool,
+        pages: &dyn Pages,
+    ) -> Result<(), Error> {
+        let forbidden = self.file(pages).cached(Part::Forbidden(digest_of(Sha256::new_with_prefix(rights))), || {
+            pages.spend(100 * self.stored.rows as usize)?;
+            let (mut keys, mut rows) = (self.column(KEYS, pages)?, RoaringBitmap::new());
+            for row in 0..self.stored.rows {
+                rows.extend((!allows(keys.get(row)?)).then_some(row));
+            }
+            rows.optimize();
+            let bytes = rows.serialized_size();
+            Ok((rows, bytes))
+        })?;
+        self.hide(&forbidden, pages)
+    }
+
+    /// Hides the rows that only their documents can answer for, and shows their keys: those that are oversized, and those of which
+    /// anything has expired at this time. Returns the next deadline, with a key that has it.
+    pub fn hide_uncertain(
+        &mut self,
+        time_ms: u64,
+        mut each: impl FnMut(&[u8]) -> Result<(), Error>,
+        pages: &dyn Pages,
+    ) -> Result<Option<(u64, Vec<u8>)>, Error> {
+        let (mut uncertain, mut keys, mut next) =
+            (self.marked(TermKind::Oversized, 0, pages)?, self.column(KEYS, pages)?, None);
+        self.visit_terms(TermKind::Deadline, 0, pages, |value, rows| {
+            let deadline_ms = u64::from_be_bytes(value.try_into().map_err(|_| damaged())?);
+            match rows.min() {
+                Some(row) if deadline_ms > time_ms => next = Some((deadline_ms, keys.get(row)?.to_vec())),
+                _ => uncertain.extend(rows),
+            }
+            Ok(next.is_none())
+        })?;
+        uncertain.iter().try_for_each(|row| each(keys.get(row)?))?;
+        self.hide(&uncertain, pages).map(|()| next)
+    }
+
+    fn hide(&mut self, rows: &RoaringBitmap, pages: &dyn Pages) -> Result<(), Error> {
+        let hidden = rows & &*self.visible;
+        if hidden.is_empty() {
+            return Ok(());
+        }
+        let (rest, mut norms) = (&*self.visible - &hidden, self.column(NORMS, pages)?);
+        let mut length_of = |rows: &RoaringBitmap| -> Result<u64, Error> {
+            pages.spend(10 * rows.len() as usize)?;
+            rows.iter().map(|row| Ok(u64::from(Norms::decode(norms.get(row)?).length))).sum()
+        };
+        self.length =
+            if rest.len() < hidden.len() { length_of(&rest)? } else { self.length.saturating_sub(length_of(&hidden)?) };
+        self.visible = rest.into();
+        Ok(())
+    }
+
+    /// A hash of all that the segment says about its visible rows. However documents are divided among segments, the wrapping sum of
+    /// their fingerprints is the same. It may differ between builds.
+    pub fn fingerprint(&self, pages: &dyn Pages) -> Result<u64, Error> {
+        let (hasher, mut sum) = (FixedState::default(), self.length);
+        let (mut keys, mut names) = (self.column(KEYS, pages)?, vec![None; self.stored.rows as usize]);
+        for row in &*self.visible {
+            *names.get_mut(row as usize).ok_or_else(damaged)? = Some(hasher.hash_one(keys.get(row)?));
+        }
+        for table in KEYS..self.root.tables.len() {
+            let mut column = self.column(table, pages)?;
+            for row in &*self.visible {
+                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], table, column.get(row)?)));
+            }
+        }
+        let (mut terms, mut entries) = (self.column(TERMS, pages)?, self.column(POSTINGS, pages)?);
+        let mut cursor = Cursor::new(&entries);
+        for term in 0..terms.rows() {
+            let text = hasher.hash_one(terms.get(term)?);
+            cursor.open(&mut entries, term)?;
+            for row in self.visible_with(&mut entries, term)? {
+                let is_posted = cursor.advance(row)? == Some(row);
+                sum = sum.wrapping_add(hasher.hash_one((names[row as usize], text, is_posted, cursor.details())));
+            }
+        }
+        Ok(sum)
+    }
+}

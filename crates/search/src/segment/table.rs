@@ -1,0 +1,156 @@
+//! A [`Table`] is a list of byte strings in a file. A reader finds a string by its row, and in a sorted table also the row by the string.
+//!
+//! ```text
+//!  chunk = width:u16 | string ...                    if all its strings have that length
+//!          ffff | start:u16 ... | string ...         otherwise. Numbers are little-endian
+//! ```
+
+use std::ops::Range;
+
+use super::file::{Chunk, Extent, FileReader, FileWriter};
+use crate::error::{Error, damaged};
+
+/// A chunk takes no further string once it has this size.
+const CHUNK_BYTES: usize = 8 << 10;
+const UNEVEN: u16 = u16::MAX;
+
+/// The directory of a table, with an entry in each list for each chunk.
+#[derive(Clone, prost::Message)]
+pub(super) struct Table {
+    /// The row behind the chunk.
+    #[prost(uint32, repeated, tag = 1)]
+    ends: Vec<u32>,
+    #[prost(message, repeated, tag = 2)]
+    extents: Vec<Extent>,
+    /// In a sorted table: the shortest beginning of the chunk's first string that is above all earlier strings.
+    #[prost(bytes = "vec", repeated, tag = 3)]
+    separators: Vec<Vec<u8>>,
+}
+
+impl Table {
+    pub(super) fn rows(&self) -> u32 {
+        self.ends.last().copied().unwrap_or(0)
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct TableWriter {
+    table: Table,
+    starts: Vec<u16>,
+    strings: Vec<u8>,
+    /// In a sorted table: the last string of the last chunk.
+    last: Option<Vec<u8>>,
+}
+
+impl TableWriter {
+    pub(super) fn new(is_sorted: bool) -> TableWriter {
+        TableWriter { last: is_sorted.then(Vec::new), ..TableWriter::default() }
+    }
+
+    pub(super) fn push(&mut self, string: &[u8], file: &mut FileWriter) {
+        if let Some(last) = self.last.as_ref().filter(|_| self.starts.is_empty()) {
+            let shared = last.iter().zip(string).take_while(|(a, b)| a == b).count();
+            self.table.separators.push(string[..string.len().min(shared + 1)].to_vec());
+        }
+        self.starts.push(self.strings.len() as u16);
+        self.strings.extend_from_slice(string);
+        if self.strings.len() + self.starts.len() >= CHUNK_BYTES {
+            self.last.iter_mut().for_each(|last| string.clone_into(last));
+            self.end_chunk(file);
+        }
+    }
+
+    fn end_chunk(&mut self, file: &mut FileWriter) {
+        let (rows, width) = (self.starts.len(), self.strings.len() / self.starts.len());
+        let is_even = width < UNEVEN.into()
+            && rows * width == self.strings.len()
+            && self.starts.iter().enumerate().all(|(row, &start)| usize::from(start) == row * width);
+        let mut chunk = if is_even { width as u16 } else { UNEVEN }.to_le_bytes().to_vec();
+        chunk.extend(self.starts.drain(..).filter(|_| !is_even).flat_map(u16::to_le_bytes));
+        chunk.append(&mut self.strings);
+        self.table.ends.push(self.table.rows() + rows as u32);
+        self.table.extents.push(file.append(&chunk));
+    }
+
+    pub(super) fn finish(mut self, file: &mut FileWriter) -> Table {
+        if !self.starts.is_empty() {
+            self.end_chunk(file);
+        }
+        self.table
+    }
+}
+
+/// Reads a table. It keeps its last chunk, so neighbouring rows are cheap.
+pub(crate) struct Column<'a> {
+    pub(super) file: FileReader<'a>,
+    table: &'a Table,
+    chunk: Chunk,
+    /// The rows of that chunk.
+    rows: Range<u32>,
+}
+
+impl<'a> Column<'a> {
+    pub(super) fn new(file: FileReader<'a>, table: &'a Table) -> Column<'a> {
+        Column { file, table, chunk: Chunk::default(), rows: 0..0 }
+    }
+
+    pub(crate) fn rows(&self) -> u32 {
+        self.table.rows()
+    }
+
+    #[inline]
+    pub(crate) fn get(&mut self, row: u32) -> Result<&[u8], Error> {
+        if !self.rows.contains(&row) {
+            self.load(self.table.ends.partition_point(|&end| end <= row))?;
+        }
+        self.in_chunk(row).ok_or_else(damaged)
+    }
+
+    #[inline]
+    fn in_chunk(&self, row: u32) -> Option<&[u8]> {
+        let ((width, rest), at) = (self.chunk.split_first_chunk()?, row.checked_sub(self.rows.start)? as usize);
+        let number = |bytes: &[u8; 2]| usize::from(u16::from_le_bytes(*bytes));
+        if *width != UNEVEN.to_le_bytes() {
+            return rest.get(at * number(width)..)?.get(..number(width));
+        }
+        let (starts, strings) = rest.split_at_checked(2 * self.rows.len())?;
+        let start = |at: usize| starts.as_chunks().0.get(at).map(number);
+        strings.get(start(at)?..start(at + 1).unwrap_or(strings.len()))
+    }
+
+    fn load(&mut self, chunk: usize) -> Result<(), Error> {
+        let Table { ends, extents, .. } = self.table;
+        let (&end, &extent) = ends.get(chunk).zip(extents.get(chunk)).ok_or_else(damaged)?;
+        if end != self.rows.end {
+            self.chunk = self.file.read(extent)?;
+            self.rows = chunk.checked_sub(1).map_or(0, |before| ends[before])..end;
+        }
+        Ok(())
+    }
+
+    /// In a sorted table: the first row whose string is not below this one.
+    pub(crate) fn seek(&mut self, string: &[u8]) -> Result<u32, Error> {
+        self.file.pages.spend(200 + string.len())?;
+        let behind = self.table.separators.partition_point(|separator| separator[..] <= *string);
+        let Some(chunk) = behind.checked_sub(1) else { return Ok(0) };
+        self.load(chunk)?;
+        let Range { mut start, mut end } = self.rows;
+        while start < end {
+            let middle = start.midpoint(end);
+            if self.get(middle)? < string { start = middle + 1 } else { end = middle }
+        }
+        Ok(start)
+    }
+
+    /// In a sorted table: the row of this string.
+    pub(crate) fn find(&mut self, string: &[u8]) -> Result<Option<u32>, Error> {
+        let row = self.seek(string)?;
+        Ok((self.rows.contains(&row) && self.get(row)? == string).then_some(row))
+    }
+
+    /// In a sorted table: the rows from the string `first` up to the last one that begins with `last`.
+    pub(crate) fn between(&mut self, first: &[u8], last: &[u8]) -> Result<Range<u32>, Error> {
+        let behind = last.iter().rposition(|&byte| byte < u8::MAX).map(|at| [&last[..at], &[last[at] + 1]].concat());
+        Ok(self.seek(first)?..behind.map_or(Ok(self.rows()), |behind| self.seek(&behind))?)
+    }
+}

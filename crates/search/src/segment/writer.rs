@@ -1,0 +1,57 @@
+//! [`SegmentWriter`]: takes the rows and then the terms of a segment, both in their order.
+
+use prost::Message as _;
+
+use super::file::{FileWriter, Page};
+use super::format::{KEYS, POSTINGS, Root, StoredSegment, TERMS};
+use super::postings::PostingsWriter;
+use super::reader::Segment;
+use super::table::TableWriter;
+
+#[derive(Debug)]
+pub(crate) struct SegmentWriter {
+    pub(super) file: FileWriter,
+    tables: Vec<TableWriter>,
+    postings: PostingsWriter,
+    kinds: u32,
+}
+
+impl SegmentWriter {
+    pub(crate) fn new(file: u64, tables: usize) -> SegmentWriter {
+        let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS | KEYS))).collect();
+        SegmentWriter { file: FileWriter::new(file), tables, postings: PostingsWriter::default(), kinds: 0 }
+    }
+
+    /// The size of what it has written.
+    pub(crate) fn bytes(&self) -> usize {
+        self.file.bytes()
+    }
+
+    /// Adds the string of the next row to a table.
+    pub(crate) fn push(&mut self, table: usize, string: &[u8]) {
+        self.tables[table].push(string, &mut self.file);
+    }
+
+    /// Adds a posting of the next term.
+    #[inline]
+    pub(crate) fn post(&mut self, row: u32, details: &[u8]) {
+        self.postings.push(row, details, &mut self.file);
+    }
+
+    /// Names the term of the last postings. Without any, the term is left out.
+    pub(crate) fn end_term(&mut self, term: &[u8]) {
+        if let Some(entry) = self.postings.finish(&mut self.file) {
+            self.tables[POSTINGS].push(entry, &mut self.file);
+            self.tables[TERMS].push(term, &mut self.file);
+            self.kinds |= 1 << term[0];
+        }
+    }
+
+    /// `length` is the sum of the lengths of the documents.
+    pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
+        let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
+        let (rows, root) = (tables[KEYS].rows(), Root { tables, kinds: self.kinds });
+        let tables = self.file.finish(&root.encode_to_vec(), pages);
+        Segment::whole(StoredSegment { tables, mask: None, rows, visible_rows: rows, length }, 0, root.into())
+    }
+}
