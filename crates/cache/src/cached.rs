@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use dstore_storage::layout::tag;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
@@ -16,6 +17,9 @@ use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
 use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
+
+/// Larger records of indexes are pages of segments, which have a cache of their own.
+const INDEX_VALUE_BYTES_MAX: usize = 8 << 10;
 
 /// An engine with a record cache and a write buffer. Clones share all three.
 pub struct Cached<E> {
@@ -319,7 +323,8 @@ impl<E: Engine> Cached<E> {
             state.engine_writes
         };
         let value = read(&self.shared.engine)?;
-        if value.as_ref().is_none_or(|value| value.len() <= VALUE_BYTES_MAX) {
+        let bytes_max = if key.first() == Some(&tag::INDEX) { INDEX_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
+        if value.as_ref().is_none_or(|value| value.len() <= bytes_max) {
             let mut state = self.state_mut();
             if state.engine_writes == read_at {
                 state.records.insert(Record::new(key, value.as_deref()));

@@ -53,6 +53,7 @@ mod types;
 
 pub use dstore_call::{CallCount, Caller, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers};
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
+pub use dstore_search::SegmentCache;
 pub use eval::block::Block;
 pub use eval::change::{Change, Changes, Owner, expiring_counts, key_count, settle};
 pub use eval::context::{Context, Features, Mode, Outcome, RangeState};
@@ -82,6 +83,7 @@ pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 pub use script::library::declares_no_writes;
+pub use search::indexer::{Catalog, Disagreement, IndexStatus, IndexStep, IndexStepDone, Indexer, check_indexes};
 pub use types::collection::members::NamedMember;
 pub use types::string::commands::get_plain;
 

@@ -75,6 +75,10 @@ pub(crate) enum Read {
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The keys of a range, or of its future child.
     Tally(Box<Tally>),
+    /// The definitions of the indexes.
+    Catalog(dstore_kv::Catalog),
+    /// A step of the indexer.
+    Indexed(Box<dstore_kv::IndexStepDone>),
     /// Where to split a range; empty if there is no good split key.
     SplitKey(Bytes),
     /// The log entries from this index on, or the error.

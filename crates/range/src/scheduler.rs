@@ -79,8 +79,8 @@ pub(crate) enum Reason {
     NextTurn,
     /// It changes locked keys, or reads keys that a prepared transaction changes.
     Lock,
-    /// It may grow the data, and eviction does not keep up.
-    Eviction,
+    /// Eviction or indexing does not keep up with writes like it.
+    Backlog,
     /// It is a blocked client: one of its keys must be written.
     Key,
     /// Its first piece is a read that is too long for the loop.

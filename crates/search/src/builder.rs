@@ -21,8 +21,6 @@ pub const INDEXED_BYTES_MAX: usize = 2 << 20;
 const ITEM_BYTES: usize = 16;
 /// SORTBY reads a longer text from its document. A SORTABLE field has the second limit.
 const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
-/// The memory of a term besides its text.
-const TERM_BYTES: usize = 64;
 
 /// Makes one segment, in memory.
 pub struct Builder<'a> {
@@ -39,8 +37,6 @@ pub struct Builder<'a> {
     writer: SegmentWriter,
     rows: u32,
     length: u64,
-    /// The memory of the postings.
-    bytes: usize,
 }
 
 impl<'a> Builder<'a> {
@@ -62,20 +58,14 @@ impl<'a> Builder<'a> {
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
-            bytes: 0,
         })
-    }
-
-    /// A measure of its memory, which may be four times as much.
-    pub fn bytes(&self) -> usize {
-        self.bytes + self.writer.bytes() + TERM_BYTES * (self.words.len() + self.others.len())
     }
 
     /// Adds a document whose key is above all earlier ones. `deadline_ms` is the first time at which it or one of its fields expires.
     ///
     /// # Errors
     ///
-    /// If the document is oversized, or the budget ends. Nothing was added then.
+    /// If the document is oversized, or the budget ends. [`Builder::add_oversized`] must follow then.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = Scope::new(self.budget);
         match Summary::of(self.index, document, &scope)? {
@@ -86,13 +76,7 @@ impl<'a> Builder<'a> {
                 self.mark(TermKind::Unlisted, 0);
                 self.mark(TermKind::Failed, field);
             }
-            Admission::Indexed(summary) => {
-                let posted = self.others.len();
-                self.read(document, &summary).inspect_err(|_| {
-                    self.others.truncate(posted);
-                    self.strings.iter_mut().for_each(Vec::clear);
-                })?;
-            }
+            Admission::Indexed(summary) => self.read(document, &summary)?,
         }
         self.others.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
         self.end_row(document.key);
@@ -101,6 +85,8 @@ impl<'a> Builder<'a> {
 
     /// Adds the key of a document that could not be read or added.
     pub fn add_oversized(&mut self, key: &[u8]) {
+        self.others.truncate(self.others.partition_point(|(_, row)| *row < self.rows));
+        self.strings.iter_mut().for_each(Vec::clear);
         self.mark(TermKind::Unlisted, 0);
         self.mark(TermKind::Oversized, 0);
         self.end_row(key);
@@ -138,7 +124,6 @@ impl<'a> Builder<'a> {
             details.clear();
             Details::encode(posting.frequency, posting.fields, &posting.positions, &mut details);
             self.words[term].push(self.rows, &details);
-            self.bytes += details.len();
         }
         self.strings[NORMS]
             .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: summary.score }.encode());

@@ -171,6 +171,15 @@ impl View for AllData<'_> {
         }
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        for source in self.within(&span) {
+            if !source.is_local() || !source.decided().over(self.local).read_indexed(span.clone(), changed)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if self.sources.are_plain || span.is_empty() || self.sources.owner(span.start).is_none() {
             return self.local.scan(span, direction, visit);

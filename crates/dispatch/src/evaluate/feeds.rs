@@ -195,6 +195,10 @@ impl View for MergedFeeds<'_, '_> {
         Ok(shares.map(|shares| shares.into_iter().fold(all, join).encode()))
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.data.read_indexed(span, changed)
+    }
+
     /// KV.WATCH scans forward: all feeds, or the changes of one from some version on.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if span.start.first() != Some(&tag::FEED) {

@@ -476,6 +476,10 @@ impl View for LibraryUse<'_> {
         Ok(found)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.data.read_indexed(span, changed)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.needs_library.update(|needs| needs || is_of_code(span.start));
         self.data.scan(span, direction, visit)

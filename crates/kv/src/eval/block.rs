@@ -12,7 +12,7 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use dstore_call::Message;
@@ -242,6 +242,17 @@ impl View for Block<'_> {
             None if self.removed.contains_key(key) || self.covered_in(&(key..key)).contains(key) => Ok(None),
             None => self.below.get(key),
         }
+    }
+
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        if self.databases.is_emptied(span.start[1]) {
+            return Ok(false);
+        }
+        let bounds = (Bound::Included(span.start), Bound::Excluded(span.end));
+        for changes in [&self.records, &self.removed] {
+            changes.range::<[u8], _>(bounds).for_each(|(key, _)| changed(key));
+        }
+        self.below.read_indexed(span, changed)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use dstore_acl::User;
 use dstore_call::{Limits, Message};
 use dstore_resp::{CommandFlags, CommandSpec, Reply};
+use dstore_search::SegmentCache;
 use dstore_storage::layout::Stamp;
 
 use crate::eval::change::Changes;
@@ -91,6 +92,8 @@ pub struct RangeState {
     pub uses: Option<Arc<UseRecorder>>,
     /// Which writes are refused because disks are nearly full.
     pub growth: Option<Growth>,
+    /// The node's cache for the segments of indexes.
+    pub segments: SegmentCache,
 }
 
 impl RangeState {

@@ -60,6 +60,9 @@ pub enum CorruptReason {
     /// An invalid key in the expiry index.
     #[error("bad expiry-index record")]
     ExpiryIndex,
+    /// A manifest or a journal of an index for search.
+    #[error("bad record of a search index")]
+    Section,
 }
 
 impl ViewError {

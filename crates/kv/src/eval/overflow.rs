@@ -70,6 +70,10 @@ impl View for OverflowView<'_> {
         Ok(found)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.below.read_indexed(span, changed)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         match self.overflow.covers(&span) {
             true => self.overflow.scan(span, direction, visit),

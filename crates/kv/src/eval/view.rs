@@ -43,6 +43,16 @@ pub trait View {
     /// As [`View::get`].
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError>;
 
+    /// Says that a search reads the keys of a span through their index. It must count like a scan, for locks and for validation.
+    /// Calls `changed` with each record there that the view has changed without a line in the index's journal.
+    /// False if the view has no indexes: the search then scans the span.
+    ///
+    /// # Errors
+    /// As [`View::scan`].
+    fn read_indexed(&self, _span: Range<&[u8]>, _changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        Ok(false)
+    }
+
     /// The number of keys in a database, including expired keys that are not removed yet. For a single range there is a
     /// record of it: [`key_count`](crate::key_count).
     ///
@@ -81,6 +91,10 @@ impl<V: View + ?Sized> View for Metered<'_, V> {
         let found = self.view.get(key)?;
         self.meter.count_record(found.as_ref().map_or(0, Bytes::len) / UNREAD_SHARE)?;
         Ok(found)
+    }
+
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.view.read_indexed(span, changed)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

@@ -5,7 +5,9 @@ use dstore_resp::{CommandId, Reply};
 use dstore_search::Index;
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
-use super::documents::{Rights, StoredDocuments, refusal};
+use super::documents::StoredDocuments;
+use super::reader::refusal;
+use super::rights::Rights;
 use crate::eval::catalog::{self, INDEXED_DB};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};

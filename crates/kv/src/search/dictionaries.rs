@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
 use dstore_search::{Dictionaries, Dictionary};
 
-use super::documents::refusal;
+use super::reader::refusal;
 use crate::eval::catalog;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;

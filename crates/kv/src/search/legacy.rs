@@ -4,7 +4,8 @@ use dstore_resp::{CommandId, Reply};
 use dstore_search::{Addition, indexed_fields};
 
 use super::definitions;
-use super::documents::{StoredDocuments, refusal};
+use super::documents::StoredDocuments;
+use super::reader::refusal;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::stop::Stop;
 use crate::types::hash::Hash;

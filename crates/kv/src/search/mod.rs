@@ -1,12 +1,25 @@
 //! The `FT.*` commands. The crate `search` has their language; this module gives it the stored definitions and documents.
 //!
-//! A search reads its documents through the view, like any other command. So it is exact against every write, also across ranges and
-//! within a MULTI or a script.
+//! A search reads its index and its documents through the view, like any other command. So it is exact against every write, also across
+//! ranges and within a MULTI or a script. `docs/internals/search.md` describes sections, journals and segments.
+//!
+//! | module | owns |
+//! |---|---|
+//! | `manifest`, `journal` | the records of a section |
+//! | `reader` | documents and pages, within the limits of an evaluation |
+//! | `contents`, `documents` | an index as one search sees it |
+//! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
 
 mod config;
+mod contents;
 mod definitions;
 mod dictionaries;
 mod documents;
 pub(crate) mod handlers;
+pub(crate) mod indexer;
+mod journal;
 mod legacy;
+mod manifest;
 mod queries;
+mod reader;
+mod rights;

@@ -15,6 +15,7 @@ mod differential_streams;
 mod events;
 mod failures;
 mod golden;
+mod indexes;
 mod json;
 mod json_model;
 mod loops;

@@ -29,6 +29,10 @@ impl View for Data {
         Ok(self.0.get(key).cloned())
     }
 
+    fn read_indexed(&self, _: Range<&[u8]>, _: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        Ok(true)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut entries = self.0.range::<[u8], _>((Bound::Included(span.start), Bound::Excluded(span.end)));
         while let Some((key, value)) = match direction {

@@ -82,6 +82,12 @@ impl View for DecidedView<'_> {
         found.map_or_else(|| self.below.get(key), Ok)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        let keys = self.decided.changes().flatten().map(|change| &change.key[..]);
+        keys.filter(|key| span.contains(key)).for_each(&mut *changed);
+        self.below.read_indexed(span, changed)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         scan_through(self.decided, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
     }

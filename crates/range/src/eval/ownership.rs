@@ -73,6 +73,11 @@ impl<B: Barrier> View for Guarded<'_, B> {
         self.ownership.get(self.below, self.barrier, key)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.ownership.check_span(self.barrier, span.start, span.end)?;
+        self.below.read_indexed(span, changed)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.ownership.scan(self.below, self.barrier, span, direction, visit)
     }
@@ -245,7 +250,8 @@ impl Ownership {
         data_key: &[u8],
     ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
-            [tag::RANGE_LOCAL, ..] => all.get(data_key),
+            // A search has checked the span of its index already.
+            [tag::RANGE_LOCAL | tag::INDEX, ..] => all.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
             [tag::USER, ..] if self.has(data_key) => all.get(data_key),
             [tag::LIBRARY, ..] => {
@@ -268,7 +274,7 @@ impl Ownership {
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
-        if span.is_empty() || span.start.first() == Some(&tag::RANGE_LOCAL) {
+        if span.is_empty() || matches!(span.start, [tag::RANGE_LOCAL | tag::INDEX, ..]) {
             return all.scan(span, direction, visit);
         }
         let own = span.start.max(&self.shape.span.start[..])..span.end.min(&self.shape.span.end[..]);

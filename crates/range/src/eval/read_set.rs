@@ -120,6 +120,14 @@ impl View for Recorder<'_> {
         Ok(found)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        // The records of the index change with each of these keys.
+        if let Granularity::Key(_) = self.granularity {
+            self.read.borrow_mut().keys.add_span(span.start, span.end);
+        }
+        self.view.read_indexed(span, changed)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let stopped_at = scan_until_break(self.view, span.clone(), direction, &mut |key, value| {
             self.note_deadline(key, value);

@@ -67,6 +67,12 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
         dstore_kv::key_count(self, self.range.ok_or(ViewError::NotHere)?, db)
     }
 
+    fn read_indexed(&self, span: Range<&[u8]>, _: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.ownership
+            .map_or(Ok(()), |ownership| ownership.check_span(ownership.locked(), span.start, span.end))
+            .map(|()| true)
+    }
+
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         if let Some(ownership) = self.ownership {
             return ownership.scan(&self.within(None), ownership.locked(), span, direction, visit);

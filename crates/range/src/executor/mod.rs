@@ -54,9 +54,11 @@ pub(crate) struct Executor {
     settings: Arc<Settings>,
     /// The version of the library that they were read from, if the key space is split.
     library_version: u64,
-    /// Whether every node that may lead the range knows homes.
-    has_homes: bool,
+    /// The feature level, on the leader.
+    level: u32,
     pool: NodePool,
+    /// How often the library may have changed.
+    library_reads: u64,
     cursors: Cursors,
     hot_keys: HotKeySampler,
     load: LoadMeter,
@@ -74,12 +76,13 @@ impl Executor {
     pub(crate) fn new(mut limits: NodeLimits, pool: NodePool, seed: u64) -> Executor {
         // Leaves space for the request record, which is in the same entry as the batch's effects.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
-        let mut state = RangeState::default();
+        let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
         state.features.has_short_cursors = false;
         Executor {
             settings: Arc::new(Settings { limits, state }),
             library_version: 0,
-            has_homes: false,
+            library_reads: 0,
+            level: 0,
             pool,
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
@@ -101,11 +104,15 @@ impl Executor {
 
     /// Takes in the range's feature level, on the leader.
     pub(crate) fn set_level(&mut self, level: u32) {
-        self.has_homes = level >= level::HOMES;
+        self.level = level;
     }
 
     pub(crate) fn has_homes(&self) -> bool {
-        self.has_homes
+        self.level >= level::HOMES
+    }
+
+    pub(crate) fn has_sections(&self) -> bool {
+        self.level >= level::SECTIONS
     }
 
     pub(crate) fn pool(&self) -> &NodePool {
@@ -178,6 +185,7 @@ impl Executor {
         let changes = if stored < unfinished.version() { Decided::of_library(&unfinished) } else { Decided::default() };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
+        self.library_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
         // Evaluations run with the metadata range's settings. They may run often, and the leaders record the keys of their parts.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
@@ -199,6 +207,10 @@ impl Executor {
         }
         self.set_full_by(|pool| pool.size.get());
         Ok(self.library_version >= version)
+    }
+
+    pub(crate) fn library_reads(&self) -> u64 {
+        self.library_reads
     }
 
     pub(crate) fn library_version(&self) -> u64 {

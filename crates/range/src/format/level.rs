@@ -64,7 +64,7 @@ pub const ISOLATION: u32 = 11;
 pub const DOCUMENTS: u32 = 12;
 
 /// The level that adds the stored sections of indexes, suggestions and dictionaries.
-pub const SECTIONS: u32 = 13;
+pub(crate) const SECTIONS: u32 = 13;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_storage::RangeId;
-use dstore_storage::layout::{local, tag};
+use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::snapshot::Spans;
 
 use super::shape::Shape;
@@ -48,9 +48,12 @@ pub fn spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let mut spans = vec![local(local::span(range))];
     match shape {
         _ if range == SYSTEM_RANGE => spans.push(whole(tag::SYSTEM)),
-        None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY, tag::FEED].map(whole)),
+        None => spans.extend([tag::USER, tag::TRANSACTION, tag::LIBRARY, tag::FEED, tag::INDEX].map(whole)),
         Some(shape) => {
             spans.push(shape.span.clone());
+            if key::is_users(&shape.span.start) {
+                spans.extend(index::spans(&shape.span.start..&shape.span.end));
+            }
             match shape.annex().filter(|annex| *annex != range) {
                 Some(UNSHARDED) => spans.push(whole(tag::FEED)),
                 Some(annex) => spans.extend(local::annex_spans(annex).map(local)),

@@ -111,7 +111,7 @@ impl Leader {
             Reason::LongWrite => {
                 self.long_writes.push(context.now.mono, resume, task, context.executor, context.scheduler)
             }
-            Reason::NextTurn | Reason::Lock | Reason::Eviction => {
+            Reason::NextTurn | Reason::Lock | Reason::Backlog => {
                 _ = context.scheduler.park(context.now.mono, task, reason, resume)
             }
             Reason::Quorum | Reason::LongRead | Reason::Key => unreachable!("{reason:?} has a way of its own"),

@@ -13,6 +13,7 @@ mod execute;
 mod feeds;
 pub(crate) mod gateways;
 mod guests;
+mod indexing;
 mod library;
 mod locking;
 mod long_writes;
@@ -48,6 +49,7 @@ use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
 use self::guests::Guests;
+use self::indexing::Indexing;
 use self::long_writes::{LongWrites, Step};
 use self::participant::ParticipantState;
 use self::proposals::Proposals;
@@ -78,6 +80,7 @@ pub(crate) struct Leader {
     sweeper: Sweeper,
     eviction: Eviction,
     briefing: Briefing,
+    indexing: Indexing,
     reshaper: Reshaper,
     /// The last comparison of replicas.
     check: Option<CheckStatus>,
@@ -98,6 +101,7 @@ impl Leader {
             proposals.read_feeds(replica)?;
         }
         *proposals.sizes_mut() = Sizes::read(replica)?;
+        proposals.indexer = indexing::read_sections(replica)?;
         let history = unsplit::follow_ownership(&mut proposals, replica);
         let absent = AbsentKeys::new(pool.key_turnover.clone(), term).with(replica.state().creations().cloned());
         let (mut concurrency, mut participant) =
@@ -115,6 +119,7 @@ impl Leader {
             sweeper: Sweeper::new(now),
             eviction: Eviction::default(),
             briefing: Briefing::default(),
+            indexing: Indexing::default(),
             reshaper: Reshaper::new(now, replica),
             check: None,
             _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
@@ -230,7 +235,7 @@ impl Leader {
                 mark!(LongWriteEnded);
                 Some(self.long_writes.take(token, &mut self.concurrency, scheduler))
             }
-            Reason::Disk | Reason::NextTurn | Reason::Lock | Reason::Eviction => {
+            Reason::Disk | Reason::NextTurn | Reason::Lock | Reason::Backlog => {
                 mark!(ColdBatchDropped);
                 scheduler.take(reason, token).map(|waiter| waiter.task)
             }
@@ -263,6 +268,7 @@ impl Leader {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
             self.step_long_write(step, context)?;
         }
+        self.keep_indexes(context);
         if self.reshaper.is_busy() {
             self.reshape(context)?;
         }
@@ -344,6 +350,9 @@ impl Leader {
         match read {
             Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
             Read::Survey(surveyed) => self.eviction.take_survey(context.now.mono, token, *surveyed),
+            Read::Catalog(_) | Read::Indexed(_) => {
+                self.indexing.handle_read(token, read, &mut self.proposals.indexer, context.replica.id())
+            }
             Read::Uses(known, next) => self.briefing.send(token, (known, next), context),
             Read::Refused(why) if is_long_write => self.step_long_write(Step::Return(why), context)?,
             Read::Written(written) if is_long_write => self.step_long_write(Step::Validate(written), context)?,

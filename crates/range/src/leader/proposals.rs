@@ -16,7 +16,7 @@
 //!    election, and the evaluated state may have been stale.
 
 use dstore_cache::Cached;
-use dstore_kv::{Feeds, Message, Mode, Outcome, ViewError};
+use dstore_kv::{Feeds, Indexer, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
@@ -66,6 +66,7 @@ pub(crate) struct Proposals {
     /// Set while the changes of a prepared part are appended.
     prepared_versions: Option<FeedVersions>,
     sizes: Sizes,
+    pub(super) indexer: Indexer,
 }
 
 #[derive(Debug, Default)]
@@ -127,6 +128,7 @@ impl Proposals {
             last_version: 0,
             prepared_versions: None,
             sizes: Sizes::default(),
+            indexer: Indexer::default(),
         }
     }
 
@@ -323,7 +325,7 @@ impl Proposals {
         }
         let has_changed = !effects.is_empty() || !outcome.messages.is_empty();
         let has_new_feeds = effects.iter().any(Feeds::is_changed_by);
-        self.sizes.note_delta(delta.as_ref());
+        self.commit_derived(delta.as_ref());
         concurrency.note_effects(stamp, &effects);
         let open = self.add(effects.drain(..), versions, replica);
         open.carries_time |= outcome.needs_time;
@@ -401,7 +403,7 @@ impl Proposals {
                 }
             }
             concurrency.note_effects(self.open.as_ref().expect("the sweep has opened an entry").stamp, &effects);
-            self.sizes.note_delta(delta.as_ref());
+            self.commit_derived(delta.as_ref());
             self.add(effects.into_iter(), versions, replica).messages.extend(messages.into_iter().map(Outgoing::from));
         }
         Ok(fits)
@@ -422,6 +424,15 @@ impl Proposals {
         Ok(())
     }
 
+    /// The last effects fit into the open entry, and are about to be added.
+    #[inline]
+    fn commit_derived(&mut self, delta: Option<&Delta>) {
+        self.sizes.note_delta(delta);
+        if !self.indexer.is_empty() {
+            self.indexer.commit();
+        }
+    }
+
     pub(crate) fn sizes(&self) -> &Sizes {
         &self.sizes
     }
@@ -437,7 +448,7 @@ impl Proposals {
         self.add(std::iter::once(op), 0, replica);
     }
 
-    /// Adds records for the change feeds to the effects. Returns the versions and the bytes that all of them use.
+    /// Adds records for the change feeds and for the journals of indexes to the effects. Returns the versions and the bytes that all of them use.
     #[inline]
     fn feed(
         &mut self,
@@ -457,6 +468,9 @@ impl Proposals {
                 concurrency.blocked_mut().signal(prefix);
             }
             versions += more;
+        }
+        if !self.indexer.is_empty() {
+            self.indexer.journal(effects);
         }
         (versions, effects.iter().map(entry::encoded_len).sum())
     }

@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use dstore_kv::UseTable;
+use dstore_kv::{SegmentCache, UseTable};
 use dstore_transaction::messages::{Id, Part};
 use dstore_wire::{NodeLimits, ReplyBudget};
 
@@ -37,6 +37,8 @@ pub struct NodePool {
     pub size: Arc<ClusterSize>,
     /// When and how often keys were used. The node lets it grow.
     pub uses: Arc<UseTable>,
+    /// The cache for the segments of indexes.
+    pub segments: SegmentCache,
     removals: Arc<Mutex<Removals>>,
     latest_library: Arc<AtomicU64>,
     unfinished_library: Arc<Mutex<UnfinishedLibrary>>,
@@ -73,6 +75,7 @@ impl NodePool {
             turn: turn.into(),
             log_cache: log_cache.into(),
             uses: Arc::default(),
+            segments: SegmentCache::new(limits.cache_bytes_max / 2),
             removals: Arc::default(),
             latest_library: Arc::default(),
             unfinished_library: Arc::default(),

@@ -38,10 +38,10 @@ impl<E: Engine> Range<E> {
         self.leader.as_ref().map(|leader| leader.eviction().scores(applied, now_ms, &self.executor)).unwrap_or_default()
     }
 
-    /// Whether the first batch that waits for eviction may go on: eviction has caught up, or it has waited long enough.
+    /// Whether the first batch that waits for eviction or indexing may go on: that has caught up, or the batch has waited long enough.
     #[inline]
-    pub(super) fn may_resume_evicting(&self, now: Now) -> bool {
-        let first = self.scheduler.waiting(Reason::Eviction).first_key_value().zip(self.leader.as_ref());
+    pub(super) fn may_leave_backlog(&self, now: Now) -> bool {
+        let first = self.scheduler.waiting(Reason::Backlog).first_key_value().zip(self.leader.as_ref());
         first.is_some_and(|((_, waiter), leader)| {
             now.mono.since(waiter.since) >= WAIT_MAX
                 || !leader.is_outrun_by(waiter.task.batch(), &self.replica, &self.executor)

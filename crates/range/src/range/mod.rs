@@ -168,7 +168,7 @@ impl<E: Engine> Range<E> {
         // A long write may have sealed an entry, which must be written and sent in this turn.
         has_more |= replica.raft().last_index() != pumped;
         self.publish_lease(now)?;
-        Ok(has_more || self.may_resume_evicting(now))
+        Ok(has_more || self.may_leave_backlog(now))
     }
 
     /// The next output to carry out.

@@ -92,6 +92,7 @@ impl<E: Engine> Range<E> {
             return Ok(());
         };
         let is_stalled = leader.check_stall(now.mono, replica, executor);
+        let is_congested = is_congested || leader.is_index_outrun_by_step(&step);
         match (is_congested || is_stalled).then(|| leader.refuse_for_load(from, &step, is_stalled)).flatten() {
             Some(refusal) => scheduler.push(refusal),
             None => leader.handle_step((from, step), &mut Context { now, replica, executor, scheduler })?,
@@ -226,10 +227,10 @@ impl<E: Engine> Range<E> {
         if is_busy {
             mark!(BatchPutOff);
             leader.park(task, Reason::NextTurn, context);
-        } else if waited != Some(Reason::Eviction)
+        } else if waited != Some(Reason::Backlog)
             && leader.is_outrun_by(task.batch(), context.replica, context.executor)
         {
-            leader.park(task, Reason::Eviction, context);
+            leader.park(task, Reason::Backlog, context);
         } else if let Some(long_read) = leader.execute(task, context)? {
             if self.is_latest(now) {
                 self.long_reads.push(now.mono, long_read, &self.executor, &mut self.scheduler);
@@ -259,7 +260,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Resumes the batches that need no longer wait for locks or for eviction, in order.
+    /// Resumes the batches that need no longer wait for locks, eviction or indexing, in order.
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
         let has_released = self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released());
         if self.replica.state_mut().take_unlocked() || has_released {
@@ -280,10 +281,10 @@ impl<E: Engine> Range<E> {
             mark!(BatchLeavesLock);
             self.scheduler.refuse(waiter.task, Refused::Locked);
         }
-        while self.may_resume_evicting(now)
-            && let Some(waiter) = self.scheduler.pop_if(Reason::Eviction, |_| true)
+        while self.may_leave_backlog(now)
+            && let Some(waiter) = self.scheduler.pop_if(Reason::Backlog, |_| true)
         {
-            self.resume(now, waiter, Reason::Eviction)?;
+            self.resume(now, waiter, Reason::Backlog)?;
         }
         Ok(())
     }
@@ -331,6 +332,8 @@ impl<E: Engine> Range<E> {
             | Read::Written(_)
             | Read::Tally(_)
             | Read::Survey(_)
+            | Read::Catalog(_)
+            | Read::Indexed(_)
             | Read::Uses(..) => {
                 if let (Read::Tally(tally), Some(division)) = (&read, replica.state_mut().division()) {
                     division.counted(token, tally);

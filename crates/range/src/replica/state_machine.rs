@@ -385,10 +385,8 @@ impl<E: Engine> StateMachine<E> {
             for op in &logged.ops {
                 match op {
                     WriteOp::DeleteRange { .. } => run.removes_ranges = true,
-                    WriteOp::Put { key, .. } => {
-                        run.changes_settings |= library::is_setting(key) || local::is_level(key)
-                    }
-                    WriteOp::Delete { .. } => {}
+                    WriteOp::Put { key, .. } => run.changes_settings |= is_setting(key) || local::is_level(key),
+                    WriteOp::Delete { key } => run.changes_settings |= is_setting(key),
                 }
             }
             run.applied = Applied { position: logged.position, stamp: logged.last_stamp };
@@ -447,4 +445,10 @@ impl Logged {
         let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);
         is_check.then(|| Some(u64::from_le_bytes(value.as_ref().try_into().ok()?)))?
     }
+}
+
+/// Whether a record is a setting, or defines an index.
+#[inline]
+fn is_setting(key: &[u8]) -> bool {
+    key.first() == Some(&tag::LIBRARY) && (library::is_setting(key) || library::catalog::name(key).is_some())
 }

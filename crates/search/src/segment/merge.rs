@@ -32,11 +32,6 @@ impl Merge {
         Merge { places: vec![Vec::new(); inputs.len()], terms_read: vec![0; inputs.len()], inputs, rows: 0, writer }
     }
 
-    /// Whether this segment is one of the inputs.
-    pub fn reads(&self, file: u64) -> bool {
-        self.inputs.iter().any(|input| input.stored().tables.number == file)
-    }
-
     /// Goes on for about so many bytes, and adds the full pages to `written`. True if only [`Merge::finish`] is left.
     ///
     /// # Errors
@@ -86,7 +81,9 @@ impl Merge {
                 heads.push((next_place(&mut cursors[input], &self.places[input])?, input));
                 self.terms_read[input] += 1;
             }
-            while let Some((place @ ..DROPPED, input)) = heads.iter_mut().min_by_key(|(place, _)| *place) {
+            while let Some((place, input)) = heads.iter_mut().min_by_key(|(place, _)| *place)
+                && *place != DROPPED
+            {
                 self.writer.post(*place, cursors[*input].details());
                 *place = next_place(&mut cursors[*input], &self.places[*input])?;
             }
@@ -133,7 +130,8 @@ fn find_least<'c>(
 #[inline]
 fn next_place(cursor: &mut Cursor<'_>, places: &[u32]) -> Result<u32, Error> {
     while let Some(row) = cursor.advance(0)? {
-        if let place @ ..DROPPED = *places.get(row as usize).ok_or_else(damaged)? {
+        let place = *places.get(row as usize).ok_or_else(damaged)?;
+        if place != DROPPED {
             return Ok(place);
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use dstore_acl::Users;
-use dstore_storage::layout::library::{Table, key};
+use dstore_storage::layout::library::{Table, catalog, key};
 
 use crate::eval::error::ViewError;
 use crate::eval::events::Events;
@@ -37,6 +37,8 @@ pub struct Shared {
     pub order_by_key: String,
     /// `search-default-dialect`, if it was set.
     pub search_dialect: Option<u8>,
+    /// Whether there may be an index for search.
+    pub has_indexes: bool,
     /// Whether CONFIG SET has ever removed the password of `default`.
     pub has_removed_password: bool,
     /// The users, except `default` as long as nobody has changed it.
@@ -74,6 +76,7 @@ impl Shared {
             }
         }
         shared.has_removed_password = view.get(&key(Table::Settings, Shared::REMOVED_PASSWORD.as_bytes()))?.is_some();
+        shared.has_indexes = view.get(&catalog::COUNT_KEY)?.is_some();
         shared.user_changes = users::changes(view)?;
         shared.users = match shared.user_changes == before.user_changes {
             true => before.users.clone(),

@@ -210,12 +210,16 @@ impl Eviction {
 }
 
 impl Leader {
-    /// Whether a batch has to wait, because eviction does not keep up with the writes to its database.
+    /// Whether a batch has to wait, because eviction does not keep up with the writes to its database, or indexing with those to its keys.
     #[inline]
     pub(crate) fn is_outrun_by(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;
-        shared.has_limit()
-            && may_grow(batch, unsplit::data_size(&self.eviction, &self.proposals, replica, executor).outrun(shared))
+        self.is_index_outrun_by(batch)
+            || shared.has_limit()
+                && may_grow(
+                    batch,
+                    unsplit::data_size(&self.eviction, &self.proposals, replica, executor).outrun(shared),
+                )
     }
 
     /// Evicts keys if a database is too large.

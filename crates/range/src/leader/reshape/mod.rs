@@ -103,6 +103,11 @@ impl Reshaper {
         self.has_more
     }
 
+    /// The key at which the range is about to be split.
+    pub(super) fn cut(&self) -> Option<&bytes::Bytes> {
+        if let Some(Job::Split(split)) = &self.job { split.cut() } else { None }
+    }
+
     /// Whether a Prepare with these locks is refused, because the range waits for such transactions to end.
     pub(super) fn refuses(&self, locks: &Locks) -> bool {
         match &self.job {

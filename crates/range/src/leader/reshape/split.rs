@@ -43,6 +43,10 @@ pub(super) struct Split {
 }
 
 impl Split {
+    pub(super) fn cut(&self) -> Option<&Bytes> {
+        (self.child != METADATA_RANGE).then_some(&self.counted.start)
+    }
+
     pub(super) fn refuses(&self, locks: &Locks) -> bool {
         self.drains_until.is_some() && self.locks().conflict_with(locks)
     }
@@ -146,7 +150,10 @@ impl Reshaper {
         let (now, timeout) = (context.now.mono, context.election_timeout());
         let is_changing = context.replica.raft().configuration().is_joint();
         let yields = activity.has_long_work && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
-        if now < split.rests_until || yields || is_changing {
+        // Without its own sections, the child would answer searches slowly. They are not built while the disks are nearly full.
+        let lacks_sections = split.cut().is_some_and(|cut| !proposals.indexer.is_divided_at(cut))
+            && context.executor.settings().state.growth.is_none();
+        if now < split.rests_until || yields || is_changing || lacks_sections {
             split.drains_until = None;
         } else if !activity
             .participant
@@ -168,6 +175,10 @@ impl Reshaper {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
+        for op in split.cut().map(|cut| proposals.indexer.clip(cut)).unwrap_or_default() {
+            proposals.put(context.now, op, context.replica);
+            proposals.make_room_for_cleanup(context.replica);
+        }
         let (range, view) = (context.replica.id(), proposals.view(IoMode::Blocking, context.replica));
         let (ops, span, phase) = if split.child == METADATA_RANGE {
             (entries::of_sharding(range, tally, &view)?, split.counted.clone(), Phase::Sharded(()))

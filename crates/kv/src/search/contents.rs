@@ -1,0 +1,143 @@
+//! [`Contents`]: an index as one search sees it: the segments with the rows that still hold, and the documents that must be read instead.
+//!
+//! Each section of a prefix begins where the one before it ends. So a search follows them with lookups, and need not know the ranges.
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_search::{Budget, Error, Segment};
+use dstore_storage::layout::index::{IndexId, SectionId};
+use dstore_storage::layout::key;
+
+use super::journal::Tail;
+use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
+use super::reader::Reader;
+use super::rights::Rights;
+use crate::eval::stop::Stop;
+
+/// The memory of a key in a set, besides its bytes.
+const KEY_BYTES: usize = 64;
+/// About the work for a loose document.
+const DOCUMENT_WORK: u64 = 2_000;
+
+type Keys = BTreeSet<Vec<u8>>;
+
+/// Documents that no segment answers for.
+pub(super) enum Loose {
+    Keys(Keys),
+    /// All in a span of data keys.
+    Span(Range<Bytes>),
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct Contents {
+    pub(super) segments: Vec<Segment>,
+    /// In the order of their keys.
+    pub(super) loose: Vec<Loose>,
+    /// How many of these keys are in journals.
+    pub(super) journaled: usize,
+}
+
+impl Contents {
+    pub(super) fn open(reader: &Reader<'_, '_>, rights: &Rights<'_>) -> Result<Contents, Error> {
+        let (id, restriction) = (reader.index.id(), rights.restriction(reader.index));
+        let mut opening =
+            Opening { reader, rights, restriction, id, contents: Contents::default(), next_deadline: None };
+        spans_of(reader.index).try_for_each(|span| opening.add_span(span))?;
+        // The result holds only until this key expires. A transaction learns that from the heads that it reads.
+        if let Some((_, key)) = opening.next_deadline {
+            reader.or_stop(reader.evaluation.is_present(&key))?;
+        }
+        Ok(opening.contents)
+    }
+}
+
+struct Opening<'a, 'e> {
+    reader: &'a Reader<'a, 'e>,
+    rights: &'a Rights<'a>,
+    restriction: Option<Vec<u8>>,
+    id: IndexId,
+    contents: Contents,
+    /// The first deadline of a visible row, with its key.
+    next_deadline: Option<(u64, Vec<u8>)>,
+}
+
+impl Opening<'_, '_> {
+    fn add_span(&mut self, Range { mut start, end }: Range<Bytes>) -> Result<(), Error> {
+        let (reader, view, mut changed) = (self.reader, self.reader.evaluation.view, Keys::new());
+        let mut note = |record: &[u8]| changed.extend(key::decode(record).map(|decoded| decoded.key));
+        if !reader.or_stop(view.read_indexed(&start..&end, &mut note))? {
+            self.contents.loose.push(Loose::Span(start..end));
+            return Ok(());
+        }
+        while start < end {
+            let section = SectionId { index: self.id, anchor: start };
+            let (filled, next) =
+                match reader.or_stop(Manifest::get(view, &section))?.filter(|it| it.end > section.anchor) {
+                    Some(mut manifest) => {
+                        let next = manifest.end.clone().min(end.clone());
+                        manifest.clip(&next);
+                        let filled = manifest.filled.clone();
+                        let keys = take_below(&mut changed, &filled);
+                        self.add_section(&section, manifest, keys)?;
+                        (filled, next)
+                    }
+                    None => {
+                        let later = reader.or_stop(sections_in(view, &section.anchor..&end))?;
+                        let next = later.into_iter().find(|it| it.index == self.id && it.anchor > section.anchor);
+                        (section.anchor, next.map_or(end.clone(), |next| next.anchor))
+                    }
+                };
+            if filled < next {
+                take_below(&mut changed, &next);
+                self.contents.loose.push(Loose::Span(filled..next.clone()));
+            }
+            start = next;
+        }
+        Ok(())
+    }
+
+    /// `keys` are those that the view has changed.
+    fn add_section(&mut self, section: &SectionId, manifest: Manifest, mut keys: Keys) -> Result<(), Error> {
+        let Opening { reader, rights, .. } = *self;
+        self.contents.journaled += reader.or_stop(self.read_journal(section, &manifest, &mut keys))?;
+        let (mut uncertain, end) = (Vec::new(), manifest.hidden_from());
+        for mut segment in reader.open(section, manifest.segments, end)? {
+            segment.hide_keys(keys.iter().map(Vec::as_slice), reader)?;
+            if let Some(restriction) = &self.restriction {
+                segment.hide_forbidden(restriction, |key| rights.may_read(key), reader)?;
+            }
+            let keep = |key: &[u8]| reader.hold(KEY_BYTES + key.len()).map(|()| uncertain.push(key.to_vec()));
+            let next = segment.hide_uncertain(reader.evaluation.time_ms(), keep, reader)?;
+            self.next_deadline = self.next_deadline.take().into_iter().chain(next).min();
+            self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
+        }
+        keys.extend(uncertain);
+        self.contents.loose.push(Loose::Keys(keys));
+        Ok(())
+    }
+
+    /// Adds the keys in the unread part of a journal that the user may read. Returns how many are new.
+    fn read_journal(&self, section: &SectionId, manifest: &Manifest, keys: &mut Keys) -> Result<usize, Stop> {
+        let (Opening { reader, rights, .. }, before) = (self, keys.len());
+        let tail = Tail::get(reader.evaluation.view, section)?;
+        // A search that is too long for the loop should end before it has used its time there.
+        reader.evaluation.context.meter.expect(DOCUMENT_WORK * tail.keys_from(manifest.unread))?;
+        tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key| {
+            let bytes = KEY_BYTES + key.len();
+            if rights.may_read(&key) && keys.insert(key) {
+                reader.conclude(reader.hold(bytes))?;
+            }
+            Ok::<_, Stop>(ControlFlow::Continue(()))
+        })?;
+        Ok(keys.len() - before)
+    }
+}
+
+/// Removes and returns the keys below a bound.
+fn take_below(keys: &mut Keys, bound: &[u8]) -> Keys {
+    let rest = keys.first().and_then(|_| user_key_at(bound)).map(|first| keys.split_off(&first));
+    std::mem::replace(keys, rest.unwrap_or_default())
+}

@@ -1,0 +1,120 @@
+//! [`Batch`]: the documents for one new segment.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use dstore_call::Limits;
+use dstore_search::{Builder, Index, Page, Segment, SegmentCache};
+use dstore_storage::layout::{Stamp, key};
+
+use crate::eval::catalog::INDEXED_DB;
+use crate::eval::context::{Context, Mode, RangeState};
+use crate::eval::cursors::Cursors;
+use crate::eval::error::ViewError;
+use crate::eval::evaluation::{Evaluation, Slot};
+use crate::eval::meter::Meter;
+use crate::eval::stop::Stop;
+use crate::eval::view::{Metered, View};
+use crate::search::reader::{Loaded, Reader};
+
+/// Calls `work` with a reader for which nothing has expired. So a segment does not depend on when it was built.
+pub(super) fn with_reader<T>(
+    view: &dyn View,
+    index: &Index,
+    limits: &Limits,
+    segments: SegmentCache,
+    work: impl FnOnce(&Reader<'_, '_>) -> T,
+) -> T {
+    let (meter, cursors) = (&Meter::new(u64::MAX), &mut Cursors::new(0));
+    let (mode, state) = (Mode::Read { applied: Stamp::ZERO }, &RangeState { segments, ..RangeState::default() });
+    let context =
+        Context { db: INDEXED_DB, mode, now_ms: 0, limits, state, cursors, meter, user: None, spare: Vec::new() };
+    work(&Reader::new(&Evaluation::new(&Metered { view, meter }, context), index))
+}
+
+enum Entry {
+    /// The key is gone, or has another type.
+    Absent,
+    Document(Loaded),
+    /// It cannot be read within the limits of a command.
+    Oversized,
+}
+
+/// See the [module](self).
+pub(super) struct Batch<'a, 'e> {
+    reader: &'a Reader<'a, 'e>,
+    entries: BTreeMap<Vec<u8>, Entry>,
+    bytes_left: u64,
+}
+
+impl<'a, 'e> Batch<'a, 'e> {
+    /// An empty batch that is full after about so many bytes were read.
+    pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
+        Batch { reader, entries: BTreeMap::new(), bytes_left: bytes }
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes_left == 0
+    }
+
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.entries.keys().map(Vec::as_slice)
+    }
+
+    pub(super) fn add_key(&mut self, key: Vec<u8>) -> Result<(), Stop> {
+        if self.entries.contains_key(&key) {
+            return Ok(());
+        }
+        let evaluation = self.reader.evaluation;
+        self.add(key, |key| evaluation.open(key))
+    }
+
+    /// Adds the first documents of a span whose keys are `wanted`. The span loses what was read.
+    pub(super) fn add_span(&mut self, span: &mut Range<Bytes>, wanted: impl Fn(&[u8]) -> bool) -> Result<(), Stop> {
+        for (key, slot) in self.reader.next_slots(span, self.bytes_left, wanted)? {
+            if self.is_full() {
+                span.start = key::encode_prefix(INDEXED_DB, &key).into();
+                break;
+            }
+            self.add(key, |_| Ok(slot))?;
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, key: Vec<u8>, open: impl FnOnce(&[u8]) -> Result<Slot, Stop>) -> Result<(), Stop> {
+        let meter = self.reader.evaluation.context.meter;
+        let before = meter.spent();
+        let entry = match self.reader.load(open(&key)?) {
+            // A Finish that takes several entries leaves a document incomplete until its last one, which journals the key again.
+            Err(Stop::Reply(_) | Stop::View(ViewError::Corrupt { .. })) => Entry::Oversized,
+            loaded => loaded?.map_or(Entry::Absent, Entry::Document),
+        };
+        self.bytes_left = self.bytes_left.saturating_sub(meter.spent() - before + key.len() as u64);
+        self.entries.insert(key, entry);
+        Ok(())
+    }
+
+    /// The segment in the file with this number, unless it has no rows.
+    pub(super) fn build(self, file: u64, written: &mut Vec<Page>) -> Result<Option<Segment>, Stop> {
+        // A document that exhausts this budget must not fail the caller's other work.
+        let budget = Reader::new(self.reader.evaluation, self.reader.index);
+        let mut builder = budget.conclude(Builder::new(budget.index, file, &budget))?;
+        for (key, entry) in self.entries {
+            // After a panic, each later leader would meet the same document.
+            let is_added = match entry {
+                Entry::Absent => true,
+                Entry::Document(loaded) => {
+                    catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), loaded.deadline_ms())))
+                        .is_ok_and(|it| it.is_ok())
+                }
+                Entry::Oversized => false,
+            };
+            if !is_added {
+                builder.add_oversized(&key);
+            }
+        }
+        Ok(builder.finish(written))
+    }
+}

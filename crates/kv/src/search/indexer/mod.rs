@@ -1,0 +1,277 @@
+//! [`Indexer`]: keeps the indexes of one range, for one term of its leader.
+//!
+//! ```text
+//!  effects of a command ──journal──> the same entry
+//!  next_step ──> IndexStep::run, on frozen data ──> accept ──> next_write ... ──> entries of their own
+//! ```
+//!
+//! Searches are right whether or not any step runs: steps only make them faster. One step is under way at a time, and the next begins when
+//! the writes of the last are applied. So only the journal of a section changes meanwhile. A flush, a split and a repair are the
+//! exceptions; they begin a new *epoch*, and the result of an earlier one is dropped.
+
+mod batch;
+mod check;
+mod layout;
+mod merging;
+mod sections;
+mod step;
+
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_storage::WriteOp;
+use dstore_storage::layout::index::SectionId;
+
+pub use self::check::{Disagreement, check_indexes};
+pub use self::layout::Catalog;
+use self::layout::Layout;
+use self::sections::{Journaled, Section, Sections};
+pub use self::step::{IndexStep, IndexStepDone};
+use self::step::{Merging, Task, Write};
+use crate::eval::error::ViewError;
+use crate::eval::view::View;
+
+/// A journal is flushed when it has so many unread keys, and the last time was so many milliseconds ago. Larger segments cost less for
+/// each document, but every search reads the documents of the journal.
+const FLUSH_AFTER: [(u64, u64); 3] = [(1, 200), (32, 40), (2_048, 0)];
+/// With more unread keys, the writers of a section wait.
+const BACKLOG_KEYS_MAX: u64 = 8_192;
+/// A section without a new segment for so long is merged into fewer segments.
+const QUIET_MS: u64 = 1_000;
+/// The merges of a range that may be under way. A small one interrupts a large one.
+const MERGES_MAX: usize = 4;
+
+/// The state of one section.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IndexStatus {
+    /// The name of its index.
+    pub name: Bytes,
+    /// The number of its segments.
+    pub segments: u64,
+    /// The documents in these.
+    pub rows: u64,
+    /// Their size.
+    pub bytes: u64,
+    /// The unread keys of its journal.
+    pub backlog: u64,
+    /// Whether keys that existed before it are still to be indexed.
+    pub is_filling: bool,
+}
+
+/// Keeps the indexes of one range, for one term of its leader. All its operations must be logged, in their order.
+#[derive(Debug, Default)]
+pub struct Indexer {
+    sections: Sections,
+    /// What the effects of the last call of `journal` do.
+    journaled: Option<Journaled>,
+    /// None until it is read.
+    catalog: Option<Catalog>,
+    /// Where the range is about to be split.
+    cut: Option<Bytes>,
+    /// Whether the sections fit the catalog and the cut.
+    is_laid_out: bool,
+    epoch: u64,
+    /// The latest is last.
+    merges: Vec<Merging>,
+    writes: VecDeque<Write>,
+    /// Counts the steps. Sections take turns, and so do their kinds of work.
+    turn: usize,
+}
+
+impl Indexer {
+    /// Begins with the sections of the range that has this span.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn read(view: &dyn View, span: Range<Bytes>) -> Result<Indexer, ViewError> {
+        Ok(Indexer { sections: Sections::read(view, span)?, ..Indexer::default() })
+    }
+
+    /// Whether the range has no section, so that writes need not be journaled.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.sections.all.is_empty()
+    }
+
+    /// The number of sections.
+    pub fn len(&self) -> usize {
+        self.sections.all.len()
+    }
+
+    /// Adds the records of journals to the effects of a command. If these are logged, [`Indexer::commit`] must be the next call.
+    pub fn journal(&mut self, effects: &mut Vec<WriteOp>) {
+        self.journaled = Some(self.sections.journal(effects));
+    }
+
+    /// The same for effects that are only measured.
+    pub fn estimate(&self, effects: &mut Vec<WriteOp>) {
+        self.sections.journal(effects);
+    }
+
+    /// The effects of the last [`Indexer::journal`] are logged.
+    pub fn commit(&mut self) {
+        match self.journaled.take() {
+            Some(Journaled::Tails(tails)) => self.sections.set_tails(tails),
+            Some(Journaled::Emptied) => {
+                self.sections.all.clear();
+                self.begin_epoch();
+            }
+            None => {}
+        }
+    }
+
+    fn begin_epoch(&mut self) {
+        (self.epoch, self.is_laid_out) = (self.epoch + 1, false);
+        self.merges.clear();
+        self.writes.clear();
+    }
+
+    /// Whether a write of this key should wait, because the indexer does not keep up.
+    pub fn is_outrun_at(&self, data_key: &[u8]) -> bool {
+        self.sections.around(data_key).any(|at| self.sections.all[at].backlog() > BACKLOG_KEYS_MAX)
+    }
+
+    /// Takes the current definitions.
+    pub fn set_catalog(&mut self, catalog: Catalog) {
+        (self.catalog, self.is_laid_out) = (Some(catalog), false);
+    }
+
+    /// Names the key at which the range will be split, so that sections for the child are built beforehand.
+    pub fn set_cut(&mut self, cut: Option<&Bytes>) {
+        if self.cut.as_ref() != cut {
+            (self.cut, self.is_laid_out) = (cut.cloned(), false);
+        }
+    }
+
+    /// Whether a split at this key would leave all keys indexed that are indexed now.
+    pub fn is_divided_at(&self, cut: &Bytes) -> bool {
+        let mut divided = self
+            .sections
+            .all
+            .iter()
+            .filter(|it| it.id.anchor < cut && cut < (&it.manifest.end).min(&it.manifest.filled));
+        let half = |section: &Section| self.sections.get(&SectionId { index: section.id.index, anchor: cut.clone() });
+        divided.all(|section| half(section).is_some_and(|half| half.manifest.is_filled()))
+    }
+
+    /// Ends the sections before a cut there. These operations must precede the split: the child's leader does not write their journals.
+    pub fn clip(&mut self, cut: &Bytes) -> Vec<WriteOp> {
+        self.clip_each(|section| (section.id.anchor < cut && *cut < section.manifest.reach).then(|| cut.clone()))
+    }
+
+    /// Gives up sections, so that they are built again. Returns the operations.
+    pub fn discard(&mut self, sections: &[SectionId]) -> Vec<WriteOp> {
+        self.clip_each(|section| sections.contains(&section.id).then(|| section.id.anchor.clone()))
+    }
+
+    fn clip_each(&mut self, cut_of: impl Fn(&Section) -> Option<Bytes>) -> Vec<WriteOp> {
+        self.begin_epoch();
+        let clipped = Vec::from_iter(
+            self.sections.all.iter().filter_map(|it| Some((cut_of(it)?, it.id.clone(), it.manifest.clone()))),
+        );
+        Vec::from_iter(clipped.into_iter().map(|(cut, id, mut manifest)| {
+            manifest.clip(&cut);
+            self.sections.set(id, Some(manifest))
+        }))
+    }
+
+    /// Plans the writes that create, resize and give up sections. No step may be under way.
+    pub fn lay_out(&mut self) {
+        if let Some(catalog) = self.catalog.as_ref().filter(|_| !self.is_laid_out && self.writes.is_empty()) {
+            let changed = Layout::plan(&self.sections, catalog, self.cut.as_ref()).changed;
+            self.writes.extend(changed.into_iter().map(|(id, manifest)| Write::Manifest(id, Some(manifest.into()))));
+            self.is_laid_out = true;
+        }
+    }
+
+    /// The next operation. It must be logged before any other.
+    pub fn next_write(&mut self) -> Option<WriteOp> {
+        let (id, manifest) = match self.writes.pop_front()? {
+            Write::Record(op) => return Some(op),
+            Write::Manifest(id, manifest) => (id, manifest.map(|manifest| *manifest)),
+        };
+        let [before, after] = [self.sections.get(&id).map(|it| &it.manifest), manifest.as_ref()]
+            .map(|manifest| manifest.map(|it| (&it.end, it.is_filled())));
+        self.is_laid_out &= before == after;
+        if after.is_none_or(|(end, _)| *end <= id.anchor) {
+            self.merges.retain(|merging| merging.section != id);
+        }
+        Some(self.sections.set(id, manifest))
+    }
+
+    /// The next work, if any is due. All writes must be applied. Unless the data `may_grow`, sections are neither filled nor merged.
+    pub fn next_step(&mut self, now_ms: u64, may_grow: bool) -> Option<IndexStep> {
+        let (catalog, count) = (self.catalog.as_ref()?, self.sections.all.len());
+        let (turn, mut task) = (self.turn..self.turn + 3 * count).find_map(|turn| {
+            let section = &self.sections.all[turn / 3 % count];
+            let task = match turn % 3 {
+                _ if section.manifest.end <= section.id.anchor => Some(Task::Collect),
+                _ if !catalog.0.contains_key(&section.id.index) => None,
+                0 => needs_flush(section, now_ms).then_some(Task::Flush),
+                1 => (may_grow && !section.manifest.is_filled()).then_some(Task::Fill),
+                _ => self.upkeep(section, now_ms, may_grow),
+            };
+            Some((turn, task?))
+        })?;
+        self.turn = turn + 1;
+        let section = &mut self.sections.all[turn / 3 % count];
+        match &mut task {
+            Task::Flush | Task::Fill => section.built_ms = now_ms,
+            Task::Merge(merging) => {
+                let mut begun =
+                    self.merges.extract_if(.., |it| (&it.section, &it.inputs) == (&merging.section, &merging.inputs));
+                merging.running = begun.next().and_then(|begun| begun.running);
+            }
+            Task::Collect => {}
+        }
+        let (section, manifest) = (section.id.clone(), section.manifest.clone());
+        let (index, busy) = (catalog.0.get(&section.index).cloned(), self.busy_files(&section));
+        Some(IndexStep { epoch: self.epoch, section, manifest, index, task, busy })
+    }
+
+    /// A new merge, or else the latest one, or else the removal of what an earlier leader has left.
+    fn upkeep(&self, Section { id, manifest, built_ms, .. }: &Section, now_ms: u64, may_grow: bool) -> Option<Task> {
+        let busy = self.busy_files(id);
+        let free =
+            manifest.segments.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
+        let new = Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty()))
+            .filter(|inputs| !inputs.is_empty());
+        match new.or_else(|| Some(self.merges.iter().rfind(|merging| merging.section == *id)?.inputs.clone())) {
+            Some(inputs) if may_grow => Some(Task::Merge(Merging { section: id.clone(), inputs, running: None })),
+            _ => manifest.orphans.keys().any(|file| !busy.contains(file)).then_some(Task::Collect),
+        }
+    }
+
+    fn busy_files(&self, section: &SectionId) -> Vec<u64> {
+        let merges = self.merges.iter().filter(|merging| merging.section == *section);
+        merges.flat_map(|it| it.inputs.iter().chain(it.running.as_ref().map(|(file, _)| file))).copied().collect()
+    }
+
+    /// Takes the result of the last step.
+    pub fn accept(&mut self, done: IndexStepDone) {
+        if done.epoch == self.epoch {
+            self.writes = done.writes;
+            self.merges.extend(done.merging);
+        }
+    }
+
+    /// The state of each section whose definition it knows.
+    pub fn status(&self) -> impl Iterator<Item = IndexStatus> {
+        self.sections.all.iter().filter_map(|section @ Section { id, manifest, .. }| {
+            Some(IndexStatus {
+                name: self.catalog.as_ref()?.0.get(&id.index)?.name().clone(),
+                segments: manifest.segments.len() as u64,
+                rows: manifest.segments.iter().map(|segment| u64::from(segment.visible_rows)).sum(),
+                bytes: manifest.bytes(),
+                backlog: section.backlog(),
+                is_filling: !manifest.is_filled(),
+            })
+        })
+    }
+}
+
+fn needs_flush(section: &Section, now_ms: u64) -> bool {
+    section.manifest.is_clipped
+        || FLUSH_AFTER.iter().any(|(keys, ms)| section.backlog() >= *keys && now_ms >= section.built_ms + ms)
+}

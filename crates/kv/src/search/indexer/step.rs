@@ -1,0 +1,221 @@
+//! [`IndexStep`]: a bounded piece of work on one section, for another thread.
+//!
+//! ```text
+//!  manifest: the new files are orphans ─> pages ─> manifest: the old files are orphans ─> deletions ─> manifest: no orphans
+//! ```
+//!
+//! The section is right after each of these writes. So they may be logged in any number of entries, and a leader may stop anywhere.
+
+use std::collections::VecDeque;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use dstore_call::Limits;
+use dstore_search::{Index, Merge, Page, SegmentCache, StoredSegment};
+use dstore_storage::WriteOp;
+use dstore_storage::layout::index::SectionId;
+
+use super::batch::{Batch, with_reader};
+use crate::eval::error::ViewError;
+use crate::eval::stop::Stop;
+use crate::eval::view::View;
+use crate::search::journal::Tail;
+use crate::search::manifest::Manifest;
+use crate::search::reader::Reader;
+
+/// Something to log.
+#[derive(Debug)]
+pub(super) enum Write {
+    Manifest(SectionId, Option<Box<Manifest>>),
+    Record(WriteOp),
+}
+
+/// A merge that takes several steps.
+#[derive(Debug)]
+pub(super) struct Merging {
+    pub(super) section: SectionId,
+    pub(super) inputs: Vec<u64>,
+    /// With its file, from the first step on.
+    pub(super) running: Option<(u64, Box<Merge>)>,
+}
+
+#[derive(Debug)]
+pub(super) enum Task {
+    /// Indexes keys of the journal.
+    Flush,
+    /// Indexes the next keys that existed before the section.
+    Fill,
+    Merge(Merging),
+    /// Deletes orphans; and the whole section, if it has no keys.
+    Collect,
+}
+
+/// A bounded piece of work on one section of an index.
+#[derive(Debug)]
+pub struct IndexStep {
+    pub(super) epoch: u64,
+    pub(super) section: SectionId,
+    pub(super) manifest: Manifest,
+    /// None if it was dropped.
+    pub(super) index: Option<Arc<Index>>,
+    pub(super) task: Task,
+    /// The files that other merges read and write.
+    pub(super) busy: Vec<u64>,
+}
+
+/// The result of an [`IndexStep`].
+#[derive(Debug)]
+pub struct IndexStepDone {
+    pub(super) epoch: u64,
+    pub(super) writes: VecDeque<Write>,
+    /// The step's merge, if that goes on.
+    pub(super) merging: Option<Merging>,
+    /// Whether a segment could not be read. The section is then built again.
+    pub is_damaged: bool,
+}
+
+impl IndexStep {
+    /// Does the work, on about so many bytes. The view must have all that the indexer has logged.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn run(
+        self,
+        view: &dyn View,
+        bytes: u64,
+        limits: &Limits,
+        cache: SegmentCache,
+    ) -> Result<IndexStepDone, ViewError> {
+        let IndexStep { epoch, section, manifest: before, index, task, busy } = self;
+        let tail = Tail::get(view, &section)?;
+        let mut draft = Draft { section, manifest: before.clone(), tail, busy, pages: Vec::new(), bytes };
+        let result = index.map_or(Ok(None), |index| {
+            with_reader(view, &index, limits, cache, |reader| match task {
+                Task::Flush => draft.flush(reader).map(|()| None),
+                Task::Fill => draft.fill(reader).map(|()| None),
+                Task::Merge(merging) => draft.merge(merging, reader),
+                Task::Collect => Ok(None),
+            })
+        });
+        match result {
+            Ok(merging) => Ok(IndexStepDone { epoch, writes: draft.into_writes(before), merging, is_damaged: false }),
+            Err(Stop::View(error)) => Err(error),
+            Err(Stop::Reply(_) | Stop::NeedsTime) => {
+                let mut given_up = Box::new(before);
+                given_up.clip(&draft.section.anchor);
+                Ok(IndexStepDone {
+                    epoch,
+                    writes: [Write::Manifest(draft.section, Some(given_up))].into(),
+                    merging: None,
+                    is_damaged: true,
+                })
+            }
+        }
+    }
+}
+
+/// A section as a step leaves it.
+struct Draft {
+    section: SectionId,
+    manifest: Manifest,
+    tail: Tail,
+    busy: Vec<u64>,
+    pages: Vec<Page>,
+    bytes: u64,
+}
+
+impl Draft {
+    fn flush(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
+        let (mut batch, Manifest { unread, filled, .. }) = (Batch::new(reader, self.bytes), &mut self.manifest);
+        *unread = self.tail.read(reader.evaluation.view, &self.section, *unread, filled, |key| {
+            batch
+                .add_key(key)
+                .map(|()| if batch.is_full() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        self.hide(&Vec::from_iter(batch.keys()), reader)?;
+        self.add(batch)
+    }
+
+    fn fill(&mut self, reader: &Reader<'_, '_>) -> Result<(), Stop> {
+        self.hide(&[], reader)?;
+        let (mut batch, mut rest) =
+            (Batch::new(reader, self.bytes), self.manifest.filled.clone()..self.manifest.reach.clone());
+        batch.add_span(&mut rest, |_| true)?;
+        self.manifest.filled = rest.start;
+        self.add(batch)
+    }
+
+    /// Hides the rows of these keys for good, and those that do not count.
+    fn hide(&mut self, keys: &[&[u8]], reader: &Reader<'_, '_>) -> Result<(), Stop> {
+        let stored = std::mem::take(&mut self.manifest.segments);
+        for mut segment in reader.conclude(reader.open(&self.section, stored, self.manifest.hidden_from()))? {
+            reader.conclude(segment.hide_keys(keys.iter().copied(), reader))?;
+            if !segment.is_empty() || self.busy.contains(&segment.stored().tables.number) {
+                let stored = segment.store(self.manifest.next_file(), &mut self.pages);
+                self.manifest.segments.push(stored);
+            }
+        }
+        self.manifest.is_clipped = false;
+        Ok(())
+    }
+
+    fn add(&mut self, batch: Batch<'_, '_>) -> Result<(), Stop> {
+        let built = batch.build(self.manifest.next_file(), &mut self.pages)?;
+        self.manifest.segments.extend(built.map(|segment| segment.stored().clone()));
+        Ok(())
+    }
+
+    /// Returns the merge unless it has ended.
+    fn merge(&mut self, mut merging: Merging, reader: &Reader<'_, '_>) -> Result<Option<Merging>, Stop> {
+        let is_input = |segment: &StoredSegment| merging.inputs.contains(&segment.tables.number);
+        let (inputs, others) = self.manifest.segments.iter().cloned().partition(is_input);
+        let inputs = reader.conclude(reader.open(&self.section, inputs, self.manifest.hidden_from()))?;
+        let (file, mut merge) = merging.running.take().unwrap_or_else(|| {
+            let file = self.manifest.next_file();
+            (file, Merge::new(inputs.clone(), file).into())
+        });
+        if !reader.conclude(merge.step(self.bytes as usize, reader, &mut self.pages))? {
+            self.busy.push(file);
+            return Ok(Some(Merging { running: Some((file, merge)), ..merging }));
+        }
+        let merged = Some(merge.finish(&inputs, &mut self.pages)).filter(|merged| !merged.is_empty());
+        let stored = merged.map(|merged| merged.store(self.manifest.next_file(), &mut self.pages));
+        self.manifest.segments = others.into_iter().chain(stored).collect();
+        Ok(None)
+    }
+
+    fn into_writes(self, mut before: Manifest) -> VecDeque<Write> {
+        let Draft { section, manifest: mut after, tail, busy, pages, .. } = self;
+        let store = |manifest: &Manifest| Write::Manifest(section.clone(), Some(manifest.clone().into()));
+        before.last_file = after.last_file;
+        before.orphans.extend(pages.iter().map(|page| (page.file, page.number + 1)));
+        let mut writes = VecDeque::from([store(&before)]);
+        let put = |page: Page| {
+            Write::Record(WriteOp::Put { key: section.page_key(page.file, page.number), value: page.bytes })
+        };
+        writes.extend(pages.into_iter().map(put));
+
+        let is_removed = after.end <= section.anchor;
+        if is_removed {
+            after.segments.clear();
+            after.unread.record = tail.record.max(after.unread.record);
+        }
+        after.orphans = before.orphans;
+        after
+            .orphans
+            .extend(before.segments.iter().flat_map(StoredSegment::files).map(|file| (file.number, file.pages)));
+        after.segments.iter().flat_map(StoredSegment::files).for_each(|file| _ = after.orphans.remove(&file.number));
+        writes.push_back(store(&after));
+
+        let mut unused =
+            Vec::from_iter((after.journal_start..after.unread.record).map(|record| section.journal_key(record)));
+        for (file, pages) in after.orphans.extract_if(.., |file, _| !busy.contains(file)) {
+            unused.extend((0..pages).map(|page| section.page_key(file, page)));
+        }
+        unused.extend(is_removed.then(|| section.tail_key()));
+        writes.extend(unused.into_iter().map(|key| Write::Record(WriteOp::Delete { key })));
+        after.journal_start = after.unread.record;
+        writes.push_back(Write::Manifest(section, (!is_removed).then(|| after.into())));
+        writes
+    }
+}

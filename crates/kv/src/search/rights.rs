@@ -1,0 +1,43 @@
+//! [`Rights`]: which documents a user may find, and which indexes it may change.
+
+use std::sync::Arc;
+
+use dstore_acl::User;
+use dstore_search::Index;
+
+use crate::eval::catalog::INDEXED_DB;
+use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::stop::Stop;
+
+const NO_PERMISSION: &str = "NOPERM User does not have the required permissions to change the index";
+
+/// The rights of a command on keys that it does not name.
+pub(super) struct Rights<'a> {
+    /// None if everything is allowed.
+    user: Option<Arc<User>>,
+    command: Command<'a>,
+}
+
+impl<'a> Rights<'a> {
+    pub(super) fn of(evaluation: &Evaluation<'_>, command: Command<'a>) -> Rights<'a> {
+        Rights { user: evaluation.context.restricted_user(), command }
+    }
+
+    /// All that [`Rights::may_read`] depends on; none if the user owns all keys of the index.
+    pub(super) fn restriction(&self, index: &Index) -> Option<Vec<u8>> {
+        let (user, Command { spec, args }) =
+            (self.user.as_ref().filter(|_| self.check_prefixes(index).is_err())?, self.command);
+        Some([spec.full_name.as_bytes(), b" ", &args[1].len().to_be_bytes(), &args[1], &user.record()].concat())
+    }
+
+    pub(super) fn may_read(&self, name: &[u8]) -> bool {
+        self.user.as_ref().is_none_or(|user| user.may_read_key(self.command.spec, self.command.args, INDEXED_DB, name))
+    }
+
+    /// Fails unless the user may read and write all keys of an index. Otherwise one tenant could drop the index of another.
+    pub(super) fn check_prefixes(&self, index: &Index) -> Result<(), Stop> {
+        let owns =
+            |user: &Arc<User>| user.owns_prefixes(self.command.spec, self.command.args, INDEXED_DB, index.prefixes());
+        if self.user.as_ref().is_none_or(owns) { Ok(()) } else { Err(Stop::error(NO_PERMISSION)) }
+    }
+}

@@ -1,0 +1,168 @@
+//! [`Indexing`]: runs the steps of the range's [`Indexer`] on a reader thread, and logs their results in portions.
+
+use std::time::Duration;
+
+use dstore_kv::{Catalog, Indexer, View, ViewError};
+use dstore_raft::Time;
+use dstore_storage::{Caching, Engine, LogIndex, RangeId};
+use dstore_transaction::messages::{Action, Step};
+use dstore_wire::Batch;
+
+use super::Leader;
+use super::proposals::Proposals;
+use crate::context::Context;
+use crate::eval::view::{IoMode, OverlayView};
+use crate::format::shape::Phase;
+use crate::format::spans::METADATA_RANGE;
+use crate::job::{Read, Token};
+use crate::replica::Replica;
+
+/// A step reads or writes so many times `portion_bytes_max`: about a tenth of a second of work.
+const STEP_PORTIONS: u64 = 4;
+/// An indexer without work looks again after this time, or with the next sweep.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// That time is longer with more sections than this.
+const SECTIONS_A_POLL: u32 = 200;
+/// The definitions are read when the library has changed, and after this time: the node may have stored that change later than it knew it.
+const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(super) struct Indexing {
+    job: Option<Token>,
+    /// The entry with the last portion.
+    logged: LogIndex,
+    polls_at: Time,
+    /// The executor's count of changes of the library when the definitions were read, and until when they hold.
+    catalog: Option<(u64, Time)>,
+}
+
+/// The indexer of a new leader.
+pub(super) fn read_sections(replica: &Replica<impl Engine>) -> Result<Indexer, ViewError> {
+    if !has_documents(replica) {
+        return Ok(Indexer::default());
+    }
+    Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().owner().span.clone())
+}
+
+fn has_documents(replica: &Replica<impl Engine>) -> bool {
+    !replica.is_system() && replica.id() != METADATA_RANGE
+}
+
+impl Indexing {
+    /// Takes the result of a job, unless it is of an earlier leader.
+    pub(super) fn handle_read(&mut self, token: Token, read: Read, indexer: &mut Indexer, range: RangeId) {
+        match self.job.take_if(|job| *job == token).map(|_| read) {
+            Some(Read::Catalog(catalog)) => indexer.set_catalog(catalog),
+            Some(Read::Indexed(done)) => {
+                if done.is_damaged {
+                    tracing::error!("range {range}: a segment of an index cannot be read; its section is built again");
+                }
+                indexer.accept(*done);
+            }
+            _ => {}
+        }
+    }
+
+    /// Logs the next writes of the indexer, in an entry of their own. False if it has none.
+    fn log_portion(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) -> bool {
+        let limits = &context.executor.settings().limits;
+        let bytes_max = (limits.portion_bytes_max as usize).min(limits.entry_bytes_max / 4);
+        let Some(first) = proposals.indexer.next_write() else { return false };
+        proposals.seal(context.replica);
+        proposals.put(context.now, first, context.replica);
+        while proposals.open_bytes() < bytes_max
+            && let Some(op) = proposals.indexer.next_write()
+        {
+            proposals.put(context.now, op, context.replica);
+        }
+        proposals.seal(context.replica);
+        self.logged = context.replica.state().last();
+        true
+    }
+
+    /// Begins to read the definitions if they may have changed. An older library than the range's would lack indexes that it has built.
+    fn read_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
+        let (now, reads, state) = (context.now.mono, context.executor.library_reads(), context.replica.state());
+        let is_due = self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
+            && state.ownership().is_none_or(|ownership| context.executor.has_library(ownership.library_version()));
+        if is_due {
+            let span = state.owner().span.clone();
+            self.catalog = Some((reads, now + CATALOG_INTERVAL));
+            self.spawn(context, move |view| Catalog::read(view, &span).map(Read::Catalog));
+        }
+        is_due
+    }
+
+    fn begin_step(&mut self, indexer: &mut Indexer, context: &mut Context<'_, impl Engine>) {
+        let (now, settings) = (context.now.mono, context.executor.settings().clone());
+        let Some(step) =
+            indexer.next_step(now.since(Time::default()).as_millis() as u64, settings.state.growth.is_none())
+        else {
+            self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_A_POLL);
+            return;
+        };
+        self.spawn(context, move |view| {
+            let (limits, cache) = (&settings.limits, settings.state.segments.clone());
+            Ok(Read::Indexed(step.run(view, STEP_PORTIONS * limits.portion_bytes_max, &limits.commands, cache)?.into()))
+        });
+    }
+
+    fn spawn(
+        &mut self,
+        context: &mut Context<'_, impl Engine>,
+        work: impl FnOnce(&dyn View) -> Result<Read, ViewError> + Send + 'static,
+    ) {
+        let (range, token) = (context.replica.id(), *self.job.insert(context.scheduler.next_token()));
+        let data = context.replica.state().engine().freeze(Caching::Keep);
+        context.scheduler.spawn(range, token, move || Ok(work(&OverlayView::frozen(range, &*data))?));
+    }
+}
+
+impl Leader {
+    /// Goes on with the indexes, at the end of a turn.
+    #[inline]
+    pub(super) fn keep_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
+        if context.executor.settings().state.shared.has_indexes || !self.proposals.indexer.is_empty() {
+            self.step_indexing(context);
+        }
+    }
+
+    #[inline(never)]
+    fn step_indexing(&mut self, context: &mut Context<'_, impl Engine>) {
+        let (serves, state) = (self.serves(context.replica), context.replica.state());
+        let Leader { indexing, proposals, reshaper, .. } = self;
+        let waits = indexing.job.is_some()
+            || context.now.mono < indexing.polls_at
+            || state.applied().position.index < indexing.logged;
+        if waits || !serves || !has_documents(context.replica) || !context.executor.has_sections() {
+            return;
+        }
+        // A new leader must not give up the sections for a split whose plan it has yet to see.
+        let lacks_cut =
+            reshaper.cut().is_none() && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
+        if indexing.log_portion(proposals, context) || indexing.read_catalog(context) {
+            return;
+        }
+        if !lacks_cut {
+            proposals.indexer.set_cut(reshaper.cut());
+            proposals.indexer.lay_out();
+        }
+        if !indexing.log_portion(proposals, context) {
+            indexing.begin_step(&mut proposals.indexer, context);
+        }
+    }
+
+    /// Whether a batch writes a key whose index does not keep up.
+    #[inline]
+    pub(super) fn is_index_outrun_by(&self, batch: &Batch) -> bool {
+        let indexer = &self.proposals.indexer;
+        !indexer.is_empty() && batch.writes() && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
+    }
+
+    /// The same for the part of a transaction.
+    pub(crate) fn is_index_outrun_by_step(&self, step: &Step) -> bool {
+        let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
+        !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))
+    }
+}
