@@ -120,3 +120,30 @@ def test_litellm(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     cache.set_cache("key", '{"answer": "meow"}', messages=[{"role": "user", "content": "what does a cat say?"}])
     assert cache.get_cache("key", messages=[{"role": "user", "content": "the sound of a cat"}]) == {"answer": "meow"}
     assert cache.get_cache("key", messages=[{"role": "user", "content": "the sound of a dog"}]) is None
+
+
+def test_the_commands_of_spring_ai(url: str) -> None:
+    """Spring AI itself does not run here. These are the commands in the source of its RedisVectorStore."""
+    import redis
+    from redis.commands.search.query import Query
+
+    client = redis.Redis.from_url(url)
+    assert not client.execute_command("FT._LIST")
+    definition = f"""spring-ai-index ON JSON PREFIX 1 embedding: SCHEMA $.content AS content TEXT WEIGHT 1.0
+        $.embedding AS embedding VECTOR HNSW 6 DIM {DIMENSIONS} DISTANCE_METRIC COSINE TYPE FLOAT32
+        $.country AS country TAG $.year AS year NUMERIC"""
+    client.execute_command("FT.CREATE", *definition.split())
+    for year, text in enumerate(TEXTS, 2019):
+        document = {"embedding": embed(text), "content": text, "country": "UK", "year": year}
+        assert client.json().set(f"embedding:{year}", "$", document)
+
+    def nearest(condition: str, text: str) -> list[str]:
+        query = Query(f"{condition}=>[KNN 5 @embedding $BLOB AS vector_score]").sort_by("vector_score").paging(0, 5)
+        query.return_fields("country", "year", "embedding", "content", "vector_score").dialect(2)
+        found = client.ft("spring-ai-index").search(query, {"BLOB": struct.pack(f"<{DIMENSIONS}f", *embed(text))})
+        return [document.content for document in found.docs if float(document.vector_score) < 0.5]
+
+    recent = "(@country:{UK | NL} @year:[2020 inf])"
+    assert (nearest("*", "cat"), nearest(recent, "cat"), nearest(recent, "dog")) == ([TEXTS[0]], [], [TEXTS[1]])
+    assert client.execute_command("JSON.DEL", "embedding:2020") == 1
+    assert nearest("*", "dog") == []

@@ -27,6 +27,18 @@ fn they_rise_along_a_connection_although_a_leader_is_ahead() {
     }
 }
 
+#[test]
+fn a_skipped_scan_leaves_out_no_later_write_of_a_leader_that_is_behind() {
+    let cluster = &mut cluster();
+    let ([(a, fast), (b, slow)], _) = apart(cluster);
+    cluster.machine(fast).ahead = Duration::from_millis(900);
+    let mut call = |node, line: &str| words(&Client::at(node, cluster).call(cluster, line)).join(" ");
+    call(fast, &format!("HSET {a}old t x"));
+    call(fast, "FT.CREATE new SKIPINITIALSCAN SCHEMA t TAG");
+    call(slow, &format!("HSET {b}new t x"));
+    assert_eq!(call(slow, "FT.SEARCH new * NOCONTENT"), format!(":1 {b}new"));
+}
+
 /// Runs a MULTI on `k:a` and another range. A write to `k:b` comes between its evaluation and its Prepare.
 fn overtaken(cluster: &mut Cluster, line: &str) -> String {
     let ([(_, leader), _], third) = apart(cluster);

@@ -156,6 +156,7 @@ fn users_settings_and_new_functions_need_no_range_that_is_down() {
     for removal in ["FUNCTION DELETE l", &format!("FUNCTION LOAD REPLACE {LOAD}--")] {
         assert_eq!(kinds(cluster, 3, removal), "-NOQUORUM", "{removal}");
     }
+    assert_eq!(kinds(cluster, 3, "FT.CREATE new SKIPINITIALSCAN SCHEMA t TAG"), "-NOQUORUM");
     heal(cluster);
     cluster.until("it has a leader", |cluster| cluster.leader(RangeId(4)).is_some());
     assert!(run(cluster, 2, "AUTH tenant any; EVAL redis.call('incr','z') 1 z").contains("ACL failure"));

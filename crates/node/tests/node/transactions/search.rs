@@ -133,6 +133,20 @@ fn a_drop_reports_the_documents_that_it_deletes() {
 }
 
 #[test]
+fn dictionaries_suggestions_and_the_old_commands_work_across_ranges() {
+    let cluster = &mut indexed();
+    assert_eq!(run(cluster, 2, "FT.DICTADD d red; FT.DICTADD d blue"), ":1");
+    assert_eq!(run(cluster, 3, "FT.SPELLCHECK all rid TERMS INCLUDE d"), "*1 *3 +TERM $3 rid *1 *2 $1 0 $3 red");
+    assert_eq!(run(cluster, 3, "FT.SUGADD b Red 1; RENAME b y; FT.SUGGET y rid FUZZY"), "*1 $3 Red");
+    assert_eq!(run(cluster, 3, "FT.ADD all b 1 FIELDS n 4; FT.DEL all z; FT.MGET all b z"), "*2 *2 $1 n $1 4 $-1");
+    assert_eq!(run(cluster, 3, "FT.DEL none a"), "-Unknown Index name");
+    assert!(run(cluster, 3, "FT.ALIASADD main all; INFO search").contains("search_number_of_indexes:1 "));
+    assert_eq!(run(cluster, 3, "FLUSHALL; FT.DICTDUMP d"), "*0");
+    let lines = "MULTI; HSET a n 1; FT.CREATE new SKIPINITIALSCAN SCHEMA n TAG; HSET z n 1; EXEC";
+    assert_eq!(run(cluster, 3, &format!("{lines}; FT.SEARCH new * NOCONTENT")), "*2 :1 $1 z");
+}
+
+#[test]
 fn the_default_dialect_holds_for_the_whole_cluster() {
     let cluster = &mut indexed();
     let query = "FT.SEARCH all @n==2 NOCONTENT";
