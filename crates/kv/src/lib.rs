@@ -83,7 +83,9 @@ pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use keyspace::sweep::{Sweep, SweepPosition, next_deadline, sweep};
 pub use keyspace::waiting::{Wait, claim_interval, last_ids_wanted, releasing_stream, with_last_ids};
 pub use script::library::declares_no_writes;
-pub use search::indexer::{Catalog, Disagreement, IndexStatus, IndexStep, IndexStepDone, Indexer, check_indexes};
+pub use search::indexer::{
+    Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, check_indexes,
+};
 pub use types::collection::members::NamedMember;
 pub use types::string::commands::get_plain;
 

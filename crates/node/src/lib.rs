@@ -29,6 +29,7 @@
 //! | `cluster::rollback` | how far each peer's log was seen; whether a disk went back in time |
 //! | `cluster::snapshots` | the queue of outgoing snapshots |
 //! | `backups`, `backup_pieces`, `answers` | frozen data and large answers, until they are fetched |
+//! | `cache_budget` | the sizes of the caches of records and of segments |
 //! | `operator_calls` | operators' requests about ranges and nodes, while another node answers them |
 //! | `status` | nothing: it reads the others, for INFO, metrics and the console |
 //!
@@ -45,6 +46,7 @@ macro_rules! mark {
 mod answers;
 mod backup_pieces;
 mod backups;
+mod cache_budget;
 mod cluster;
 mod descriptors;
 mod group_commit;
@@ -75,13 +77,14 @@ pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
 pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
-    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, LEVEL, METADATA_RANGE, MemoryScratch,
-    NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level, departed_at,
-    is_prepared, metadata_span, spans_of, stored_shape, stored_span,
+    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL, METADATA_RANGE,
+    MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level,
+    departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
 pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
+pub use dstore_wire::indexes::IndexOverview;
 pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
     SNAPSHOT_REST, SnapshotOpening, TOKEN_BYTES,

@@ -88,7 +88,7 @@ impl RangeReports {
         let (id, shape) = (RangeId(report.range), report.shape.as_deref().and_then(Shape::decode));
         let is_sound = id != SYSTEM_RANGE
             && shape.is_some() == report.shape.is_some()
-            && report.database_bytes.iter().chain([&report.bytes]).all(|bytes| *bytes < BYTES_MAX)
+            && report.database_bytes.iter().chain([&report.bytes, &report.index_bytes]).all(|bytes| *bytes < BYTES_MAX)
             && report.keys.len() <= dstore_wire::DATABASES.into()
             && report.keys.iter().chain([&report.reads, &report.writes]).all(|count| *count < COUNT_MAX);
         let mut new =

@@ -17,26 +17,44 @@ use crate::tally::Tally;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Token(pub(crate) u64);
 
+/// What a job is for. That decides which other jobs it may delay.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobPurpose {
+    /// A follower waits for it, and may be needed for a quorum. It must run before the jobs for clients.
+    Consensus,
+    /// Clients may wait for it.
+    Clients,
+    /// It fills an index, or merges its segments. A new index has such a job in each range, for a long time.
+    Indexing,
+    /// It compares an index with its documents.
+    Check,
+}
+
 /// Work for a thread that may block on the disk. Ranges and the dispatcher both use it.
 pub struct Job<T> {
-    is_for_consensus: bool,
+    purpose: JobPurpose,
     work: Box<dyn FnOnce() -> T + Send>,
 }
 
 impl<T: 'static> Job<T> {
     /// The job that does this work.
     pub fn of(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
-        Job { is_for_consensus: false, work: Box::new(work) }
+        Job { purpose: JobPurpose::Clients, work: Box::new(work) }
     }
 
     /// The job that does the same work, and converts its result.
     pub fn map<U: 'static>(self, convert: fn(T) -> U) -> Job<U> {
-        Job { is_for_consensus: self.is_for_consensus, work: Box::new(move || convert(self.run())) }
+        Job { purpose: self.purpose, work: Box::new(move || convert(self.run())) }
     }
 
-    /// Whether the job must run before those for clients: a follower waits for it and may be needed for a quorum.
-    pub fn is_for_consensus(&self) -> bool {
-        self.is_for_consensus
+    /// The same job, for another purpose than serving clients.
+    pub(crate) fn with_purpose(self, purpose: JobPurpose) -> Job<T> {
+        Job { purpose, ..self }
+    }
+
+    /// What the job is for.
+    pub fn purpose(&self) -> JobPurpose {
+        self.purpose
     }
 
     /// Does the work. May block on the disk.
@@ -79,6 +97,8 @@ pub(crate) enum Read {
     Catalog(dstore_kv::Catalog),
     /// A step of the indexer.
     Indexed(Box<dstore_kv::IndexStepDone>),
+    /// A check of indexes after its next step, and what that has found.
+    IndexChecked(Box<(dstore_kv::IndexCheck, Option<dstore_kv::Disagreement>)>),
     /// Where to split a range; empty if there is no good split key.
     SplitKey(Bytes),
     /// The log entries from this index on, or the error.
@@ -147,7 +167,10 @@ impl Reading {
         from: LogIndex,
         read: impl FnOnce() -> Result<Vec<Entry>, LogError> + Send + 'static,
     ) -> Reading {
-        Job { is_for_consensus: true, ..Reading::new(range, Token::default(), move || Ok(Read::Entries(from, read()))) }
+        Job {
+            purpose: JobPurpose::Consensus,
+            ..Reading::new(range, Token::default(), move || Ok(Read::Entries(from, read())))
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use dstore_driver::{Job, Mail, STEP_BYTES, SnapshotJob, Step};
 use dstore_net::Mailbox;
+use dstore_node::JobPurpose;
 use dstore_storage_rocksdb::RocksEngine;
 
 use crate::allocator;
@@ -20,6 +21,9 @@ const PURGE_AFTER: Duration = Duration::from_millis(5);
 
 /// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
 const READERS_MAX: usize = 8;
+
+/// More ranges that fill or merge indexes take turns. Each step holds a few MiB of documents, and keeps a processor busy.
+const INDEXERS_MAX: usize = 2;
 
 /// More transfers take turns, chunk by chunk.
 const SNAPSHOTS_MAX: usize = 4;
@@ -43,6 +47,7 @@ pub struct Workers {
     write_back: Lane,
     flusher: Lane,
     readers: Lane,
+    indexers: Lane,
     snapshots: Lane,
     /// Apart from the transfers, since writes may wait for an install.
     installs: Lane,
@@ -59,6 +64,7 @@ impl Workers {
             write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
             readers: Lane { shared: Arc::new(of_readers), ..Lane::new("reader", READERS_MAX) },
+            indexers: Lane::new("indexer", INDEXERS_MAX),
             snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
             installs: Lane::new("install", 1),
             backups: Lane { niceness: YIELDING, ..Lane::new("backup", BACKUPS_MAX) },
@@ -73,10 +79,12 @@ impl Workers {
     /// There is no thread for it, and none could be started.
     pub fn start(&mut self, job: Work, mailbox: &Mailbox<Mail>) -> std::io::Result<()> {
         match &job {
-            Job::Read(reading) => {
-                let is_urgent = reading.is_for_consensus();
-                self.readers.start(job, is_urgent, mailbox)
-            }
+            Job::Read(reading) => match reading.purpose() {
+                JobPurpose::Consensus => self.readers.start(job, true, mailbox),
+                JobPurpose::Clients => self.readers.start(job, false, mailbox),
+                JobPurpose::Indexing => self.indexers.start(job, false, mailbox),
+                JobPurpose::Check => self.sums.start(job, false, mailbox),
+            },
             Job::WriteBack(_) => self.write_back.start(job, false, mailbox),
             Job::Flush(_) => self.flusher.start(job, false, mailbox),
             Job::Checksum(..) => self.sums.start(job, false, mailbox),
@@ -89,7 +97,9 @@ impl Workers {
     /// Waits for running jobs; others are dropped. Afterwards no job uses the engine any more, except for a flush that
     /// is abandoned after a disk failure.
     pub fn end(self, has_failed: bool) {
-        for lane in [self.readers, self.snapshots, self.installs, self.backups, self.sums, self.write_back] {
+        for lane in
+            [self.readers, self.indexers, self.snapshots, self.installs, self.backups, self.sums, self.write_back]
+        {
             lane.end();
         }
         if !has_failed {

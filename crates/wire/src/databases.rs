@@ -4,6 +4,8 @@ use std::iter::Sum;
 
 use dstore_rpc::service::MessageMethod;
 
+use crate::indexes::IndexOverview;
+
 /// Every node sends it to all others once a second, from feature level 9 on.
 pub const DATABASE_REPORT: MessageMethod<DatabaseReport> = MessageMethod::new(31, "database_report");
 
@@ -16,6 +18,9 @@ pub struct DatabaseReport {
     /// The size of every database, if the sender leads the only range and measures it. With several ranges, their reports have the sizes.
     #[prost(uint64, repeated, tag = "2")]
     pub bytes: Vec<u64>,
+    /// The indexes in the ranges that the sender leads.
+    #[prost(message, repeated, tag = "3")]
+    pub indexes: Vec<IndexOverview>,
 }
 
 /// The counters of a database, since a node's start or its last CONFIG RESETSTAT.

@@ -16,6 +16,7 @@ pub mod databases;
 pub mod eviction;
 mod execute;
 mod id_field;
+pub mod indexes;
 pub mod large_answer;
 mod limits;
 pub mod messages;

@@ -289,6 +289,9 @@ pub struct SnapshotOpening {
     /// The free space that the receiver must have. With 0, it takes the snapshot as far as it fits.
     #[prost(uint64, tag = "4")]
     pub room_bytes: u64,
+    /// Whether its spans include those of the indexes. A node below feature level 13 would refuse these.
+    #[prost(bool, tag = "5")]
+    pub has_sections: bool,
 }
 
 /// The answer to a greeting.
@@ -373,6 +376,9 @@ pub struct Administered {
     /// The unfinished operations, if those were asked for.
     #[prost(message, optional, tag = "17")]
     pub operations: Option<crate::operations::Operations>,
+    /// For a comparison of replicas: whether the error is only about indexes, which the leader builds again.
+    #[prost(bool, tag = "18")]
+    pub rebuilds_indexes: bool,
 }
 
 /// A replica's checksum at the entry of a check.

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_rpc::service::CallMethod;
 
 use crate::databases::DatabaseOverview;
+use crate::indexes::IndexOverview;
 use crate::placement::{Assignment, Policy};
 use crate::traffic::Traffic;
 
@@ -87,6 +88,9 @@ pub struct Overview {
     /// The cluster's databases that have keys, counts or a quota of their own.
     #[prost(message, repeated, tag = "21")]
     pub databases: Vec<DatabaseOverview>,
+    /// The cluster's indexes.
+    #[prost(message, repeated, tag = "22")]
+    pub indexes: Vec<IndexOverview>,
 }
 
 /// Where the ranges of a cluster are, as one node knows it.

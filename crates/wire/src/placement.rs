@@ -358,9 +358,19 @@ pub struct RangeReport {
     /// The number of keys with an expiry in each database, without zeros at the end. Empty from a node below feature level 9.
     #[prost(uint64, repeated, tag = "15")]
     pub expiring_keys: Vec<u64>,
+    /// The size of the segments of its indexes.
+    #[prost(uint64, tag = "16")]
+    pub index_bytes: u64,
 }
 
 impl RangeReport {
+    /// The size of a replica, with its indexes.
+    pub fn replica_bytes(&self) -> u64 {
+        // An estimate comes from the engine's size, which has the indexes already.
+        let is_estimated = self.shape.is_none() && self.database_bytes.is_empty();
+        if is_estimated { self.bytes } else { self.bytes.saturating_add(self.index_bytes) }
+    }
+
     /// Whether a node is a member.
     pub fn has(&self, node: NodeId) -> bool {
         self.voters.contains(&node.0) || self.learners.contains(&node.0)

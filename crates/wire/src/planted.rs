@@ -173,6 +173,10 @@ planted_bugs! {
     StaleAcknowledgement,
     /// A script is reported as killed, although its changes are logged.
     KeepKilledChanges,
+/// A new leader does not load the sections of indexes, so it writes no journal.
+ForgetSections,
+/// A snapshot does not include the sections of indexes.
+SectionsStayBehind,
     // The simulator cuts the key space for the bugs from here on.
     /// A transaction counts as committed when one part is prepared.
     CommitAtFirstYes,
@@ -204,6 +208,8 @@ planted_bugs! {
     EvictLocked,
     /// KV.WATCH returns changes as far as the fastest of its ranges has got.
     CursorPassesSlowRange,
+/// The changes of a transaction across ranges are missing in the journals of indexes.
+FinishWithoutJournal,
     /// The Finish of a batch stores no request records for its guests.
     ForgetGuests,
     /// A request that comes again runs although a prepared part has it.
@@ -263,6 +269,8 @@ planted_bugs! {
     KeepExpiringCounts,
     /// A split does not wait for the transactions that have locked keys of the child.
     SplitPastPrepared,
+/// The sections of a parent's indexes go on answering for the keys of its child.
+KeepWholeSections,
     /// A range is sealed although it has records of transactions.
     SealPastPrepared,
     /// A sealed range goes on serving.

@@ -91,7 +91,7 @@ impl World {
             store.data.apply(&[op]);
             return true;
         }
-        let step = indexer.next_step(store.now_ms, true);
+        let step = indexer.next_step(store.now_ms);
         *done = step
             .map(|step| step.run(&store.data, self.step_bytes, &store.limits, store.state.segments.clone()).unwrap());
         done.is_some()

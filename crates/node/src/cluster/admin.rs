@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use dstore_range::{CheckStatus, HandOverError, RangeCommand, SYSTEM_RANGE, metadata_span};
+use dstore_range::{CheckStatus, HandOverError, IndexVerdict, RangeCommand, SYSTEM_RANGE, metadata_span};
 use dstore_rpc::NodeId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{key, system};
@@ -264,7 +264,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
     require_served(range, ranges)?;
     if wanted.id == 0 {
         ranges.send(now, range, RangeCommand::BeginCheck);
-        let running = ranges.status(range).and_then(|it| it.check).filter(|check| !check.finished);
+        let running = ranges.status(range).and_then(|it| it.check).filter(|check| !check.has_ended());
         let Some(check) = running.map(|check| check.id) else { return Ok(pending("")) };
         return Ok(Administered { check, ..pending(format!("range {range}: replicas compute their checksums")) });
     }
@@ -274,13 +274,16 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
     let Some(check) = ranges.status(range).and_then(|it| it.check).filter(is_wanted) else { return Ok(pending("")) };
     let next_key = check.span.as_ref().and_then(|span| key_behind(&span.end));
     let text = check.describe(range);
-    let answer = match (check.finished, check.differing().is_empty()) {
+    let rebuilds_indexes = matches!(check.indexes, Some(IndexVerdict::Differ(_)));
+    let answer = match (check.has_ended(), check.differing().is_empty()) {
         (false, _) => pending(text),
+        (true, true) if rebuilds_indexes => error(format!("INDEXES DIFFER: {text}"), ""),
         (true, true) => done(text),
         (true, false) => error(format!("REPLICAS DIFFER: {text}"), ""),
     };
     Ok(Administered {
         check: check.id,
+        rebuilds_indexes,
         replicas_missing: Some(check.missing.len() as u64),
         next_key: next_key.unwrap_or_default(),
         ranges: ids.iter().map(|range| range.0).collect(),

@@ -12,6 +12,7 @@ use dstore_raft::{NodeId, Time};
 use dstore_range::{QUOTAS, Removals};
 use dstore_wire::DATABASES;
 use dstore_wire::databases::{DATABASE_REPORT, DatabaseCounts, DatabaseReport};
+use dstore_wire::indexes::IndexOverview;
 
 use super::Controller;
 use crate::cluster::store::Store;
@@ -19,6 +20,9 @@ use crate::output::{Outbox, Output};
 
 /// For so long after it has lost a key in use, a database is shown as evicting such keys.
 const IN_USE_SHOWN_FOR: Duration = Duration::from_secs(60);
+
+/// The figures of indexes count for so long. Other nodes lead the ranges of a silent node by then.
+const INDEXES_COUNT_FOR: Duration = Duration::from_millis(2500);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
@@ -29,6 +33,8 @@ pub(crate) struct DatabaseReports {
     bytes: Option<PerDatabase>,
     /// When a member's number of evicted keys in use last grew, by database.
     evicted_in_use_at: [Option<Time>; DATABASES as usize],
+    /// The indexes in the ranges that each member leads, and when it has told them.
+    indexes: BTreeMap<NodeId, (Time, Vec<IndexOverview>)>,
 }
 
 impl DatabaseReports {
@@ -44,6 +50,8 @@ impl DatabaseReports {
             }
         }
         self.counts.insert(from, report.counts);
+        self.indexes.insert(from, (now, IndexOverview::sums(report.indexes)));
+        self.indexes.retain(|_, (told_at, _)| now.since(*told_at) < INDEXES_COUNT_FOR);
         self.bytes = PerDatabase::try_from(report.bytes).ok().or(self.bytes);
     }
 
@@ -55,6 +63,12 @@ impl DatabaseReports {
     /// The sizes that a leader of the only range has last told.
     pub(crate) fn bytes(&self) -> Option<PerDatabase> {
         self.bytes
+    }
+
+    /// The indexes of the cluster, with this node's current part.
+    pub(crate) fn indexes(&self, me: NodeId, own: Vec<IndexOverview>) -> Vec<IndexOverview> {
+        let others = self.indexes.iter().filter(|(node, _)| **node != me).flat_map(|(_, (_, told))| told);
+        IndexOverview::sums(others.cloned().chain(own))
     }
 
     pub(crate) fn evicts_keys_in_use(&self, now: Time, db: usize) -> bool {
@@ -79,13 +93,14 @@ impl Controller {
         &mut self,
         now: Time,
         counts: &[DatabaseCounts],
+        indexes: Vec<IndexOverview>,
         ranges: &impl Store,
         out: &mut Outbox,
     ) {
         let mut counts = Vec::from(counts);
         while counts.pop_if(|counts| *counts == DatabaseCounts::default()).is_some() {}
         let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
-        let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default() };
+        let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
         if self.level >= QUOTAS {
             let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));

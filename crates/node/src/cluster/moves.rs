@@ -66,7 +66,7 @@ impl Controller {
         else {
             return Ok(pending(format!("range {range} has no leader yet")));
         };
-        let (bytes_left, mut assignment) = (reported.report.bytes, assignment.clone());
+        let (bytes_left, mut assignment) = (reported.report.replica_bytes(), assignment.clone());
         match (assignment.has(from), assignment.has(to)) {
             (false, true) if reported.report.fulfils(&assignment) => {
                 return Ok(done(format!("range {range} is on node {to:016x}, and not on node {from:016x}")));

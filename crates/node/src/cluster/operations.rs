@@ -83,7 +83,7 @@ impl Controller {
             return;
         }
         let is_overdue = |plan: &&Plan| {
-            let bytes = ranges.reports().get(RangeId(plan.left)).map_or(0, |reported| reported.report.bytes);
+            let bytes = ranges.reports().get(RangeId(plan.left)).map_or(0, |reported| reported.report.replica_bytes());
             let is_late = self.timers.age_s(plan) >= PLAN_S_MAX + bytes / PLAN_BYTES_PER_SECOND;
             let is_long_stalled = stalled_range(plan, ranges).is_some_and(|range| ranges.is_long_stalled(range));
             (is_late || is_long_stalled) && !plan.is_cancelled && self.check_cancellable(plan).is_ok()
@@ -279,8 +279,10 @@ fn is_move_overdue(now: Now, range: RangeId, ranges: &impl Store) -> bool {
         let led_ms = now.mono.since(reported.led_since).as_millis() as u64;
         let age_ms = now.wall_ms().abs_diff(assignment.since_ms).min(led_ms);
         // Just before the planner would withdraw it: the waiting command would then begin it again.
-        let is_late =
-            || age_ms + REMEMBERED_S * 1000 >= dstore_placement::move_ms_max(&policy(ranges), reported.report.bytes);
+        let is_late = || {
+            age_ms + REMEMBERED_S * 1000
+                >= dstore_placement::move_ms_max(&policy(ranges), reported.report.replica_bytes())
+        };
         matches!(assignment.reason(), Reason::Operator | Reason::Merge)
             && assignment.voters != reported.report.voters
             && (ranges.is_long_stalled(range) || is_late())

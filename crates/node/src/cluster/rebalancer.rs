@@ -142,7 +142,7 @@ impl Controller {
             voters: report.voters.clone(),
             learners: report.learners.clone(),
             leader: reported.is_current.then_some(reported.leader),
-            bytes: report.bytes,
+            bytes: report.replica_bytes(),
             reads: report.reads,
             writes: report.writes,
             is_reshaping: is_reshaping || is_busy || reported.generation().max(1) < generation,

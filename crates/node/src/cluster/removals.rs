@@ -129,7 +129,7 @@ impl Controller {
         }
         let held =
             ranges.reports().iter().filter(|it| it.report.has(node) && !ranges.is_everywhere(RangeId(it.report.range)));
-        let bytes_left = held.map(|reported| reported.report.bytes).sum();
+        let bytes_left = held.map(|reported| reported.report.replica_bytes()).sum();
         let all = awaited_ranges(node, ranges).len();
         Ok(Administered { bytes_left, ..pending(format!("node {node:016x} leaves, {left} of {all} ranges to go")) })
     }

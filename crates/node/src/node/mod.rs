@@ -39,6 +39,7 @@ use dstore_wire::{Done, Executed, NodeLimits, Now, Outcome, Refused, ReplyBudget
 use crate::NodeError;
 use crate::answers::{Answers, Notes};
 use crate::backups::{Backups, FrozenRange};
+use crate::cache_budget::CacheBudget;
 use crate::cluster::Controller;
 use crate::cluster::database_reports::own_counts;
 use crate::cluster::event_log::log_members;
@@ -108,6 +109,7 @@ pub struct Node<E> {
     subscribers: Subscribers,
     streams: Streams,
     backups: Backups,
+    caches: CacheBudget,
     answers: Answers,
     operator_calls: OperatorCalls,
     process: Process,
@@ -162,6 +164,7 @@ impl<E: Engine> Node<E> {
         Ok(Node {
             cluster,
 
+            caches: CacheBudget::new(limits.cache_bytes_max),
             answers: Answers::new(identity, &limits, replies.clone()),
             gateway: Gateway::new(GatewayParts { identity, facts, limits, replies, dispatcher }, now),
             ranges,
@@ -465,12 +468,14 @@ impl<E: Engine> Node<E> {
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
             self.ranges.collect_garbage()?;
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
+            self.caches.tick(&self.ranges);
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
             self.gateway.tick(at!(self, now));
             self.gateway.dispatcher.renew_tickets(now, &mut self.ranges);
             let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removals());
-            self.cluster.report_databases(now.mono, &counts, &self.ranges, &mut self.outputs);
+            let indexes = reporting::led_indexes(&self.ranges);
+            self.cluster.report_databases(now.mono, &counts, indexes, &self.ranges, &mut self.outputs);
             let (commands, busy) = (self.gateway.counts().commands, self.process.host().busy_time());
             let crossings = self.gateway.dispatcher.take_crossings();
             self.cluster.report_traffic(Totals { at: now.mono, commands, busy }, crossings, &mut self.outputs);

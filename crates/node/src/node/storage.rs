@@ -53,6 +53,7 @@ impl<E: Engine> Node<E> {
 
     /// The read that [`Output::Read`] asked for has finished or failed.
     pub fn handle_read(&mut self, now: Now, done: ReadDone) -> Result<(), NodeError> {
+        self.caches.end_job(&self.ranges);
         match done {
             ReadDone::Range(done) => {
                 let range = done.range();
@@ -92,9 +93,9 @@ impl<E: Engine> Node<E> {
         }
     }
 
-    /// Changes the size of the cache of records.
-    pub fn set_cache_bytes(&self, bytes_max: usize) {
-        self.ranges.engine().set_cache_bytes(bytes_max);
+    /// Changes the size of the caches of records and of segments, together.
+    pub fn set_cache_bytes(&mut self, bytes_max: usize) {
+        self.caches.resize(bytes_max, &self.ranges);
     }
 
     /// Sets the free space on the filesystem of log and data.

@@ -136,7 +136,7 @@ impl JointRecovery {
         let (mut ops, log_ops) = leave_cluster(own.successor, &kept, data, log)?;
         let spans = Vec::from_iter(kept.iter().map(|kept| spans_of(kept.range, kept.shape.as_ref())));
         ops.extend(
-            gaps(tag::SYSTEM..tag::FEED + 1, spans.iter().flat_map(|spans| spans.iter().cloned()))
+            gaps(tag::SYSTEM..tag::INDEX + 1, spans.iter().flat_map(|spans| spans.iter().cloned()))
                 .into_iter()
                 .map(delete),
         );

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dstore_raft::EntryId;
 use dstore_range::{NodeError, Range, Tombstone, UNSHARDED, departed_at, spans_of};
-use dstore_storage::layout::{key, local, tag};
+use dstore_storage::layout::{index, key, local, tag};
 use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::planted;
 
@@ -104,7 +104,7 @@ impl<E: Engine> Ranges<E> {
         self.descriptors().ranges.get(&replica.id()).is_none_or(|it| it.generation > replica.generation())
     }
 
-    /// Deletes the keys of clients between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
+    /// Deletes the keys and sections between the replicas: a snapshot may have fewer keys than what it replaces. True if the engine is busy.
     fn delete_uncovered_keys(&self) -> Result<bool, NodeError> {
         let (all, with_data) = (key::user_span(), self.user_ranges().filter(|replica| replica.has_data()));
         let (mut start, end) = (Bytes::from(all.start), Bytes::from(all.end));
@@ -113,9 +113,12 @@ impl<E: Engine> Ranges<E> {
         covered.sort_by(|a, b| a.start.cmp(&b.start));
         let mut ops = Vec::new();
         for span in covered.into_iter().chain([end.clone()..end]) {
-            if start < span.start && self.engine().scan(&start..&span.start, Direction::Forward)?.entry().is_some() {
-                mark!(UncoveredKeysDeleted);
-                ops.push(WriteOp::DeleteRange { start: start.clone(), end: span.start });
+            let [manifests, contents] = index::spans(&start..&span.start);
+            for gap in [start.clone()..span.start, manifests, contents] {
+                if !gap.is_empty() && self.engine().scan(&gap.start..&gap.end, Direction::Forward)?.entry().is_some() {
+                    mark!(UncoveredKeysDeleted);
+                    ops.push(WriteOp::DeleteRange { start: gap.start, end: gap.end });
+                }
             }
             start = start.max(span.end);
         }

@@ -6,6 +6,7 @@ use dstore_kv::Quota;
 use dstore_raft::NodeId;
 use dstore_range::{NodeError, Range, RangeCommand, SYSTEM_RANGE, Shape};
 use dstore_storage::Engine;
+use dstore_wire::indexes::IndexOverview;
 use dstore_wire::messages::{RETAIN, Retain};
 use dstore_wire::placement::RangeReport;
 use dstore_wire::{DATABASES, Now};
@@ -82,7 +83,13 @@ pub(super) fn report_of<E: Engine>(
         database_bytes,
         scores,
         expiring_keys,
+        index_bytes: replica.index_bytes(),
     }))
+}
+
+/// The figures of the indexes in the ranges that this node leads.
+pub(crate) fn led_indexes(ranges: &Ranges<impl Engine>) -> Vec<IndexOverview> {
+    IndexOverview::sums(ranges.user_ranges().flat_map(Range::sections))
 }
 
 /// For ranges served here, tells the members up to which entry the log may be cut.

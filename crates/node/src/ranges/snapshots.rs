@@ -4,9 +4,9 @@ use bytes::Bytes;
 use dstore_raft::{Body, Message, NodeId, SnapshotMeta, Time};
 use dstore_range::{Applied, NodeError, RangeCommand, SYSTEM_RANGE, Shape, entry_id, spans_of};
 use dstore_rpc::{Code, Execution, Status};
-use dstore_storage::layout::local;
+use dstore_storage::layout::{local, tag};
 use dstore_storage::snapshot::{Export, Install, Spans};
-use dstore_storage::{Engine, RangeId};
+use dstore_storage::{Direction, Engine, EngineError, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
 use dstore_wire::{Now, RaftBody, planted};
 use prost::Message as _;
@@ -33,7 +33,9 @@ pub(super) fn produce(
     let Some(leader) = ranges.get(range).filter(|replica| replica.leads()) else { return Ok(None) };
     let shape = leader.shape().cloned();
 
-    let export = Export::begin(ranges.engine(), id, spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind)));
+    let spans = spans(range, shape.as_ref(), planted!(ranges, RequestsStayBehind));
+    let has_sections = has_sections(&spans, ranges.engine())? && !planted!(ranges, SectionsStayBehind);
+    let export = Export::begin(ranges.engine(), id, sent_spans(&spans, has_sections));
     let mut applied = metadata::applied(export.reader(), range)?;
     if planted!(ranges, SnapshotAtFlushed) {
         applied = Applied::decode(ranges.engine().get_persisted(&Applied::key(range))?.as_deref())?;
@@ -45,13 +47,12 @@ pub(super) fn produce(
     }
     // The size ignores compression. A move can go elsewhere, but a voter must get its chance to catch up.
     let is_move = shape.is_some() && !configuration.is_voter(to);
-    let room_bytes =
-        ranges.get(range).filter(|_| is_move).and_then(|replica| replica.status().data_bytes()).unwrap_or(0);
+    let room_bytes = if is_move { leader.status().data_bytes().unwrap_or(0) + leader.index_bytes() } else { 0 };
     let meta = SnapshotMeta { last: entry_id(applied.position), configuration };
     if ranges.get_mut(range).is_some_and(|replica| replica.snapshot_produced(to, meta)) {
         tracing::info!("range {range}: sending node {:016x} a snapshot at entry {}", to.0, applied.position);
         let span = shape.as_ref().map(Shape::encode);
-        let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes };
+        let opening = SnapshotOpening { raft: Bytes::new(), id, span, room_bytes, has_sections };
         return Ok(Some((export, opening)));
     }
     Ok(None)
@@ -62,13 +63,14 @@ pub(crate) struct IncomingSnapshot {
     id: u64,
     range: RangeId,
     shape: Option<Shape>,
+    has_sections: bool,
     meta: SnapshotMeta,
     message: Message,
 }
 
 impl IncomingSnapshot {
     pub(crate) fn decode(from: NodeId, to: NodeId, body: &Bytes) -> Option<IncomingSnapshot> {
-        let SnapshotOpening { raft, id, span, .. } = SnapshotOpening::decode(body.clone()).ok()?;
+        let SnapshotOpening { raft, id, span, has_sections, .. } = SnapshotOpening::decode(body.clone()).ok()?;
         let shape = match span {
             Some(stored) => Some(Shape::decode(&stored)?),
             None => None,
@@ -76,7 +78,7 @@ impl IncomingSnapshot {
         let raft = RaftBody::decode(raft).ok()?;
         let (range, message) = (RangeId(raft.range), raft.message(from, to)?);
         let Body::Snapshot(meta) = &message.body else { return None };
-        Some(IncomingSnapshot { id, range, shape, meta: SnapshotMeta::clone(meta), message })
+        Some(IncomingSnapshot { id, range, shape, has_sections, meta: SnapshotMeta::clone(meta), message })
     }
 
     /// Prepares to store the chunks, or refuses them.
@@ -99,7 +101,7 @@ impl IncomingSnapshot {
             mark!(SnapshotRefusedFull);
             return Err(refuse(Code::Overloaded, "the disk of this node is nearly full".to_owned()));
         }
-        let install = replica.offer_snapshot(self.id, spans);
+        let install = replica.offer_snapshot(self.id, sent_spans(&spans, self.has_sections), &spans);
         Ok((range, install.map_err(|error| refuse(Code::Overloaded, error.to_string()))?))
     }
 
@@ -118,7 +120,19 @@ impl IncomingSnapshot {
     }
 }
 
-/// The spans in a range's snapshot. Only a planted bug omits the request records.
+/// Whether a range has records of indexes. The first of their spans has the manifests, and no other record outlives its manifest.
+fn has_sections(spans: &Spans, data: &dyn Reader) -> Result<bool, EngineError> {
+    let Some(manifests) = spans.iter().find(|span| span.start.starts_with(&[tag::INDEX])) else { return Ok(false) };
+    Ok(data.scan(&manifests.start..&manifests.end, Direction::Forward)?.entry().is_some())
+}
+
+/// The spans that the chunks name. A node below feature level 13 neither sends nor accepts those of indexes.
+fn sent_spans(spans: &Spans, has_sections: bool) -> Spans {
+    let sent = spans.iter().filter(|span| has_sections || !span.start.starts_with(&[tag::INDEX]));
+    Spans::new(sent.cloned().collect()).expect("the range's own records are left")
+}
+
+/// The spans that a range's snapshot replaces. Only a planted bug omits the request records.
 fn spans(range: RangeId, shape: Option<&Shape>, omits_requests: bool) -> Spans {
     if omits_requests {
         let requests = [0, u64::MAX].map(|bound| Bytes::from(local::request_bound(range, bound, bound)));

@@ -12,6 +12,7 @@ use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::{Engine, EngineStats};
 use dstore_wire::channels::Expires;
 use dstore_wire::databases::QuotaOverview;
+use dstore_wire::indexes::IndexOverview;
 use dstore_wire::{DATABASES, Now};
 
 use super::placement::placement;
@@ -110,14 +111,24 @@ pub(super) fn info(
 /// It reads the definitions of all indexes, so it is not shown by default.
 fn search_lines(node: &NodeView<'_, impl Engine>, info: &Info<'_>) -> Result<Vec<String>, NodeError> {
     let kinds = metadata::scan(node.ranges.engine(), catalog::SPAN, usize::MAX, |_, record| record.first().copied())?;
-    Ok(vec![
+    let mut lines = vec![
         format!("search_number_of_indexes:{}", kinds.iter().filter(|&&kind| kind == catalog::INDEX).count()),
         format!("search_default_dialect:{}", info.shared.search_dialect.unwrap_or(1)),
         "search_minimal_term_prefix:2".to_owned(),
         "search_minimal_stem_length:4".to_owned(),
         "search_query_timeout_ms:0".to_owned(),
         "search_timeout_policy:fail".to_owned(),
-    ])
+        format!("search_used_memory_indexes:{}", info.status.segment_cache_bytes),
+        format!("dstore_index_rebuilds:{}", info.status.stats.sections_rebuilt),
+    ];
+    for (number, index @ IndexOverview { documents, bytes, segments, backlog, .. }) in
+        info.status.indexes.iter().enumerate()
+    {
+        let (name, filling) = (index.label(), u8::from(index.is_filling));
+        let figures = format!("documents={documents},bytes={bytes},segments={segments},backlog={backlog}");
+        lines.push(format!("dstore_index{number}:name={name},{figures},filling={filling}"));
+    }
+    Ok(lines)
 }
 
 fn section(title: &str, lines: &[String]) -> String {

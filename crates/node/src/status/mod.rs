@@ -17,6 +17,7 @@ use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::DATABASES;
+use dstore_wire::indexes::IndexOverview;
 use dstore_wire::overview::Share;
 
 use self::databases::Databases;
@@ -52,6 +53,8 @@ pub struct NodeStatus {
     pub keys: [u64; DATABASES as usize],
     /// The sizes, limits and counters of the cluster's databases.
     pub databases: Databases,
+    /// The cluster's first indexes by name.
+    pub indexes: Vec<IndexOverview>,
     /// Counters since the start.
     pub stats: Stats,
     /// Transactions across ranges; none if the key space is not cut.
@@ -64,6 +67,8 @@ pub struct NodeStatus {
     pub usage: Usage,
     /// The state of the cache of records.
     pub cache: CacheStatus,
+    /// The memory that the cache of segments uses.
+    pub segment_cache_bytes: u64,
     /// The state of the disk.
     pub disk: DiskStatus,
     /// The size of the log.
@@ -187,6 +192,8 @@ pub struct Stats {
     pub checks: u64,
     /// Comparisons that found a difference.
     pub checks_failed: u64,
+    /// Sections of indexes that were damaged or wrong, and so were built again.
+    pub sections_rebuilt: u64,
     /// Splits that this node has applied.
     pub splits: u64,
     /// Merges that this node has applied.

@@ -26,6 +26,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         growth_refused: disk.refuses.unwrap_or_default(),
         keys: keys.iter().sum(),
         databases: status.databases.used,
+        indexes: status.indexes,
         ranges: ranges.iter().map(range).collect(),
         members: members.into_iter().map(member).collect(),
         removed,

@@ -24,7 +24,7 @@ use crate::cluster::membership::reachable;
 use crate::cluster::store::Store;
 use crate::host::Process;
 use crate::metadata::USER_RANGE;
-use crate::ranges::Ranges;
+use crate::ranges::{Ranges, reporting};
 use crate::{NodeError, users};
 
 /// See the [module](self). One is built for each request, so it stays small.
@@ -187,13 +187,15 @@ impl<E: Engine> NodeView<'_, E> {
         let removed = registry.all().filter(|record| !belongs(record)).map(|record| record.node).collect();
         let (mut stats, mut commit_us) = (Stats::default(), PowerHistogram::default());
         for replica in self.ranges.iter() {
-            let RangeCounts { entries, entry_bytes, prefetches, checks, checks_failed } = replica.status().counts;
+            let RangeCounts { entries, entry_bytes, prefetches, checks, checks_failed, sections_rebuilt } =
+                replica.status().counts;
             commit_us.add(replica.status().commit_us);
             stats.entries += entries;
             stats.entry_bytes += entry_bytes;
             stats.rehearsals += prefetches;
             stats.checks += checks;
             stats.checks_failed += checks_failed;
+            stats.sections_rebuilt += sections_rebuilt;
         }
         let removals = *self.ranges.resources().pool.removals();
         (stats.expired_keys, stats.evicted_keys) = (removals.expired.iter().sum(), removals.evicted.iter().sum());
@@ -211,12 +213,14 @@ impl<E: Engine> NodeView<'_, E> {
             are_users_unconfirmed: false,
             keys: totals.keys,
             databases: Databases::of(self, now.mono, totals, lookups),
+            indexes: self.cluster.database_reports.indexes(self.ranges.me(), reporting::led_indexes(self.ranges)),
             stats,
             transactions: transactions::status(self, dispatcher),
             command_us: Default::default(),
             commit_us,
             usage: self.process.host().usage(),
             cache: self.ranges.engine().cache_status(),
+            segment_cache_bytes: self.ranges.resources().pool.segments.bytes() as u64,
             disk: self.cluster.health.disk_status(),
             log: self.process.host().log(),
         })

@@ -24,7 +24,7 @@ pub fn metadata_span() -> Range<Bytes> {
 }
 
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH. After a merge, part of its expiry index is still in its annex.
+/// changes kept for KV.WATCH and the sections of indexes. After a merge, part of its expiry index is still in its annex.
 pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);

@@ -11,6 +11,7 @@
 //! is not, a disk, a machine or this program has failed, and an operator must investigate.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -41,11 +42,40 @@ pub struct CheckStatus {
     pub sums: BTreeMap<u64, SpanSum>,
     /// Nodes whose answer is still missing.
     pub missing: BTreeSet<u64>,
-    /// Whether the check has ended.
+    /// Whether the comparison of checksums has ended.
     pub finished: bool,
+    /// The comparison of the indexes with their documents, which follows. None if the range has no index.
+    pub indexes: Option<IndexVerdict>,
     /// The keys that are compared; None for all.
     pub span: Option<std::ops::Range<Bytes>>,
     begun: Time,
+}
+
+/// Whether the indexes of a range agree with their documents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum IndexVerdict {
+    /// The leader is still comparing them.
+    Pending,
+    /// They were not compared, for this reason.
+    Skipped(&'static str),
+    /// They do.
+    Agree,
+    /// The indexes with these names did not. Their wrong sections are built again.
+    Differ(BTreeSet<Bytes>),
+}
+
+impl fmt::Display for IndexVerdict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            IndexVerdict::Pending => write!(f, "the indexes are being compared with their documents"),
+            IndexVerdict::Skipped(why) => write!(f, "the indexes were not checked, because {why}"),
+            IndexVerdict::Agree => write!(f, "the indexes agree with their documents"),
+            IndexVerdict::Differ(names) => {
+                write!(f, "these indexes differ from their documents, and are built again:")?;
+                names.iter().try_for_each(|name| write!(f, " \"{}\"", name.escape_ascii()))
+            }
+        }
+    }
 }
 
 impl CheckStatus {
@@ -58,7 +88,13 @@ impl CheckStatus {
         proposals.seal(replica);
         let missing = replica.raft().configuration().members().into_iter().map(|node| node.0).collect();
         let span = replica.state().span().cloned();
-        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, span, begun: now.mono }
+        let indexes = (!proposals.indexer.is_empty()).then_some(IndexVerdict::Pending);
+        CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, indexes, span, begun: now.mono }
+    }
+
+    /// Whether it has ended for the replicas and for the indexes.
+    pub fn has_ended(&self) -> bool {
+        self.finished && self.indexes != Some(IndexVerdict::Pending)
     }
 
     /// Takes in a replica's checksum.
@@ -130,7 +166,8 @@ impl CheckStatus {
     pub fn describe(&self, range: RangeId) -> String {
         let sums: Vec<String> = self.sums.iter().map(|(node, sum)| format!("node {node:016x} has {sum}")).collect();
         let missing: Vec<String> = self.missing.iter().map(|node| format!("node {node:016x} did not answer")).collect();
-        let all = sums.into_iter().chain(missing).collect::<Vec<_>>().join("; ");
+        let indexes = self.indexes.iter().map(ToString::to_string);
+        let all = sums.into_iter().chain(missing).chain(indexes).collect::<Vec<_>>().join("; ");
         format!("range {range} at entry {}: {all}", self.index)
     }
 }
@@ -148,6 +185,7 @@ mod tests {
             sums: sums.iter().map(|(node, crc32c)| (*node, sum(*crc32c))).collect(),
             missing: BTreeSet::new(),
             finished: true,
+            indexes: None,
             begun: Time::default(),
         }
     }

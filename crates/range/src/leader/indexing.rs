@@ -1,12 +1,13 @@
-//! [`Indexing`]: runs the steps of the range's [`Indexer`] on a reader thread, and logs their results in portions.
+//! [`Indexing`]: runs the steps of the range's [`Indexer`] on other threads, and logs their results in portions.
 
 use std::time::Duration;
 
-use dstore_kv::{Catalog, Indexer, View, ViewError};
+use dstore_kv::{Catalog, IndexWork, Indexer, View, ViewError};
 use dstore_raft::Time;
-use dstore_storage::{Caching, Engine, LogIndex, RangeId};
+use dstore_storage::layout::index::SectionId;
+use dstore_storage::{Caching, Engine, LogIndex};
 use dstore_transaction::messages::{Action, Step};
-use dstore_wire::Batch;
+use dstore_wire::{Batch, planted};
 
 use super::Leader;
 use super::proposals::Proposals;
@@ -14,7 +15,8 @@ use crate::context::Context;
 use crate::eval::view::{IoMode, OverlayView};
 use crate::format::shape::Phase;
 use crate::format::spans::METADATA_RANGE;
-use crate::job::{Read, Token};
+use crate::job::{JobPurpose, Read, Reading, Token};
+use crate::output::Output;
 use crate::replica::Replica;
 
 /// A step reads or writes so many times `portion_bytes_max`: about a tenth of a second of work.
@@ -23,6 +25,8 @@ const STEP_PORTIONS: u64 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// That time is longer with more sections than this.
 const SECTIONS_A_POLL: u32 = 200;
+/// The pause after a step that has failed. The new section may fail in the same way.
+const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
 /// The definitions are read when the library has changed, and after this time: the node may have stored that change later than it knew it.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -42,7 +46,8 @@ pub(super) fn read_sections(replica: &Replica<impl Engine>) -> Result<Indexer, V
     if !has_documents(replica) {
         return Ok(Indexer::default());
     }
-    Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().owner().span.clone())
+    let indexer = Indexer::read(&replica.state().view(IoMode::Blocking), replica.state().owner().span.clone())?;
+    Ok(if planted!(replica, ForgetSections) && !indexer.is_empty() { Indexer::default() } else { indexer })
 }
 
 fn has_documents(replica: &Replica<impl Engine>) -> bool {
@@ -51,17 +56,42 @@ fn has_documents(replica: &Replica<impl Engine>) -> bool {
 
 impl Indexing {
     /// Takes the result of a job, unless it is of an earlier leader.
-    pub(super) fn handle_read(&mut self, token: Token, read: Read, indexer: &mut Indexer, range: RangeId) {
+    pub(super) fn handle_read(
+        &mut self,
+        token: Token,
+        read: Read,
+        indexer: &mut Indexer,
+        context: &mut Context<'_, impl Engine>,
+    ) {
         match self.job.take_if(|job| *job == token).map(|_| read) {
             Some(Read::Catalog(catalog)) => indexer.set_catalog(catalog),
             Some(Read::Indexed(done)) => {
                 if done.is_damaged {
-                    tracing::error!("range {range}: a segment of an index cannot be read; its section is built again");
+                    let range = context.replica.id();
+                    tracing::error!("range {range}: a section of an index cannot be read, and is built again");
+                    context.replica.counts_mut().sections_rebuilt += 1;
+                    self.polls_at = context.now.mono + DAMAGE_PAUSE;
                 }
                 indexer.accept(*done);
             }
             _ => {}
         }
+    }
+
+    /// Gives up sections that are wrong. Searches read the documents until new sections are filled.
+    pub(super) fn rebuild(
+        &mut self,
+        sections: &[SectionId],
+        proposals: &mut Proposals,
+        context: &mut Context<'_, impl Engine>,
+    ) {
+        context.replica.counts_mut().sections_rebuilt += sections.len() as u64;
+        for op in proposals.indexer.discard(sections) {
+            proposals.make_room_for_cleanup(context.replica);
+            proposals.put(context.now, op, context.replica);
+        }
+        proposals.seal(context.replica);
+        self.logged = context.replica.state().last();
     }
 
     /// Logs the next writes of the indexer, in an entry of their own. False if it has none.
@@ -89,20 +119,24 @@ impl Indexing {
         if is_due {
             let span = state.owner().span.clone();
             self.catalog = Some((reads, now + CATALOG_INTERVAL));
-            self.spawn(context, move |view| Catalog::read(view, &span).map(Read::Catalog));
+            self.spawn(JobPurpose::Clients, context, move |view| Catalog::read(view, &span).map(Read::Catalog));
         }
         is_due
     }
 
     fn begin_step(&mut self, indexer: &mut Indexer, context: &mut Context<'_, impl Engine>) {
         let (now, settings) = (context.now.mono, context.executor.settings().clone());
-        let Some(step) =
-            indexer.next_step(now.since(Time::default()).as_millis() as u64, settings.state.growth.is_none())
-        else {
+        let Some(step) = indexer.next_step(now.since(Time::default()).as_millis() as u64) else {
             self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_A_POLL);
             return;
         };
-        self.spawn(context, move |view| {
+        #[cfg(feature = "marks")]
+        mark_of(step.work()).reach();
+        let purpose = match step.work() {
+            IndexWork::Flush | IndexWork::Collect | IndexWork::Remove => JobPurpose::Clients,
+            IndexWork::Fill | IndexWork::TakeOver | IndexWork::Merge => JobPurpose::Indexing,
+        };
+        self.spawn(purpose, context, move |view| {
             let (limits, cache) = (&settings.limits, settings.state.segments.clone());
             Ok(Read::Indexed(step.run(view, STEP_PORTIONS * limits.portion_bytes_max, &limits.commands, cache)?.into()))
         });
@@ -110,16 +144,35 @@ impl Indexing {
 
     fn spawn(
         &mut self,
+        purpose: JobPurpose,
         context: &mut Context<'_, impl Engine>,
         work: impl FnOnce(&dyn View) -> Result<Read, ViewError> + Send + 'static,
     ) {
         let (range, token) = (context.replica.id(), *self.job.insert(context.scheduler.next_token()));
         let data = context.replica.state().engine().freeze(Caching::Keep);
-        context.scheduler.spawn(range, token, move || Ok(work(&OverlayView::frozen(range, &*data))?));
+        let job = Reading::new(range, token, move || Ok(work(&OverlayView::frozen(range, &*data))?));
+        context.scheduler.push(Output::Read(job.with_purpose(purpose)));
+    }
+}
+
+#[cfg(feature = "marks")]
+fn mark_of(work: IndexWork) -> crate::marks::Mark {
+    use crate::marks::Mark;
+    match work {
+        IndexWork::Flush => Mark::JournalFlushed,
+        IndexWork::Fill => Mark::SectionFilled,
+        IndexWork::TakeOver => Mark::SectionTakesOver,
+        IndexWork::Merge => Mark::SegmentsMerged,
+        IndexWork::Collect => Mark::OrphanedFilesDeleted,
+        IndexWork::Remove => Mark::SectionRemoved,
     }
 }
 
 impl Leader {
+    pub(crate) fn indexer(&self) -> &Indexer {
+        &self.proposals.indexer
+    }
+
     /// Goes on with the indexes, at the end of a turn.
     #[inline]
     pub(super) fn keep_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
@@ -132,6 +185,7 @@ impl Leader {
     fn step_indexing(&mut self, context: &mut Context<'_, impl Engine>) {
         let (serves, state) = (self.serves(context.replica), context.replica.state());
         let Leader { indexing, proposals, reshaper, .. } = self;
+        proposals.indexer.set_growth(context.executor.settings().state.growth.as_ref());
         let waits = indexing.job.is_some()
             || context.now.mono < indexing.polls_at
             || state.applied().position.index < indexing.logged;

@@ -13,6 +13,7 @@ mod execute;
 mod feeds;
 pub(crate) mod gateways;
 mod guests;
+mod index_check;
 mod indexing;
 mod library;
 mod locking;
@@ -49,6 +50,7 @@ use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::gateways::Gateways;
 use self::guests::Guests;
+use self::index_check::IndexChecker;
 use self::indexing::Indexing;
 use self::long_writes::{LongWrites, Step};
 use self::participant::ParticipantState;
@@ -84,6 +86,8 @@ pub(crate) struct Leader {
     reshaper: Reshaper,
     /// The last comparison of replicas.
     check: Option<CheckStatus>,
+    /// Set until that comparison has ended for the indexes too.
+    index_checker: Option<Box<IndexChecker>>,
     /// The system range logs too little to count.
     _log_cache_share: Option<Arc<()>>,
 }
@@ -122,6 +126,7 @@ impl Leader {
             indexing: Indexing::default(),
             reshaper: Reshaper::new(now, replica),
             check: None,
+            index_checker: None,
             _log_cache_share: (!replica.is_system()).then(|| pool.log_cache.take_share()),
         })
     }
@@ -191,10 +196,11 @@ impl Leader {
 
     /// Starts a comparison of the replicas, unless one is running. Returns its id.
     pub(crate) fn begin_check(&mut self, now: Now, replica: &mut Replica<impl Engine>) -> Option<u64> {
-        if self.running_check().is_none() && self.serves(replica) {
+        if self.check.as_ref().is_none_or(CheckStatus::has_ended) && self.serves(replica) {
             self.check = Some(CheckStatus::begin(now, &mut self.proposals, replica));
+            self.index_checker = (!self.proposals.indexer.is_empty()).then(Box::default);
         }
-        self.running_check().map(|check| check.id)
+        self.check.as_ref().filter(|check| !check.has_ended()).map(|check| check.id)
     }
 
     /// The gateways, with the entries that their request records are deleted in.
@@ -269,6 +275,9 @@ impl Leader {
             self.step_long_write(step, context)?;
         }
         self.keep_indexes(context);
+        if self.index_checker.is_some() {
+            self.check_indexes(context);
+        }
         if self.reshaper.is_busy() {
             self.reshape(context)?;
         }
@@ -351,7 +360,12 @@ impl Leader {
             Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
             Read::Survey(surveyed) => self.eviction.take_survey(context.now.mono, token, *surveyed),
             Read::Catalog(_) | Read::Indexed(_) => {
-                self.indexing.handle_read(token, read, &mut self.proposals.indexer, context.replica.id())
+                self.indexing.handle_read(token, read, &mut self.proposals.indexer, context)
+            }
+            Read::IndexChecked(checked) => {
+                if let Some(checker) = &mut self.index_checker {
+                    checker.handle_step(token, *checked);
+                }
             }
             Read::Uses(known, next) => self.briefing.send(token, (known, next), context),
             Read::Refused(why) if is_long_write => self.step_long_write(Step::Return(why), context)?,

@@ -18,7 +18,7 @@
 use dstore_cache::Cached;
 use dstore_kv::{Feeds, Indexer, Message, Mode, Outcome, ViewError};
 use dstore_storage::layout::Stamp;
-use dstore_storage::{Engine, EngineError, Position, RangeId, Term, WriteOp};
+use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::name_of;
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
@@ -315,7 +315,7 @@ impl Proposals {
         }
         let mut delta = None;
         self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica.id(), concurrency);
+        let (versions, bytes) = self.feed(&mut effects, outcome.versions_used, replica, concurrency);
         if bytes > self.entry_bytes_max {
             outcome.reply = changes_too_large();
             return Ok(Some(false));
@@ -393,7 +393,7 @@ impl Proposals {
     ) -> Result<bool, ViewError> {
         let mut delta = None;
         self.add_sizes(&mut effects, &mut delta, replica)?;
-        let (versions, bytes) = self.feed(&mut effects, 0, replica.id(), concurrency);
+        let (versions, bytes) = self.feed(&mut effects, 0, replica, concurrency);
         let fits = bytes <= self.entry_bytes_max;
         if fits {
             // A consumer that is blocked on an expired stream must get its error.
@@ -454,11 +454,11 @@ impl Proposals {
         &mut self,
         effects: &mut Vec<WriteOp>,
         mut versions: u64,
-        range: RangeId,
+        replica: &Replica<impl Engine>,
         concurrency: &mut ConcurrencyManager,
     ) -> (u64, usize) {
         if let Some(open) = self.open.as_ref().filter(|_| !self.feeds.is_empty()) {
-            let first = open.next_version + versions;
+            let (range, first) = (replica.id(), open.next_version + versions);
             let (more, prefixes) = match &self.prepared_versions {
                 Some(prepared) => (0, prepared.add(&self.feeds, range, effects).1),
                 None if self.shard.is_some() => FeedVersions::starting_at(first).add(&self.feeds, range, effects),
@@ -469,7 +469,8 @@ impl Proposals {
             }
             versions += more;
         }
-        if !self.indexer.is_empty() {
+        let is_missed = planted!(replica, FinishWithoutJournal) && self.prepared_versions.is_some();
+        if !self.indexer.is_empty() && !is_missed {
             self.indexer.journal(effects);
         }
         (versions, effects.iter().map(entry::encoded_len).sum())

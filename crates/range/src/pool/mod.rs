@@ -37,7 +37,7 @@ pub struct NodePool {
     pub size: Arc<ClusterSize>,
     /// When and how often keys were used. The node lets it grow.
     pub uses: Arc<UseTable>,
-    /// The cache for the segments of indexes.
+    /// The cache for the segments of indexes. The node sets its size.
     pub segments: SegmentCache,
     removals: Arc<Mutex<Removals>>,
     latest_library: Arc<AtomicU64>,

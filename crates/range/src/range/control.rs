@@ -138,13 +138,14 @@ impl<E: Engine> Range<E> {
         self.replica.is_being_replaced()
     }
 
-    /// Another replica wants to send the snapshot `id` of these keys. Its chunks go into the returned `Install`, off the loop.
+    /// Another replica wants to send the snapshot `id`, which has the spans `sent` and replaces all of `spans`. Its chunks go into the
+    /// returned `Install`, off the loop.
     ///
     /// # Errors
     ///
     /// The engine accepts no snapshot now.
-    pub fn offer_snapshot(&mut self, id: u64, spans: Spans) -> Result<Install, EngineError> {
-        let mut install = Install::begin(self.replica.state().engine(), id, spans)?;
+    pub fn offer_snapshot(&mut self, id: u64, sent: Spans, spans: &Spans) -> Result<Install, EngineError> {
+        let mut install = Install::into_stage(self.replica.state().engine().stage(spans)?, id, sent);
         validator::watch(&mut install, self.id());
         Ok(install)
     }

@@ -334,6 +334,7 @@ impl<E: Engine> Range<E> {
             | Read::Survey(_)
             | Read::Catalog(_)
             | Read::Indexed(_)
+            | Read::IndexChecked(_)
             | Read::Uses(..) => {
                 if let (Read::Tally(tally), Some(division)) = (&read, replica.state_mut().division()) {
                     division.counted(token, tally);

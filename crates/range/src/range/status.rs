@@ -1,8 +1,9 @@
 //! [`ReplicaStatus`]: the state of a replica as plain data, for the cluster controller and for operators.
 
-use dstore_kv::{DatabaseSet, PerDatabase, Shared};
+use dstore_kv::{DatabaseSet, IndexStatus, PerDatabase, Shared};
 use dstore_raft::{Configuration, EntryId, NodeId, Time};
 use dstore_storage::{Engine, LogIndex, PowerHistogram, RangeId, Term};
+use dstore_wire::indexes::IndexOverview;
 
 use super::Range;
 use crate::format::shape::Shape;
@@ -113,6 +114,24 @@ impl<E: Engine> Range<E> {
             counts: replica.counts(),
             commit_us: &replica.commits().took_us,
         }
+    }
+
+    /// On the leader: the size of the segments of its indexes.
+    pub fn index_bytes(&self) -> u64 {
+        self.leader.as_ref().map_or(0, |leader| leader.indexer().bytes())
+    }
+
+    /// On the leader: the figures of each section of its indexes.
+    pub fn sections(&self) -> impl Iterator<Item = IndexOverview> {
+        let sections = self.leader.iter().flat_map(|leader| leader.indexer().status());
+        sections.map(|IndexStatus { name, segments, rows, bytes, backlog, is_filling }| IndexOverview {
+            name,
+            documents: rows,
+            bytes,
+            segments,
+            backlog,
+            is_filling,
+        })
     }
 
     /// The part of the status that the node needs after each turn, for backpressure.

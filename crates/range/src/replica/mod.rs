@@ -73,6 +73,8 @@ pub struct RangeCounts {
     pub checks: u64,
     /// Comparisons that found a difference.
     pub checks_failed: u64,
+    /// Sections of indexes that were damaged or wrong, and so are built again.
+    pub sections_rebuilt: u64,
 }
 
 /// See the [module](self).

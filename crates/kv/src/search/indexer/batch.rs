@@ -12,7 +12,7 @@ use dstore_storage::layout::{Stamp, key};
 use crate::eval::catalog::INDEXED_DB;
 use crate::eval::context::{Context, Mode, RangeState};
 use crate::eval::cursors::Cursors;
-use crate::eval::error::ViewError;
+use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::meter::Meter;
 use crate::eval::stop::Stop;
@@ -32,6 +32,16 @@ pub(super) fn with_reader<T>(
     let context =
         Context { db: INDEXED_DB, mode, now_ms: 0, limits, state, cursors, meter, user: None, spare: Vec::new() };
     work(&Reader::new(&Evaluation::new(&Metered { view, meter }, context), index))
+}
+
+/// Succeeds if work has stopped because its section is damaged. That section can be built again, so the node need not stop.
+pub(super) fn blame_section(stop: Stop) -> Result<(), ViewError> {
+    match stop {
+        Stop::Reply(_) | Stop::NeedsTime | Stop::View(ViewError::Corrupt { reason: CorruptReason::Section, .. }) => {
+            Ok(())
+        }
+        Stop::View(error) => Err(error),
+    }
 }
 
 enum Entry {

@@ -1,14 +1,15 @@
-//! [`check_indexes`]: compares sections with their documents. It indexes the documents again, and compares fingerprints.
+//! [`IndexCheck`]: compares sections with their documents. It indexes the documents again, and compares fingerprints.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Budget, Error, Page, Pages, SegmentCache};
+use dstore_search::{Budget, Error, Index, Page, Pages, SegmentCache};
 use dstore_storage::layout::index::SectionId;
 
-use super::batch::{Batch, with_reader};
+use super::batch::{Batch, blame_section, with_reader};
 use super::layout::Catalog;
 use crate::eval::error::ViewError;
 use crate::eval::stop::Stop;
@@ -29,47 +30,114 @@ pub struct Disagreement {
     pub section: SectionId,
 }
 
-/// Checks the sections of the range with this span. That takes about as long as building them.
+/// Runs a whole [`IndexCheck`].
 ///
 /// # Errors
 /// If the view fails.
 pub fn check_indexes(view: &dyn View, span: &Range<Bytes>, limits: &Limits) -> Result<Vec<Disagreement>, ViewError> {
-    let (catalog, mut found) = (Catalog::read(view, span)?, Vec::new());
-    for section in sections_in(view, &span.start..&span.end)? {
-        let manifest = Manifest::get(view, &section)?.filter(|manifest| manifest.end > section.anchor);
-        let Some((index, manifest)) = catalog.0.get(&section.index).zip(manifest) else { continue };
-        let is_inside = manifest.reach <= span.end;
-        match with_reader(view, index, limits, SegmentCache::new(BATCH_BYTES), |reader| {
-            agrees(&section, manifest, reader)
-        }) {
-            Err(Stop::View(error)) => return Err(error),
-            Ok(true) if is_inside => {}
-            _ => found.push(Disagreement { name: index.name().clone(), section }),
-        }
+    let (mut check, mut found) = (IndexCheck::begin(view, span)?, Vec::new());
+    while !check.is_done() {
+        found.extend(check.step(view, limits)?);
     }
     Ok(found)
 }
 
-fn agrees(section: &SectionId, manifest: Manifest, reader: &Reader<'_, '_>) -> Result<bool, Stop> {
-    let (view, mut journaled, mut balance) = (reader.evaluation.view, BTreeSet::new(), 0u64);
-    Tail::get(view, section)?.read(view, section, manifest.unread, &manifest.filled, |key| {
-        journaled.insert(key);
-        Ok::<_, Stop>(ControlFlow::Continue(()))
-    })?;
-    for mut segment in reader.conclude(reader.open(section, manifest.segments.clone(), manifest.hidden_from()))? {
-        reader.conclude(segment.hide_keys(journaled.iter().map(Vec::as_slice), reader))?;
-        balance = balance.wrapping_add(reader.conclude(segment.fingerprint(reader))?);
-    }
-    let mut rest = section.anchor.clone()..manifest.filled;
-    while !rest.is_empty() {
-        let (mut batch, mut pages) = (Batch::new(reader, BATCH_BYTES as u64), Vec::new());
-        batch.add_span(&mut rest, |key| !journaled.contains(key))?;
-        if let Some(segment) = batch.build(0, &mut pages)? {
-            balance = balance
-                .wrapping_sub(reader.conclude(segment.fingerprint(&Unstored(pages, SegmentCache::new(BATCH_BYTES))))?);
+/// Compares the sections of a range with their documents, in steps. That takes about as long as building them.
+#[derive(Debug)]
+pub struct IndexCheck {
+    /// The end of the range.
+    end: Bytes,
+    /// The last one is under way.
+    left: Vec<Comparison>,
+}
+
+impl IndexCheck {
+    /// Lists the sections of the range with this span. All steps must see the same data as this view.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn begin(view: &dyn View, span: &Range<Bytes>) -> Result<IndexCheck, ViewError> {
+        let (catalog, mut left) = (Catalog::read(view, span)?, Vec::new());
+        for section in sections_in(view, &span.start..&span.end)? {
+            let manifest = Manifest::get(view, &section)?.filter(|manifest| manifest.end > section.anchor);
+            let Some((index, manifest)) = catalog.0.get(&section.index).cloned().zip(manifest) else { continue };
+            let rest = section.anchor.clone()..manifest.filled.clone();
+            left.push(Comparison { section, index, manifest, rest, journaled: None, balance: 0 });
         }
+        Ok(IndexCheck { end: span.end.clone(), left })
     }
-    Ok(balance == 0)
+
+    /// Whether all sections are compared.
+    pub fn is_done(&self) -> bool {
+        self.left.is_empty()
+    }
+
+    /// Reads one segment, or one batch of documents. Returns the section that this shows to be wrong, if any.
+    ///
+    /// # Errors
+    /// If the view fails.
+    pub fn step(&mut self, view: &dyn View, limits: &Limits) -> Result<Option<Disagreement>, ViewError> {
+        let Some(mut current) = self.left.pop() else { return Ok(None) };
+        let index = current.index.clone();
+        let agrees =
+            match with_reader(view, &index, limits, SegmentCache::new(BATCH_BYTES), |reader| current.step(reader)) {
+                Ok(ControlFlow::Continue(())) => {
+                    self.left.push(current);
+                    return Ok(None);
+                }
+                Ok(ControlFlow::Break(())) => current.balance == 0 && current.manifest.reach <= self.end,
+                Err(stop) => blame_section(stop).map(|()| false)?,
+            };
+        Ok((!agrees).then(|| Disagreement { name: index.name().clone(), section: current.section }))
+    }
+}
+
+/// The check of one section.
+#[derive(Debug)]
+struct Comparison {
+    section: SectionId,
+    index: Arc<Index>,
+    /// Without the segments that were read.
+    manifest: Manifest,
+    /// The data keys that are still to be read.
+    rest: Range<Bytes>,
+    /// The keys in the unread part of the journal, from the first step on. Neither side counts them.
+    journaled: Option<BTreeSet<Vec<u8>>>,
+    /// The fingerprints of the segments, less those of the documents.
+    balance: u64,
+}
+
+impl Comparison {
+    fn step(&mut self, reader: &Reader<'_, '_>) -> Result<ControlFlow<()>, Stop> {
+        let journaled = self.journaled.take().map_or_else(|| self.read_journal(reader.evaluation.view), Ok)?;
+        let journaled = &*self.journaled.insert(journaled);
+        if let Some(stored) = self.manifest.segments.pop() {
+            for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
+                reader.conclude(segment.hide_keys(journaled.iter().map(Vec::as_slice), reader))?;
+                self.balance = self.balance.wrapping_add(reader.conclude(segment.fingerprint(reader))?);
+            }
+            return Ok(ControlFlow::Continue(()));
+        }
+        if self.rest.is_empty() {
+            return Ok(ControlFlow::Break(()));
+        }
+        let (mut batch, mut pages) = (Batch::new(reader, BATCH_BYTES as u64), Vec::new());
+        batch.add_span(&mut self.rest, |key| !journaled.contains(key))?;
+        if let Some(segment) = batch.build(0, &mut pages)? {
+            let pages = Unstored(pages, SegmentCache::new(BATCH_BYTES));
+            self.balance = self.balance.wrapping_sub(reader.conclude(segment.fingerprint(&pages))?);
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn read_journal(&self, view: &dyn View) -> Result<BTreeSet<Vec<u8>>, Stop> {
+        let (Comparison { section, manifest, .. }, mut keys) = (self, BTreeSet::new());
+        Tail::get(view, section)?.read(view, section, manifest.unread, &manifest.filled, |key| {
+            keys.insert(key);
+            Ok::<_, Stop>(ControlFlow::Continue(()))
+        })?;
+        Ok(keys)
+    }
 }
 
 /// The pages of one file.

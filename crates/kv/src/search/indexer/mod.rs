@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Searches are right whether or not any step runs: steps only make them faster. One step is under way at a time, and the next begins when
-//! the writes of the last are applied. So only the journal of a section changes meanwhile. A flush, a split and a repair are the
+//! the writes of the last are applied. So only the journal of a section changes meanwhile. A flush, a split, a repair and a full disk are the
 //! exceptions; they begin a new *epoch*, and the result of an earlier one is dropped.
 
 mod batch;
@@ -23,13 +23,14 @@ use bytes::Bytes;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
-pub use self::check::{Disagreement, check_indexes};
+pub use self::check::{Disagreement, IndexCheck, check_indexes};
 pub use self::layout::Catalog;
 use self::layout::Layout;
 use self::sections::{Journaled, Section, Sections};
-pub use self::step::{IndexStep, IndexStepDone};
+pub use self::step::{IndexStep, IndexStepDone, IndexWork};
 use self::step::{Merging, Task, Write};
 use crate::eval::error::ViewError;
+use crate::eval::growth::Growth;
 use crate::eval::view::View;
 
 /// A journal is flushed when it has so many unread keys, and the last time was so many milliseconds ago. Larger segments cost less for
@@ -41,6 +42,17 @@ const BACKLOG_KEYS_MAX: u64 = 8_192;
 const QUIET_MS: u64 = 1_000;
 /// The merges of a range that may be under way. A small one interrupts a large one.
 const MERGES_MAX: usize = 4;
+
+/// What the free space on the range's disks allows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Space {
+    #[default]
+    Ample,
+    /// Sections are neither filled nor merged.
+    Low,
+    /// No page is written. Followers might refuse it, and with it all later deletions.
+    Critical,
+}
 
 /// The state of one section.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,6 +83,7 @@ pub struct Indexer {
     cut: Option<Bytes>,
     /// Whether the sections fit the catalog and the cut.
     is_laid_out: bool,
+    space: Space,
     epoch: u64,
     /// The latest is last.
     merges: Vec<Merging>,
@@ -129,7 +142,16 @@ impl Indexer {
 
     /// Whether a write of this key should wait, because the indexer does not keep up.
     pub fn is_outrun_at(&self, data_key: &[u8]) -> bool {
-        self.sections.around(data_key).any(|at| self.sections.all[at].backlog() > BACKLOG_KEYS_MAX)
+        self.space != Space::Critical
+            && self.sections.around(data_key).any(|at| self.sections.all[at].backlog() > BACKLOG_KEYS_MAX)
+    }
+
+    /// Takes what the range refuses because its disks are nearly full.
+    pub fn set_growth(&mut self, refused: Option<&Growth>) {
+        let space = refused.map_or(Space::Ample, |it| if it.all_but_removals { Space::Critical } else { Space::Low });
+        if std::mem::replace(&mut self.space, space) != space && space == Space::Critical {
+            self.begin_epoch();
+        }
     }
 
     /// Takes the current definitions.
@@ -200,17 +222,17 @@ impl Indexer {
         Some(self.sections.set(id, manifest))
     }
 
-    /// The next work, if any is due. All writes must be applied. Unless the data `may_grow`, sections are neither filled nor merged.
-    pub fn next_step(&mut self, now_ms: u64, may_grow: bool) -> Option<IndexStep> {
+    /// The next work, if any is due. All writes must be applied.
+    pub fn next_step(&mut self, now_ms: u64) -> Option<IndexStep> {
         let (catalog, count) = (self.catalog.as_ref()?, self.sections.all.len());
         let (turn, mut task) = (self.turn..self.turn + 3 * count).find_map(|turn| {
             let section = &self.sections.all[turn / 3 % count];
             let task = match turn % 3 {
                 _ if section.manifest.end <= section.id.anchor => Some(Task::Collect),
                 _ if !catalog.0.contains_key(&section.id.index) => None,
-                0 => needs_flush(section, now_ms).then_some(Task::Flush),
-                1 => (may_grow && !section.manifest.is_filled()).then_some(Task::Fill),
-                _ => self.upkeep(section, now_ms, may_grow),
+                0 => (self.space != Space::Critical && needs_flush(section, now_ms)).then_some(Task::Flush),
+                1 => (self.space == Space::Ample && !section.manifest.is_filled()).then_some(Task::Fill),
+                _ => self.upkeep(section, now_ms),
             };
             Some((turn, task?))
         })?;
@@ -231,14 +253,16 @@ impl Indexer {
     }
 
     /// A new merge, or else the latest one, or else the removal of what an earlier leader has left.
-    fn upkeep(&self, Section { id, manifest, built_ms, .. }: &Section, now_ms: u64, may_grow: bool) -> Option<Task> {
+    fn upkeep(&self, Section { id, manifest, built_ms, .. }: &Section, now_ms: u64) -> Option<Task> {
         let busy = self.busy_files(id);
         let free =
             manifest.segments.iter().filter(|it| self.merges.len() < MERGES_MAX && !busy.contains(&it.tables.number));
         let new = Some(merging::choose(free, now_ms >= built_ms + QUIET_MS && busy.is_empty()))
             .filter(|inputs| !inputs.is_empty());
         match new.or_else(|| Some(self.merges.iter().rfind(|merging| merging.section == *id)?.inputs.clone())) {
-            Some(inputs) if may_grow => Some(Task::Merge(Merging { section: id.clone(), inputs, running: None })),
+            Some(inputs) if self.space == Space::Ample => {
+                Some(Task::Merge(Merging { section: id.clone(), inputs, running: None }))
+            }
             _ => manifest.orphans.keys().any(|file| !busy.contains(file)).then_some(Task::Collect),
         }
     }
@@ -256,13 +280,22 @@ impl Indexer {
         }
     }
 
+    /// The size of all segments.
+    pub fn bytes(&self) -> u64 {
+        self.sections.all.iter().map(|section| section.manifest.bytes()).sum()
+    }
+
     /// The state of each section whose definition it knows.
     pub fn status(&self) -> impl Iterator<Item = IndexStatus> {
         self.sections.all.iter().filter_map(|section @ Section { id, manifest, .. }| {
+            // The rows of a section that waits for a split are also those of the section that it divides.
+            let mut around = self.sections.around(&id.anchor).map(|at| &self.sections.all[at].id);
+            let is_half = self.cut.as_ref() == Some(&id.anchor) && around.any(|it| it.index == id.index && it != id);
+            let counted = manifest.segments.iter().filter(|_| !is_half && id.anchor < manifest.end);
             Some(IndexStatus {
                 name: self.catalog.as_ref()?.0.get(&id.index)?.name().clone(),
                 segments: manifest.segments.len() as u64,
-                rows: manifest.segments.iter().map(|segment| u64::from(segment.visible_rows)).sum(),
+                rows: counted.map(|segment| u64::from(segment.visible_rows)).sum(),
                 bytes: manifest.bytes(),
                 backlog: section.backlog(),
                 is_filling: !manifest.is_filled(),

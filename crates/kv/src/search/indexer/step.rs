@@ -15,7 +15,7 @@ use dstore_search::{Index, Merge, Page, SegmentCache, StoredSegment};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
-use super::batch::{Batch, with_reader};
+use super::batch::{Batch, blame_section, with_reader};
 use crate::eval::error::ViewError;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
@@ -50,6 +50,23 @@ pub(super) enum Task {
     Collect,
 }
 
+/// What an [`IndexStep`] does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IndexWork {
+    /// Indexes keys of the journal.
+    Flush,
+    /// Indexes keys that existed before the section.
+    Fill,
+    /// Indexes keys of the next section.
+    TakeOver,
+    /// Merges segments.
+    Merge,
+    /// Deletes files that an unfinished step has left.
+    Collect,
+    /// Deletes the section.
+    Remove,
+}
+
 /// A bounded piece of work on one section of an index.
 #[derive(Debug)]
 pub struct IndexStep {
@@ -70,11 +87,23 @@ pub struct IndexStepDone {
     pub(super) writes: VecDeque<Write>,
     /// The step's merge, if that goes on.
     pub(super) merging: Option<Merging>,
-    /// Whether a segment could not be read. The section is then built again.
+    /// Whether a segment or the journal could not be read. The section is then built again.
     pub is_damaged: bool,
 }
 
 impl IndexStep {
+    /// What it does.
+    pub fn work(&self) -> IndexWork {
+        match self.task {
+            Task::Flush => IndexWork::Flush,
+            Task::Fill if self.manifest.reach > self.manifest.end => IndexWork::TakeOver,
+            Task::Fill => IndexWork::Fill,
+            Task::Merge(_) => IndexWork::Merge,
+            Task::Collect if self.manifest.end <= self.section.anchor => IndexWork::Remove,
+            Task::Collect => IndexWork::Collect,
+        }
+    }
+
     /// Does the work, on about so many bytes. The view must have all that the indexer has logged.
     ///
     /// # Errors
@@ -99,8 +128,8 @@ impl IndexStep {
         });
         match result {
             Ok(merging) => Ok(IndexStepDone { epoch, writes: draft.into_writes(before), merging, is_damaged: false }),
-            Err(Stop::View(error)) => Err(error),
-            Err(Stop::Reply(_) | Stop::NeedsTime) => {
+            Err(stop) => {
+                blame_section(stop)?;
                 let mut given_up = Box::new(before);
                 given_up.clip(&draft.section.anchor);
                 Ok(IndexStepDone {

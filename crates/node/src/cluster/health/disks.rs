@@ -18,7 +18,7 @@ use dstore_kv::Growth;
 use dstore_raft::{EntryKind, NodeId, PeerStatus, Status, Time};
 use dstore_range::Entry;
 use dstore_storage::WriteOp;
-use dstore_storage::layout::{key, local};
+use dstore_storage::layout::{index, key, local};
 use dstore_transaction::messages::Record;
 use dstore_wire::messages::Report;
 use prost::Message as _;
@@ -35,6 +35,16 @@ const SEARCH_CRITICAL: Duration = Duration::from_millis(500);
 const AWAY_AFTER: Duration = Duration::from_secs(10);
 /// A successor may lack this many entries when a non-urgent handover begins.
 const LACKING_MAX: u64 = 1000;
+
+/// A smaller entry of the indexer does not count as growth: it may only hide deleted documents, or drop an index.
+const INDEX_GROWTH_BYTES_MIN: usize = 128 << 10;
+
+/// Whether an entry adds much to indexes, and does nothing else.
+fn is_index_growth(ops: &[WriteOp]) -> bool {
+    let added = ops.iter().map(|op| if let WriteOp::Put { value, .. } = op { value.len() } else { 0 });
+    ops.iter().all(|op| op.key().is_some_and(|key| index::mirrored(key).is_some()))
+        && added.sum::<usize>() >= INDEX_GROWTH_BYTES_MIN
+}
 
 /// Whether an entry adds user data. A transaction does so with its Prepare: refusing its Finish would block all deletes behind it.
 fn is_growth(ops: &[WriteOp]) -> bool {
@@ -232,11 +242,13 @@ impl Disks {
         Some(Growth { all_but_removals, why })
     }
 
-    /// Whether a follower has room for these entries: rule 3. Only user data counts as growth. Records that ranges keep for
+    /// Whether a follower has room for these entries: rule 3. Only user data and indexes count as growth. Records that ranges keep for
     /// themselves, such as key counts, are small and accompany deletes.
     pub(crate) fn has_room_for(&self, entries: &[dstore_raft::Entry]) -> bool {
         let grows = |entry: &dstore_raft::Entry| match entry.kind {
-            EntryKind::Normal => Entry::decode(&entry.data).is_ok_and(|entry| is_growth(&entry.ops)),
+            EntryKind::Normal => {
+                Entry::decode(&entry.data).is_ok_and(|entry| is_growth(&entry.ops) || is_index_growth(&entry.ops))
+            }
             EntryKind::Blank | EntryKind::Config => false,
         };
         let full = self.space == Space::Critical && entries.iter().any(grows);

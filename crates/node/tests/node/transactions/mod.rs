@@ -28,6 +28,7 @@ mod crosswise;
 mod failures;
 mod fetches;
 mod homes;
+mod indexes;
 mod isolation;
 mod large;
 mod memory;

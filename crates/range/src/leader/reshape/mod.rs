@@ -318,6 +318,7 @@ impl Leader {
         );
         self.participant.keep_vote_floors(before.participant);
         (self.gateways, self.check) = (before.gateways, before.check);
+        self.index_checker = before.index_checker;
         Ok(())
     }
 }

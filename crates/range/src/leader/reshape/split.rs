@@ -175,7 +175,9 @@ impl Reshaper {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        for op in split.cut().map(|cut| proposals.indexer.clip(cut)).unwrap_or_default() {
+        let cut = split.cut().filter(|_| !planted!(context.replica, KeepWholeSections));
+        for op in cut.map(|cut| proposals.indexer.clip(cut)).unwrap_or_default() {
+            mark!(SectionDivided);
             proposals.put(context.now, op, context.replica);
             proposals.make_room_for_cleanup(context.replica);
         }

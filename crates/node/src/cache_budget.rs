@@ -1,0 +1,70 @@
+//! [`CacheBudget`]: divides one budget between the cache of records and the cache of segments.
+//!
+//! Segments get what they use, up to a half, and records get the rest. Other threads load segments, so the records give way a little later.
+
+use dstore_storage::Engine;
+
+use crate::cluster::store::Store;
+use crate::ranges::Ranges;
+
+/// The caches change their sizes in so many steps. Each step may evict records.
+const STEPS: usize = 64;
+/// Segments may grow by so many steps before the records have given way.
+const HEADROOM_STEPS: usize = 8;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(crate) struct CacheBudget {
+    bytes_max: usize,
+    /// The size of the cluster's indexes. The cache does not know which segments are deleted, and must not fill up with them.
+    index_bytes: usize,
+    sizes: Option<CacheSizes>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct CacheSizes {
+    records: usize,
+    segments: usize,
+}
+
+impl CacheBudget {
+    pub(crate) fn new(bytes_max: usize) -> CacheBudget {
+        CacheBudget { bytes_max, index_bytes: 0, sizes: None }
+    }
+
+    /// Changes the budget, as clients take memory and return it.
+    pub(crate) fn resize(&mut self, bytes_max: usize, ranges: &Ranges<impl Engine>) {
+        self.bytes_max = bytes_max;
+        self.divide(ranges);
+    }
+
+    /// To be called once a second.
+    pub(crate) fn tick(&mut self, ranges: &Ranges<impl Engine>) {
+        let reported: u64 = ranges.reports().iter().map(|reported| reported.report.index_bytes).sum();
+        self.index_bytes = reported.max(ranges.user_ranges().map(dstore_range::Range::index_bytes).sum()) as usize;
+        self.divide(ranges);
+    }
+
+    /// To be called after a job, which may have loaded segments.
+    pub(crate) fn end_job(&mut self, ranges: &Ranges<impl Engine>) {
+        if self.index_bytes > 0 {
+            self.divide(ranges);
+        }
+    }
+
+    fn divide(&mut self, ranges: &Ranges<impl Engine>) {
+        let segments = &ranges.resources().pool.segments;
+        let step = (self.bytes_max / STEPS).max(1);
+        // Decoded parts of a segment are cached beside its pages.
+        let useful = self.index_bytes.saturating_mul(2).div_ceil(step).clamp(1, STEPS / 2);
+        let used = (segments.bytes().saturating_sub(1) / step).min(useful);
+        let sizes = CacheSizes {
+            records: self.bytes_max.saturating_sub(used * step),
+            segments: useful.min(used + HEADROOM_STEPS) * step,
+        };
+        if self.sizes.replace(sizes) != Some(sizes) {
+            segments.resize(sizes.segments);
+            ranges.engine().set_cache_bytes(sizes.records);
+        }
+    }
+}

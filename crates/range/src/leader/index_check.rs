@@ -1,0 +1,84 @@
+//! [`IndexChecker`]: the second part of a check. Once the replicas agree, the leader compares its indexes with their documents.
+//!
+//! Each step is a job on the same frozen data. So the check ends with the leader's term, and never holds a thread for long.
+
+use std::sync::Arc;
+
+use dstore_kv::{Disagreement, IndexCheck};
+use dstore_storage::{Caching, Engine, Reader};
+
+use super::Leader;
+use super::check::IndexVerdict;
+use crate::context::Context;
+use crate::eval::view::OverlayView;
+use crate::job::{JobPurpose, Read, Reading, Token};
+use crate::output::Output;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct IndexChecker {
+    /// None before the first step.
+    data: Option<Arc<dyn Reader + Send + Sync>>,
+    job: Option<Token>,
+    /// Set between two steps.
+    check: Option<IndexCheck>,
+    found: Vec<Disagreement>,
+}
+
+impl IndexChecker {
+    /// Takes the result of a job, unless it is of an earlier check.
+    pub(super) fn handle_step(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
+        if self.job.take_if(|job| *job == token).is_some() {
+            self.check = Some(check);
+            self.found.extend(found);
+        }
+    }
+
+    fn begin_step(&mut self, context: &mut Context<'_, impl Engine>) {
+        let (range, state) = (context.replica.id(), context.replica.state());
+        let data = self.data.get_or_insert_with(|| state.engine().freeze(Caching::Pass).into()).clone();
+        let (begun, span, settings) =
+            (self.check.take(), state.owner().span.clone(), context.executor.settings().clone());
+        let job = Reading::new(range, *self.job.insert(context.scheduler.next_token()), move || {
+            let view = OverlayView::frozen(range, &*data);
+            let mut check = begun.map_or_else(|| IndexCheck::begin(&view, &span), Ok)?;
+            let found = check.step(&view, &settings.limits.commands)?;
+            Ok(Read::IndexChecked((check, found).into()))
+        });
+        context.scheduler.push(Output::Read(job.with_purpose(JobPurpose::Check)));
+    }
+}
+
+impl Leader {
+    /// Goes on with the check of the indexes, at the end of a turn.
+    #[inline(never)]
+    pub(super) fn check_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
+        let serves = self.serves(context.replica);
+        let (Some(status), Some(checker)) = (&mut self.check, &mut self.index_checker) else { return };
+        if !serves || !status.finished || checker.job.is_some() {
+            return;
+        }
+        let mut verdict = if checker.check.as_ref().is_some_and(IndexCheck::is_done) {
+            mark!(CheckOfIndexes);
+            IndexVerdict::Agree
+        } else if !status.differing().is_empty() {
+            // The leader's documents may be the wrong ones. A repair would bring them into the index of every replica.
+            IndexVerdict::Skipped("the replicas differ")
+        } else if context.executor.settings().state.growth.is_some() {
+            // Frozen data keeps the space of deleted keys.
+            IndexVerdict::Skipped("a disk is nearly full")
+        } else {
+            return checker.begin_step(context);
+        };
+        if checker.found.is_empty() {
+            tracing::info!("range {}: {verdict}", context.replica.id());
+        } else {
+            let (names, sections): (_, Vec<_>) = checker.found.drain(..).map(|it| (it.name, it.section)).unzip();
+            verdict = IndexVerdict::Differ(names);
+            tracing::error!("INDEXES DIFFER: range {}: {verdict}", context.replica.id());
+            self.indexing.rebuild(&sections, &mut self.proposals, context);
+        }
+        status.indexes = Some(verdict);
+        self.index_checker = None;
+    }
+}
