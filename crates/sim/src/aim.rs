@@ -27,6 +27,9 @@ impl Bug {
         if matches!(self, Bug::Core(CoreBug::StaleSearch | CoreBug::SkipSearchedKeys)) {
             habits.searchers = 3;
         }
+        if self.is_about_sections() {
+            (habits.searchers, habits.clear_permille) = (3, 0);
+        }
         if self == Bug::Core(CoreBug::ForgetDetachedPages) {
             habits.trimmers = 1;
         }
@@ -106,6 +109,11 @@ impl Bug {
         }
     }
 
+    fn is_about_sections(self) -> bool {
+        use CoreBug::{FinishWithoutJournal, ForgetSections, KeepWholeSections, SectionsStayBehind};
+        matches!(self, Bug::Core(ForgetSections | SectionsStayBehind | FinishWithoutJournal | KeepWholeSections))
+    }
+
     fn is_about_invalidations(self) -> bool {
         use CoreBug::{IgnoreInvalidationGap, KeepCachesAtNewLeader, NoRemoteInvalidations};
         matches!(self, Bug::Core(IgnoreInvalidationGap | KeepCachesAtNewLeader | NoRemoteInvalidations))
@@ -116,7 +124,7 @@ impl Bug {
         let kinds: &[Kind] = match self {
             Bug::Core(CoreBug::ThreadSeesHalfEntry | CoreBug::ThreadKeepsRights | CoreBug::ThreadOvertakes) => &[],
             Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
-            Bug::Core(CoreBug::ThreadKeepsLease) => &[Kind::HandOver],
+            Bug::Core(CoreBug::ThreadKeepsLease | CoreBug::ForgetSections) => &[Kind::HandOver],
             Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
             Bug::Core(CoreBug::TrustOldDisk | CoreBug::CountStarts) => &[Kind::RollBack],
             Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],

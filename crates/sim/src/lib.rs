@@ -24,6 +24,7 @@ pub mod availability;
 pub mod checker;
 pub mod churn;
 pub mod fleet;
+mod indexes;
 mod io_threads;
 mod lossy;
 pub mod machine;

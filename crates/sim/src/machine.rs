@@ -490,20 +490,22 @@ impl Machine {
     /// Finds a range that it leads in a term that is not in its log. After a restart, it could vote a second time in that term.
     pub fn unwritten_term(&self) -> Option<(RangeId, u64)> {
         let written = |range| self.log.status(range).map_or(0, |status| status.hard_state.term.0);
-        let ranges = self.process.as_ref()?.core().status().ok()?.ranges;
+        let ranges = self.node_status()?.ranges;
         let found = ranges.iter().find(|range| range.is_serving && written(range.range) < range.term);
         found.map(|range| (range.range, range.term))
     }
 
     /// The term and leader of each range.
     fn terms(&self) -> Vec<(u64, Option<u64>)> {
-        let status = self.process.as_ref().and_then(|process| process.core().status().ok());
-        status.into_iter().flat_map(|status| status.ranges).map(|range| (range.term, range.leader)).collect()
+        self.node_status()
+            .into_iter()
+            .flat_map(|status| status.ranges)
+            .map(|range| (range.term, range.leader))
+            .collect()
     }
 
     fn has_leader(&self) -> bool {
-        let status = self.process.as_ref().and_then(|process| process.core().status().ok());
-        status.is_some_and(|status| status.ranges.iter().all(|range| range.leader.is_some()))
+        self.node_status().is_some_and(|status| status.ranges.iter().all(|range| range.leader.is_some()))
     }
 
     fn is_recorded(&self) -> bool {
@@ -555,8 +557,7 @@ impl Machine {
 
     /// Whether it leads a range, as far as it knows.
     pub fn leads(&self, range: RangeId) -> bool {
-        let status = self.process.as_ref().and_then(|process| process.core().status().ok());
-        status.is_some_and(|status| status.ranges.iter().any(|held| held.range == range && held.is_serving))
+        self.node_status().is_some_and(|status| status.ranges.iter().any(|held| held.range == range && held.is_serving))
     }
 
     /// The data as the process sees it, without verifying it.
@@ -564,10 +565,14 @@ impl Machine {
         if self.trusts_data { self.engine.freeze(Caching::Pass) } else { self.engine.sound() }
     }
 
+    /// The status of its node, if that runs.
+    pub(crate) fn node_status(&self) -> Option<dstore_node::NodeStatus> {
+        self.process.as_ref()?.core().status().ok()
+    }
+
     /// The ranges that its process has a replica of, with or without data.
     pub fn running_ranges(&self) -> Vec<RangeId> {
-        let status = self.process.as_ref().and_then(|process| process.core().status().ok());
-        status.into_iter().flat_map(|status| status.ranges).map(|range| range.range).collect()
+        self.node_status().into_iter().flat_map(|status| status.ranges).map(|range| range.range).collect()
     }
 
     /// The replicas in its engine, without those that a snapshot has replaced and that are closed: their records are deleted later.

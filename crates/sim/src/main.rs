@@ -76,6 +76,9 @@ struct Arguments {
     /// `--churn` or `--moves` is given.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     outage: Option<String>,
+    /// Whether some clients create indexes and search them. By default the seed decides.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    searchers: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -102,6 +105,7 @@ impl Arguments {
         narrow.churn = self.churn.as_deref().map(|when| when == "always");
         narrow.moves = self.moves.as_deref().map(|when| when == "always");
         narrow.outage = self.outage.as_deref().map(|when| when == "always");
+        narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }

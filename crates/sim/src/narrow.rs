@@ -26,6 +26,8 @@ pub struct Narrow {
     pub moves: Option<bool>,
     /// Whether one long outage replaces the other faults. If not set: never if one of those three is set, and otherwise the seed decides.
     pub outage: Option<bool>,
+    /// Whether some clients use indexes; the seed decides if not set.
+    pub searchers: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -42,6 +44,7 @@ impl Default for Narrow {
             churn: None,
             moves: None,
             outage: None,
+            searchers: None,
             io_threads: None,
         }
     }
@@ -73,9 +76,13 @@ impl Narrow {
         if self.faults_max != Moment::MAX {
             text += &format!(" --seconds {}", self.faults_max.div_ceil(SECOND));
         }
-        for (name, choice) in
-            [("cuts", self.cuts), ("churn", self.churn), ("moves", self.moves), ("outage", self.outage)]
-        {
+        for (name, choice) in [
+            ("cuts", self.cuts),
+            ("churn", self.churn),
+            ("moves", self.moves),
+            ("outage", self.outage),
+            ("searchers", self.searchers),
+        ] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }
         text.extend(self.io_threads.map(|count| format!(" --io-threads {count}")));

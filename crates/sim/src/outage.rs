@@ -106,7 +106,7 @@ impl Outage {
         limits.answer_part_bytes = usual.answer_part_bytes;
         limits.portion_bytes_max = limits.portion_bytes_max.max(5_000);
         limits.read_bytes_max = limits.read_bytes_max.max(20_000);
-        (habits.trimmers, habits.searchers) = (0, 0);
+        (habits.trimmers, habits.searchers) = (0, habits.searchers.min(2));
         habits.wardens = if self.has_wardens { 3 } else { 0 };
         // These seeds are long, so they have fewer of the other clients.
         (habits.bankers, habits.workers) = (habits.bankers.min(1), habits.workers.min(2));
@@ -123,7 +123,7 @@ impl Outage {
             settings.zones = self.nodes;
             limits.policy.far_place = place_of(SLOW_MACHINE, self.nodes).remove(0);
             // Their work on all keys could become the long one.
-            (habits.clear_permille, habits.bankers) = (0, 0);
+            (habits.clear_permille, habits.bankers, habits.searchers) = (0, 0, 0);
             (habits.wardens, habits.flooders, habits.contenders) = (0, 0, 0);
             habits.probes.retain(|probe| probe.machine != SLOW_MACHINE);
             habits.probes.push(Probe::new(SLOW_MACHINE, Reach::LargeSet(self.begins)));

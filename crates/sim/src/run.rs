@@ -215,6 +215,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
         world.recorder.note_clock_error(clock_error_ms);
     }
     world.recorder.sightings.has_cuts = is_cut;
+    world.recorder.ticks = (habits.clear_permille == 0).then_some(0);
     world.begin_trace(options.trace);
     churn.into_iter().for_each(|churn| world.begin_churn(churn));
     mover.into_iter().for_each(|mover| world.begin_moves(mover));
@@ -299,7 +300,8 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.trimmers = usize::from(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 5 | 6));
     habits.contenders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 7 | 8) { 4 } else { 0 };
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
-    habits.searchers = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19) { 3 } else { 0 };
+    let has_searchers = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19);
+    habits.searchers = if options.narrow.searchers.unwrap_or(has_searchers) { 3 } else { 0 };
     if has_producers(options) && habits.clear_permille == 0 {
         (habits.workers, habits.producers) = (5, 2);
     }
@@ -456,6 +458,8 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
         }
         && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
         && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
+        && (habits.searchers == 0
+            || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
         && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
         && {
             world.compare_replicas();

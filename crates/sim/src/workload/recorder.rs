@@ -25,6 +25,8 @@ pub struct Recorder {
     pub(super) polls: super::poller::Polls,
     pub(super) revocations: super::warden::Revocations,
     pub(super) contest: super::contender::Contest,
+    /// The highest acknowledged value of the searchers' counter. None if clients may clear its database.
+    pub(crate) ticks: Option<i64>,
     /// The stream of each connection.
     pub(crate) streams: BTreeMap<u64, StreamId>,
     tokens: Token,

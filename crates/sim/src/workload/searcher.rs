@@ -1,8 +1,11 @@
-//! [`Searcher`]: a client that moves documents between two tags, and searches for them. It also creates and drops its indexes.
+//! [`Searcher`]: a client that changes documents, and searches for them by tags, numbers, words and vectors. It also creates and drops its indexes.
 //!
-//! Documents come in *pairs* whose keys are far apart. One of a pair is red and the other blue, or both are deleted or expired. A string, the *map*, has
-//! the state of each pair. A MULTI searches before and after its change, and both results must agree with the map. A search without a MULTI must find
-//! as many red documents as blue ones.
+//! Documents come in *pairs* whose keys are far apart. A string has the *state* of each pair, from which all their fields follow. One of a pair is
+//! red and the other blue. The three keys are written, are deleted and expire together.
+//!
+//! - A MULTI searches before and after its change, and both results must agree with the states.
+//! - An aggregation without a MULTI must find as many red documents as blue ones.
+//! - A search without a MULTI must see each increment of a *counter* that was acknowledged before it.
 
 use dstore_resp::Reply;
 
@@ -14,28 +17,154 @@ use crate::time::Moment;
 
 /// All keys of searchers begin with this. Only database 0 has indexes, so they share it with other clients.
 pub(super) const PREFIX: &str = "tagged:";
-pub(super) const PAIRS: u64 = 4;
-const MAP: &str = "tagged:map";
+pub(super) const PAIRS: u64 = 8;
+const COUNTER: &str = "tagged:1:counter";
 
-/// The state of a pair in the map is the side of its red document, or this.
-const GONE: u8 = b'-';
+/// The text of each state. In all requests, a tab stands for a space within an argument.
+const TEXTS: [&str; 4] = ["dogs\trun", "dog\tbites\tcat", "cat\tbites\tdog", "cats"];
+
+/// Queries of words, with the states that they find.
+const WORDS: [(&str, &[u64]); 4] =
+    [("dog", &[0, 1, 2]), ("\"bites\tcat\"", &[1]), ("ca*\t-dog", &[3]), ("(running|bite)", &[0, 1, 2])];
+
+/// The index of the even or the odd pairs: its name, which is also its type, and what the identifiers of its fields begin with.
+const INDEXES: [(&str, &str); 2] = [("HASH", ""), ("JSON", "$.")];
+
+const FIELDS: [(&str, &str); 5] = [
+    ("color", "TAG"),
+    ("n", "NUMERIC"),
+    ("ticks", "NUMERIC"),
+    ("text", "TEXT"),
+    ("v", "VECTOR FLAT 6 TYPE INT8 DIM 2 DISTANCE_METRIC L2"),
+];
 
 /// The key of a document. Those of even pairs are hashes, and the others JSON.
 pub(super) fn key(side: u64, pair: u64) -> String {
     format!("{PREFIX}{side}:{pair}")
 }
 
-/// The index of the even or the odd pairs: its name, which is also its type, and the identifier of its field.
-const INDEXES: [(&str, &str); 2] = [("HASH", "color"), ("JSON", "$.color")];
+fn state_key(pair: u64) -> String {
+    format!("{PREFIX}state:{pair}")
+}
+
+/// Documents are ordered by their numbers.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Document {
+    state: u64,
+    pair: u64,
+    side: u64,
+}
+
+impl Document {
+    fn number(self) -> u64 {
+        2 * (PAIRS * self.state + self.pair) + self.side
+    }
+
+    fn is_red(self) -> bool {
+        self.side == self.state % 2
+    }
+
+    /// The command that writes it. The distance of its vector from `00` grows with its number.
+    fn write(self) -> String {
+        let (name, n, text) = (key(self.side, self.pair), self.number(), TEXTS[self.state as usize]);
+        let (color, x) = (if self.is_red() { "red" } else { "blue" }, b'0' + n as u8);
+        if self.pair.is_multiple_of(2) {
+            format!("HSET {name} color {color} n {n} text {text} v {}0", char::from(x))
+        } else {
+            format!(r#"JSON.MERGE {name} $ {{"color":"{color}","n":{n},"text":"{text}","v":[{x},48]}}"#)
+        }
+    }
+}
+
+/// A query that finds both documents of a pair, or neither.
+#[derive(Clone, Copy, Debug)]
+enum Filter {
+    Colored,
+    /// The bound is even.
+    Below(u64),
+    Words(&'static str, &'static [u64]),
+}
+
+impl Filter {
+    fn draw(random: &mut Random) -> Filter {
+        let (bound, (words, states)) = (2 * random.between(1, PAIRS * TEXTS.len() as u64), *random.pick(&WORDS));
+        *random.pick(&[Filter::Colored, Filter::Below(bound), Filter::Words(words, states)])
+    }
+
+    fn text(self) -> String {
+        match self {
+            Filter::Colored => "@color:{red|blue}".to_owned(),
+            Filter::Below(bound) => format!("@n:[0\t({bound}]"),
+            Filter::Words(words, _) => words.to_owned(),
+        }
+    }
+
+    fn finds(self, document: Document) -> bool {
+        match self {
+            Filter::Colored => true,
+            Filter::Below(bound) => document.number() < bound,
+            Filter::Words(_, states) => states.contains(&document.state),
+        }
+    }
+}
+
+/// A search for red documents.
+#[derive(Clone, Copy, Debug)]
+struct Query {
+    /// The place of its index in [`INDEXES`].
+    parity: usize,
+    filter: Filter,
+    /// The K of a KNN.
+    nearest: Option<usize>,
+}
+
+impl Query {
+    fn pairs(self) -> impl Iterator<Item = u64> {
+        (self.parity as u64..PAIRS).step_by(2)
+    }
+
+    /// The commands that read the states and search.
+    fn commands(self) -> [String; 2] {
+        let (index, filter) = (INDEXES[self.parity].0, self.filter.text());
+        let knn = self.nearest.map(|count| format!("=>[KNN\t{count}\t@v\t$v] PARAMS 2 v 00")).unwrap_or_default();
+        [
+            format!("MGET {}", Vec::from_iter(self.pairs().map(state_key)).join(" ")),
+            format!("FT.SEARCH {index} (@color:{{red}}\t{filter}){knn} NOCONTENT SORTBY n DIALECT 2"),
+        ]
+    }
+
+    /// The reply that it must have beside these states.
+    fn expected(self, states: &[Reply]) -> Reply {
+        let mut found = Vec::new();
+        for (pair, state) in self.pairs().zip(states) {
+            if let Reply::Bulk(digit) = state {
+                found.extend([0, 1].map(|side| Document { state: u64::from(digit[0] - b'0'), pair, side }));
+            }
+        }
+        found.retain(|document| document.is_red() && self.filter.finds(*document));
+        found.sort();
+        found.truncate(self.nearest.unwrap_or(usize::MAX));
+        let keys = found.iter().map(|document| Reply::Bulk(key(document.side, document.pair).into()));
+        Reply::Array([Reply::Integer(found.len() as i64)].into_iter().chain(keys).collect())
+    }
+}
+
+/// The current request of a searcher.
+#[derive(Clone, Copy, Debug, Default)]
+enum Asked {
+    Block(Query),
+    #[default]
+    Colors,
+    Increment,
+    Counter,
+}
 
 /// The task of a searcher.
 #[derive(Debug, Default)]
 pub struct Search {
     /// Number of replies that are still due.
     owed: usize,
-    /// The place in [`INDEXES`] of the current request.
-    parity: u64,
-    is_block: bool,
+    asked: Asked,
     /// Whether each index existed at the last look.
     has_index: [bool; 2],
     is_recovering: bool,
@@ -45,19 +174,21 @@ pub struct Search {
 /// See [`Search`].
 pub type Searcher = Caller<Search>;
 
-/// The commands that give a pair a new state.
+/// The commands that give a pair a new state, a deadline, or both; or that delete it.
 fn change(pair: u64, random: &mut Random) -> Vec<String> {
-    let state = *random.pick(&[b'0', b'0', b'1', b'1', GONE]);
-    let mut lines = vec![format!("SETRANGE {MAP} {pair} {}", char::from(state))];
-    for (side, name) in [(b'0', key(0, pair)), (b'1', key(1, pair))] {
-        let color = if side == state { "red" } else { "blue" };
-        lines.push(match state {
-            GONE if random.one_in(2) => format!("DEL {name}"),
-            GONE => format!("PEXPIREAT {name} 1"),
-            _ if pair.is_multiple_of(2) => format!("HSET {name} color {color}"),
-            _ => format!(r#"JSON.MERGE {name} $ {{"color":"{color}"}}"#),
-        });
+    let (state, life_ms) = (random.below(TEXTS.len() as u64), random.between(1, 1500));
+    let (rewrites, command, argument) = match random.below(12) {
+        0 => (false, "DEL", String::new()),
+        1 => (false, "PEXPIREAT", " 1".to_owned()),
+        choice @ (2 | 3) => (choice == 2, "PEXPIRE", format!(" {life_ms}")),
+        _ => (true, "PERSIST", String::new()),
+    };
+    let mut lines = Vec::new();
+    if rewrites {
+        lines.push(format!("SET {} {state}", state_key(pair)));
+        lines.extend([0, 1].map(|side| Document { state, pair, side }.write()));
     }
+    lines.extend([state_key(pair), key(0, pair), key(1, pair)].map(|name| format!("{command} {name}{argument}")));
     lines
 }
 
@@ -66,25 +197,32 @@ fn is_missing_index(reply: &Reply) -> bool {
 }
 
 impl Search {
-    /// The reply that a search for the red documents must have beside this map.
-    fn expected(&self, map: &Reply) -> Reply {
-        let states = if let Reply::Bulk(states) = map { &states[..] } else { &[] };
-        let mut found = Vec::new();
-        for (side, state) in [(0, b'0'), (1, b'1')] {
-            let pairs = (self.parity..PAIRS).step_by(2).filter(|pair| states.get(*pair as usize) == Some(&state));
-            found.extend(pairs.map(|pair| Reply::Bulk(key(side, pair).into())));
-        }
-        Reply::Array([Reply::Integer(found.len() as i64)].into_iter().chain(found).collect())
+    fn block(&self, query: Query, pair: u64, random: &mut Random) -> Vec<String> {
+        let (index, path) = INDEXES[query.parity];
+        let work = match random.below(80) {
+            _ if !self.has_index[query.parity] => {
+                let schema = FIELDS.map(|(name, kind)| format!("{path}{name} AS {name} {kind}")).join(" ");
+                vec![format!("FT.CREATE {index} ON {index} PREFIX 1 {PREFIX} SCHEMA {schema}")]
+            }
+            _ if self.is_recovering => Vec::new(),
+            0 => vec![format!("FT.DROPINDEX {index}")],
+            1..50 => change(pair, random),
+            _ => Vec::new(),
+        };
+        [&["MULTI".to_owned()][..], &query.commands(), &work, &query.commands(), &["EXEC".to_owned()]].concat()
     }
 
-    fn check_block(&mut self, replies: &[Reply]) -> Result<(), &'static str> {
-        let [map_before, before, .., map_after, after] = replies else { return Err("a searcher got an invalid reply") };
-        let has_created = !std::mem::replace(&mut self.has_index[self.parity as usize], !is_missing_index(after));
+    fn check_block(&mut self, query: Query, replies: &[Reply]) -> Result<(), &'static str> {
+        let [Reply::Array(states_before), before, .., Reply::Array(states_after), after] = replies else {
+            return Err("a searcher got an invalid reply");
+        };
+        self.is_done = self.is_recovering;
+        let has_created = !std::mem::replace(&mut self.has_index[query.parity], !is_missing_index(after));
         if has_created && is_missing_index(after) {
             return Err("a search misses the index that its MULTI has created");
         }
-        let agrees = |map, found| is_missing_index(found) || *found == self.expected(map);
-        if agrees(map_before, before) && agrees(map_after, after) {
+        let agrees = |states: &[Reply], found| is_missing_index(found) || *found == query.expected(states);
+        if agrees(states_before, before) && agrees(states_after, after) {
             Ok(())
         } else {
             Err("a search disagrees with its documents")
@@ -102,46 +240,47 @@ fn check_counts(groups: &[Reply]) -> Result<(), &'static str> {
 }
 
 impl Errand for Search {
-    fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
-        let pair = random.below(PAIRS);
-        self.parity = pair % 2;
-        self.is_block = self.is_recovering || random.one_in(2);
-        let (index, field) = INDEXES[self.parity as usize];
-        let mut lines = vec![format!("FT.AGGREGATE {index} * GROUPBY 1 @color REDUCE COUNT 0")];
-        if self.is_block {
-            let look = [format!("GET {MAP}"), format!("FT.SEARCH {index} @color:{{red}} NOCONTENT SCORER DOCSCORE")];
-            let work = match random.below(40) {
-                _ if !self.has_index[self.parity as usize] => {
-                    vec![format!("FT.CREATE {index} ON {index} PREFIX 1 {PREFIX} SCHEMA {field} AS color TAG")]
-                }
-                _ if self.is_recovering => Vec::new(),
-                0 => vec![format!("FT.DROPINDEX {index}")],
-                1..25 => change(pair, random),
-                _ => Vec::new(),
-            };
-            lines = [&["MULTI".to_owned()][..], &look, &work, &look, &["EXEC".to_owned()]].concat();
-        }
+    fn ask(&mut self, _: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
+        let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
+        let parity = pair as usize % 2;
+        self.asked = match if self.is_recovering { 0 } else { random.below(12) } {
+            0..6 => Asked::Block(Query { parity, filter, nearest: *random.pick(&[None, None, Some(1), Some(2)]) }),
+            6..10 => Asked::Colors,
+            10 if ticks > 0 => Asked::Counter,
+            _ => Asked::Increment,
+        };
+        let (index, filter) = (INDEXES[parity].0, filter.text());
+        let lines = match self.asked {
+            Asked::Block(query) => self.block(query, pair, random),
+            Asked::Colors => vec![format!("FT.AGGREGATE {index} {filter} GROUPBY 1 @color REDUCE COUNT 0")],
+            Asked::Increment => vec![format!("HINCRBY {COUNTER} ticks 1")],
+            Asked::Counter => vec![format!("FT.SEARCH HASH @ticks:[{ticks}\t+inf] LIMIT 0 0")],
+        };
         self.owed = lines.len();
-        (lines.iter().flat_map(|line| encode(&Vec::from_iter(line.split(' ')))).collect(), 0)
+        let words = |line: &String| Vec::from_iter(line.split(' ').map(|word| word.replace('\t', " ")));
+        (lines.iter().flat_map(|line| encode(&words(line))).collect(), 0)
     }
 
-    fn answered(&mut self, _: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+    fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
-        let checked = match reply {
-            Reply::Error(text)
-                if refusal(text).is_some() || text.starts_with(b"EXECABORT ") || text == dstore_kv::NO_REDIS_8 =>
-            {
-                return Ok(());
+        let is_refusal = |text: &[u8]| {
+            refusal(text).is_some() || text.starts_with(b"EXECABORT ") || text == dstore_kv::NO_REDIS_8.as_bytes()
+        };
+        let checked = match (self.asked, reply) {
+            (_, Reply::Error(text)) if is_refusal(text) || is_missing_index(reply) => Ok(()),
+            (_, Reply::Status(_)) if self.owed > 0 => Ok(()),
+            (Asked::Block(query), Reply::Array(replies)) => self.check_block(query, replies),
+            (Asked::Colors, Reply::Array(groups)) => check_counts(groups),
+            (Asked::Counter, Reply::Array(count)) if count[..] == [Reply::Integer(1)] => Ok(()),
+            (Asked::Counter, Reply::Array(_)) => Err("a search misses an acknowledged write, or counts it twice"),
+            (Asked::Increment, Reply::Integer(ticks)) => {
+                recorder.ticks = recorder.ticks.map(|known| known.max(*ticks));
+                Ok(())
             }
-            Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) if self.is_block => self.check_block(replies),
-            Reply::Array(groups) => check_counts(groups),
-            _ if is_missing_index(reply) => Ok(()),
             _ => Err("a searcher got an invalid reply"),
         };
-        self.is_done = self.is_recovering && self.is_block;
         // The first line names the failure for the shrinker.
-        checked.map_err(|what| format!("{what}\n    {reply:?}"))
+        checked.map_err(|what| format!("{what}\n    {:?}: {reply:?}", self.asked))
     }
 
     fn awaits_more(&self) -> bool {

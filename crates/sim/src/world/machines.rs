@@ -7,6 +7,7 @@ use dstore_storage::{EngineError, RangeId};
 use super::World;
 use super::event::{Ending, Event};
 use crate::audit::audit;
+use crate::indexes::audit_indexes;
 use crate::machine::{CrashAt, Death, Membership};
 use crate::network::Machine as MachineId;
 use crate::placement::dropped_voter;
@@ -289,6 +290,7 @@ impl World {
             if first == number
                 && range != SYSTEM_RANGE
                 && let Err(what) = audit(&replica, range, self.index_may_be_stale)
+                    .and_then(|()| audit_indexes(&replica, &self.machines[number]))
             {
                 let applied = replica.applied.unwrap_or_default().position;
                 self.fail(format!("range {range}: {}, at entry {applied}: {what}", self.machines[number].name()));

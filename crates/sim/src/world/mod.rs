@@ -23,6 +23,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::local;
 
 use crate::audit::{audit, leftover};
+use crate::indexes;
 use crate::machine::{ClusterSettings, Machine, Membership, draw_clock};
 use crate::mover::place_of;
 use crate::narrow::Narrow;
@@ -386,6 +387,11 @@ impl World {
             .all(|range| members.iter().all(|member| member.is_swept(range, self.index_may_be_stale)))
     }
 
+    /// Whether all documents are in segments, and no member has had to repair an index.
+    pub fn indexes_are_at_rest(&self) -> bool {
+        self.members().into_iter().all(|member| indexes::are_at_rest(&self.machines[member]))
+    }
+
     /// Whether no transaction holds locks, and no running member has left a record of one.
     pub fn transactions_are_over(&self) -> bool {
         self.leftover_transaction().is_none()
@@ -419,6 +425,7 @@ impl World {
             let (name, first) = (holders[0].name(), holders[0].replica(range));
             if range != SYSTEM_RANGE
                 && let Err(what) = audit(&first, range, self.index_may_be_stale)
+                    .and_then(|()| indexes::audit_indexes(&first, holders[0]))
             {
                 failures.push(format!("range {range}: {name}, at the end: {what}"));
             }
