@@ -226,6 +226,7 @@ DSTORE := $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)
 test-oracle: $(if $(PROGRAM),,build)
 	@scripts/need python3 python3-venv
 	python3 tests/oracle/compare.py --dstore $(DSTORE) $(ARGS)
+	$(if $(ARGS),,python3 tests/oracle/transfer.py --dstore $(DSTORE))
 
 # The suites of redis-py, fakeredis and LangGraph for JSON and search, and examples of RedisVL, LangChain and others. ARGS: see --help.
 .PHONY: test-frameworks

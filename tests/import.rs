@@ -7,6 +7,7 @@ mod claims;
 mod clusters;
 mod deadlines;
 mod files;
+mod indexes;
 mod redis_cluster;
 mod round_trip;
 mod sources;

@@ -12,7 +12,7 @@ use dstore_testkit::ranges::split;
 use super::{Pair, assert_has, call, compare_exactly, requirements};
 
 /// Exports the running cluster into a new directory. Returns the output.
-fn export(pair: &Pair, directory: &str, flags: &[&str], code: i32) -> String {
+pub(super) fn export(pair: &Pair, directory: &str, flags: &[&str], code: i32) -> String {
     let directory = pair.scratch.directory(directory);
     let mut command = Command::new(dstore_program());
     command.current_dir(&directory).args(["export", "dump.rdb", "--connect", &pair.cluster.address(0).to_string()]);
@@ -23,7 +23,7 @@ fn export(pair: &Pair, directory: &str, flags: &[&str], code: i32) -> String {
 }
 
 /// Starts a server on an export.
-fn load(program: fn(&Path) -> PathBuf, pair: &Pair, directory: &str) -> Server {
+pub(super) fn load(program: fn(&Path) -> PathBuf, pair: &Pair, directory: &str) -> Server {
     start_redis_like(&program(&requirements()), &pair.scratch, &pair.scratch.path().join(directory), &["--save", ""])
 }
 

@@ -5,6 +5,7 @@ import socket
 import subprocess
 import tempfile
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 
 from wire import PATIENCE_S, Connection
@@ -15,7 +16,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 class Server:
     """A process in a temporary directory: the oracle, or a node if a program is given."""
 
-    def __init__(self, program: pathlib.Path | None = None) -> None:
+    def __init__(self, program: pathlib.Path | None = None, options: Sequence[str] = ()) -> None:
         self._directory = tempfile.TemporaryDirectory(prefix="dstore-oracle-")
         directory = pathlib.Path(self._directory.name)
         self._log = directory / "log"
@@ -27,7 +28,7 @@ class Server:
             directory.chmod(0o711)
             self.address = str(directory / "oracle/data/socket")
             command = [ROOT / "scripts/oracle", directory / "oracle", "--crash-log-enabled", "no"]
-            command += ["--crash-memcheck-enabled", "no"]
+            command += ["--crash-memcheck-enabled", "no", *options]
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
 

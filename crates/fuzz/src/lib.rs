@@ -57,6 +57,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "json", run: json::text, samples: json::texts },
     Target { name: "paths", run: json::path, samples: json::paths },
     Target { name: "files", run: values::file, samples: values::files },
+    Target { name: "indexes", run: values::saved_index, samples: values::saved_indexes },
     Target {
         name: "scripts",
         run: scripts,

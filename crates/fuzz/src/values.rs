@@ -1,8 +1,9 @@
 //! Values in Redis's formats: what RESTORE is given, and `.rdb` files.
 
 use bytes::Bytes;
-use dstore_rdb::{dump_json, seal_payload};
+use dstore_rdb::{ModuleParts, dump_json, seal_payload};
 use dstore_resp::Reply;
+use dstore_search::{Index, save_indexes, saved_commands};
 
 use crate::rdb::{events, is_readable};
 use crate::store::Store;
@@ -43,7 +44,8 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
     // The last ten bytes are version and checksum.
     let document = dump_json(br#"{"a":[1,2.5,"x"],"b":null}"#);
     let values = payloads.map(|hex| hex.as_bytes()[..hex.len() - 20].chunks(2).map(byte).collect());
-    values.chain([document[..document.len() - 10].to_vec()]).collect()
+    let cbor = b"\x07\x81E\xe2R8\xdf\x91,\x04\x05\x0c\xa1\x61a\x82\xf9\x3c\0\xd8\x54\x42\0\x31\0";
+    values.chain([cbor.to_vec(), document[..document.len() - 10].to_vec()]).collect()
 }
 
 /// Reads a file, whole and in pieces.
@@ -58,4 +60,23 @@ pub(crate) fn files() -> Vec<Vec<u8>> {
     let file =
         |value: Vec<u8>| [b"REDIS0012\xFE\0", &value[..1], b"\x03key", &value[1..], b"\xFF\0\0\0\0\0\0\0\0"].concat();
     payloads().into_iter().map(file).collect()
+}
+
+/// Reads search indexes as a file has them. An index that can be saved again can be read again.
+pub(crate) fn saved_index(saved: &[u8]) {
+    let read = |saved: &[u8]| saved_commands(ModuleParts::new(saved, 1 << 20).ok()?);
+    for command in read(saved).unwrap_or_default() {
+        if let Ok(index) = Index::create(&command[1], &command[2..])
+            && let Ok(again) = save_indexes(&[(index, Vec::new())])
+        {
+            assert!(read(&again.finish()).is_some());
+        }
+    }
+}
+
+pub(crate) fn saved_indexes() -> Vec<Vec<u8>> {
+    let lines = include_str!("../../search/tests/queries/saved.txt").lines().filter(|line| line.starts_with("81"));
+    lines
+        .map(|hex| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect())
+        .collect()
 }

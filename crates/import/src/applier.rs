@@ -19,6 +19,7 @@ use dstore_resp::Reply;
 use crate::client::Client;
 use crate::command::{Command, number};
 use crate::connection::{Connection, Scan, string, unexpected};
+use crate::definitions::{is_definition, was_needless};
 use crate::options::Existing;
 use crate::presence::Presence;
 use crate::report::Report;
@@ -208,7 +209,9 @@ impl Applier {
             let invalid = match self.execute(&commands, state)? {
                 Outcome::Executed(errors) => {
                     for (at, error) in errors.iter().filter(|(at, _)| !may_fail(&commands[*at])) {
-                        self.report.refuse(&commands[*at], error);
+                        if !was_needless(&commands[*at], error) {
+                            self.report.refuse(&commands[*at], error);
+                        }
                     }
                     return Ok(());
                 }
@@ -241,6 +244,10 @@ impl Applier {
                         || {
                             if !commands.is_empty() {
                                 self.report.lose_reply();
+                            }
+                            // No comparison would find that one of these was refused.
+                            for command in commands.iter().filter(|command| is_definition(command)) {
+                                self.report.refuse(command, "its reply was lost when a node failed");
                             }
                             Outcome::Executed(Vec::new())
                         },

@@ -25,13 +25,14 @@ use crate::options::{Existing, Options};
 use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Snapshot};
 use crate::snapshot::load;
-use crate::source::{Begin, DELIMITER_BYTES, End, Link, Position};
+use crate::source::{Begin, DELIMITER_BYTES, End, Link, Position, Server};
 use crate::unverified::Unverified;
 use crate::upstream::Upstream;
 
 /// A link that begins with an RDB.
 struct Transfer {
     id: String,
+    server: Server,
     link: Link,
     end: End,
     position: Position,
@@ -62,7 +63,9 @@ impl Links {
             let at = if is_cluster { self.find_cursor(primary)? } else { (self.unused.len() == 1).then_some(0) };
             let from = at.map(|at| &self.unused[at].1.position);
             match Link::open(&primary.server, from, &options.directory)? {
-                (link, Begin::Snapshot { end, position }) => self.transfers.push(Transfer { id, link, end, position }),
+                (link, Begin::Snapshot { end, position }) => {
+                    self.transfers.push(Transfer { id, server: primary.server.clone(), link, end, position })
+                }
                 (link, Begin::Commands { .. }) => {
                     let (number, cursor) =
                         self.unused.remove(at.context("the source continues a replication that was not begun")?);
@@ -245,6 +248,9 @@ impl Transfer {
         } else {
             let read = loaded.rest.drain(..loaded.rest.len().min(DELIMITER_BYTES)).count();
             rdb.read_exact(&mut [0; DELIMITER_BYTES][read..])?;
+        }
+        if let Some(indexes) = &loaded.unread_indexes {
+            indexes.ask(&self.server, applier)?;
         }
         let cursor = Cursor { position: self.position, database: loaded.database };
         Ok(Upstream::new(self.id, self.link, cursor, &loaded.rest, applier.string_bytes_max()))

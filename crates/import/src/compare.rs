@@ -9,7 +9,7 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, json_text, may_be_json};
+use dstore_rdb::{Element, Event, FileReader, Kind, RdbError};
 use dstore_resp::Reply;
 
 use crate::applier::MARK;
@@ -18,6 +18,7 @@ use crate::command::Key;
 use crate::connection::{Connection, integer, is_redirect, unexpected};
 use crate::deadlines::{real, storable};
 use crate::digest::Digest;
+use crate::module_value::ModuleValue;
 use crate::pages::Pages;
 use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
@@ -257,15 +258,17 @@ fn add_piece(
     };
     loop {
         match reader.next()? {
-            Some(Event::Element(Element::Module(_))) => match json_text(reader.value_bytes(), string_bytes_max)? {
-                Some(text) => digest.add_document(&text),
-                None => digest.set_foreign(),
-            },
+            Some(Event::Element(Element::Module(_))) => {
+                match ModuleValue::read(reader.value_bytes(), string_bytes_max)? {
+                    Some(value) => digest.add_module_value(&value),
+                    None => digest.set_foreign(),
+                }
+            }
             Some(Event::Element(element)) => digest.add(element),
             Some(_) => return Ok(true),
             None => {
-                // Only the bytes of a document are needed. Of other values a zero stays, which no document begins with.
-                if !may_be_json(reader.value_bytes()) {
+                // Only the bytes of a `ModuleValue` are needed. Of other values a zero stays, which is another type.
+                if !ModuleValue::may_begin(reader.value_bytes(), string_bytes_max) {
                     *reader.value_bytes() = vec![0];
                 }
                 return Ok(false);
@@ -276,7 +279,7 @@ fn add_piece(
 
 #[cfg(test)]
 mod tests {
-    use dstore_rdb::{dump_json, dump_string};
+    use dstore_rdb::{ModuleName, ModuleWriter, dump_json, dump_string};
 
     use super::*;
 
@@ -287,12 +290,34 @@ mod tests {
     }
 
     #[test]
+    fn suggestions_are_compared_in_any_order() {
+        let of = |entries: [(&str, f64, &str); 2]| {
+            let mut writer = ModuleWriter::new(ModuleName::SUGGESTIONS, 1);
+            writer.integer(2);
+            for (text, score, payload) in entries {
+                writer.string(text.as_bytes());
+                writer.double(score);
+                writer.string(payload.as_bytes());
+            }
+            digest(&[vec![7], writer.finish()].concat(), 3)
+        };
+        let other = ("b\0", 1.0, "\0");
+        let expected = of([("a\0", 1.0, "p\0"), other]);
+        assert_eq!(of([other, ("a\0", 1.0, "p?")]), expected);
+        assert_ne!(of([("a\0", 2.0, "p\0"), other]), expected);
+        assert_ne!(of([("a\0", 1.0, "q\0"), other]), expected);
+    }
+
+    #[test]
     fn documents_are_compared_by_their_text_however_it_arrives() {
         let mut payload = dump_json(b"[1,2]");
         let whole = digest(&payload, 100);
         assert!((1..20).all(|piece_bytes| digest(&payload, piece_bytes) == whole));
         assert_ne!(digest(&dump_json(b"[2,1]"), 100), whole);
         assert_ne!(digest(&dump_string(b"[1,2]"), 100), whole);
+        let mut binary = dump_json(b"\x82\x01\x02");
+        binary[9] = 4;
+        assert_eq!(digest(&binary, 3), whole);
         payload[9] = 4;
         assert_eq!(digest(&payload, 3).0, Some(Kind::Module));
     }

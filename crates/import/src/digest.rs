@@ -5,6 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dstore_rdb::{Element, Kind, StreamPart};
 
+use crate::module_value::ModuleValue;
+
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
 /// Such fields are summed up in steps of this time, which bounds the size of a digest.
@@ -83,9 +85,16 @@ impl Digest {
         }
     }
 
-    /// Adds the text of a JSON document. It counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
-    pub(crate) fn add_document(&mut self, text: &[u8]) {
-        self.add_any(Kind::String, text);
+    /// Adds a whole value. It counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
+    pub(crate) fn add_module_value(&mut self, value: &ModuleValue) {
+        match value {
+            ModuleValue::Document(text) => self.add_any(Kind::String, text),
+            ModuleValue::Suggestions(all) => {
+                for suggestion in all {
+                    self.add_any(Kind::String, suggestion);
+                }
+            }
+        }
     }
 
     /// Adds a field of an entry of a stream.

@@ -10,6 +10,7 @@ use crate::checkpoint::Checkpoint;
 use crate::command::{Command, Key};
 use crate::connection::Side;
 use crate::deadlines::Deadlines;
+use crate::definitions;
 use crate::moves::{allow_replacing, fails_if_repeated};
 use crate::progress::Following;
 use crate::translate::{DELETES_KEPT_KEYS, translate};
@@ -135,9 +136,9 @@ impl<'a> Follower<'a> {
             while let Some(change) = self.upstreams[at].next()? {
                 self.applied += 1;
                 for command in change.commands {
-                    let command = self.adapt(at, command)?;
-                    bytes += command.as_ref().map_or(0, Command::bytes);
-                    batch.extend(command);
+                    let commands = self.adapt(at, command)?;
+                    bytes += commands.iter().map(Command::bytes).sum::<usize>();
+                    batch.extend(commands);
                 }
                 if batch.len() >= BATCH_COMMANDS || bytes >= BATCH_BYTES {
                     self.store(std::mem::take(&mut batch))?;
@@ -188,8 +189,8 @@ impl<'a> Follower<'a> {
         Ok(None)
     }
 
-    /// Notes what a server's command writes. Returns the command for the cluster, if there is one.
-    fn adapt(&mut self, at: usize, command: Command) -> anyhow::Result<Option<Command>> {
+    /// Notes what a server's command writes. Returns the commands for the cluster.
+    fn adapt(&mut self, at: usize, command: Command) -> anyhow::Result<Vec<Command>> {
         let Some(moves) = &mut self.unverified.moves else {
             if self.unverified.is_switching() || !self.unwritten.is_empty() {
                 self.note_written(at, &command)?;
@@ -209,16 +210,20 @@ impl<'a> Follower<'a> {
                 moves.doubt(slots);
             }
             self.unwritten.clear();
-            return Ok(None);
+            return Ok(Vec::new());
         }
         self.note_written(at, &command)?;
-        let mut command = translate(command, self.deadlines, self.applier);
-        command.iter_mut().for_each(allow_replacing);
-        Ok(command)
+        let mut commands = translate(command, self.deadlines, self.applier);
+        commands.iter_mut().for_each(allow_replacing);
+        Ok(commands)
     }
 
     fn note_written(&mut self, at: usize, command: &Command) -> anyhow::Result<()> {
-        let Some(keys) = command.written_keys() else {
+        let keys = match definitions::translate(command) {
+            Some(commands) => (!commands.iter().any(definitions::deletes_documents)).then(Vec::new),
+            None => command.written_keys(),
+        };
+        let Some(keys) = keys else {
             self.unwritten.clear();
             self.unverified.is_all |= self.unverified.is_switching();
             return Ok(());

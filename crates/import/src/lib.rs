@@ -15,6 +15,7 @@
 //! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
 //! | `snapshot`, `value`, `load`, `pieces` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
+//! | `indexes`, `definitions`, `module_value` | search indexes in the RDB and in commands; JSON documents and suggestions |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, also when nodes fail or the import is interrupted; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
@@ -32,16 +33,19 @@ mod command;
 mod compare;
 mod connection;
 mod deadlines;
+mod definitions;
 mod digest;
 mod endpoint;
 mod expiry;
 mod files;
 mod follow;
 mod hold;
+mod indexes;
 mod key_set;
 mod layout;
 mod live;
 mod load;
+mod module_value;
 mod moves;
 mod options;
 mod pages;

@@ -27,6 +27,7 @@ use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::{Restorer, restore_all};
 use crate::follow::{Follower, LOOK_INTERVAL};
 use crate::hold::{Hold, pause};
+use crate::indexes;
 use crate::key_set::KeySet;
 use crate::options::Options;
 use crate::progress::{Listing, Operator, Progress, Summary};
@@ -315,6 +316,7 @@ impl Live<'_> {
             self.unite_functions()?;
             let Sides { source, cluster, .. } = &mut self.sides;
             let missing_users = source.find_map(|server| survey::missing_users(server, cluster))?;
+            let missing_indexes = source.find_map(|server| indexes::missing(server, cluster))?;
             source.members().iter_mut().try_for_each(|member| pause(&mut member.connection))?;
             source.refresh()?;
             self.catch_up()?;
@@ -329,7 +331,8 @@ impl Live<'_> {
                  for a comparison, and start the import again"
             );
             let is_repaired = self.can_compare && different.count == 0;
-            let refused = if is_repaired { self.report.lost() } else { self.report.refused() };
+            let mut refused = if is_repaired { self.report.lost() } else { self.report.refused() };
+            refused.append(missing_indexes.unwrap_or_default());
             let keeps_keys = self.follower.applier().keeps_keys();
             return Ok(Summary { changes, refused, different, keeps_keys, missing_users, ..Summary::default() });
         }

@@ -8,6 +8,7 @@ use dstore_resp::Reply;
 use crate::command::{Command, Key, number};
 use crate::connection::{Connection, array, integer, named, page, string, strings, unexpected};
 use crate::digest::Digest;
+use crate::module_value::ModuleValue;
 
 /// A page has at most so many elements, and grows only while it has fewer bytes than this.
 const COUNT_MAX: usize = 1024;
@@ -115,7 +116,10 @@ impl<'a> Pages<'a> {
                     }
                 }
             }
-            b"ReJSON-RL" => digest.add_document(&string(&self.call(&key.command("JSON.GET", &[]))?)?),
+            b"ReJSON-RL" => {
+                let text = string(&self.call(&key.command("JSON.GET", &[]))?)?;
+                digest.add_module_value(&ModuleValue::Document(text.into()));
+            }
             b"stream" => self.digest_stream(digest)?,
             _ => {}
         }

@@ -71,7 +71,11 @@ fn replay(
 ) -> anyhow::Result<u64> {
     let (start, mut rest) = (progress.bytes, Vec::new());
     if part.has_rdb {
-        rest = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?.rest;
+        let loaded = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
+        if let Some(indexes) = loaded.unread_indexes {
+            indexes.refuse(applier);
+        }
+        rest = loaded.rest;
         if rest.is_empty() {
             part.content.by_ref().take(1).read_to_end(&mut rest)?;
             progress.bytes += rest.len() as u64;
@@ -87,7 +91,7 @@ fn replay(
         while let Some(change) = changes.next()? {
             count += 1;
             for command in change.commands {
-                translate(command, deadlines, applier).map_or(Ok(()), |command| applier.put(command))?;
+                translate(command, deadlines, applier).into_iter().try_for_each(|command| applier.put(command))?;
             }
         }
         applier.report().check_interrupt()?;

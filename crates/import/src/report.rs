@@ -89,8 +89,8 @@ impl Report {
         let (line, mut state) = (format!("{command}: {why}"), self.state());
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
-        let is_json = command.args[0].to_ascii_uppercase().starts_with(b"JSON.");
-        let is_about_keys = (is_json || !command.args[0].contains(&b'.'))
+        let name = command.args[0].to_ascii_uppercase();
+        let is_about_keys = (name.starts_with(b"JSON.") || name.starts_with(b"FT.SUG") || !name.contains(&b'.'))
             && command.written_keys().is_some_and(|keys| !keys.is_empty());
         if is_about_keys {
             state.repairable.push(line);
@@ -99,6 +99,13 @@ impl Report {
             state.lost_libraries += u64::from(command.is(&["FUNCTION"]) && loads);
             state.lost.push(line);
         }
+    }
+
+    /// Notes something besides keys and commands that was not copied.
+    pub(crate) fn lose(&self, line: &str) {
+        let mut state = self.state();
+        state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
+        state.lost.push(line.to_owned());
     }
 
     /// The number of refused commands that neither a repair nor a continued import makes up for.

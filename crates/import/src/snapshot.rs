@@ -11,6 +11,7 @@ use dstore_rdb::{Entry, Event, FileReader};
 use crate::applier::Applier;
 use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
+use crate::indexes::{self, Unread};
 use crate::load::{COMMAND_BYTES_MAX, Loader};
 use crate::options::{Options, Source};
 use crate::progress::{Operator, Progress, Snapshot};
@@ -26,6 +27,7 @@ pub(crate) struct Loaded {
     pub(crate) rest: Vec<u8>,
     /// The database that a replication link continues with.
     pub(crate) database: u64,
+    pub(crate) unread_indexes: Option<Unread>,
 }
 
 /// Loads the RDB at the start of `source`, and adds its keys and bytes to `progress`. Passes each key to `note`.
@@ -42,6 +44,7 @@ pub(crate) fn load(
     let mut loader = Loader::new(&options.target, options.connections, &report)?;
     let mut reader = FileReader::new(applier.string_bytes_max());
     reader.keep_values();
+    reader.keep_module_data();
     let (mut chunk, keys) = (vec![0; READ_BYTES], Cell::new(progress.keys));
     let mut feed = |reader: &mut FileReader| {
         report.check_interrupt()?;
@@ -53,7 +56,7 @@ pub(crate) fn load(
         Ok(())
     };
     let (mut version, mut database, mut stream_database) = (0, 0, 0);
-    let mut checked_at = Instant::now();
+    let (mut checked_at, mut unread_indexes) = (Instant::now(), None);
     loop {
         match reader.next().context("the RDB cannot be read")? {
             None => feed(&mut reader)?,
@@ -68,7 +71,7 @@ pub(crate) fn load(
                 applier.put(Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", &code.text()]))?
             }
             Some(Event::ModuleData(name)) => {
-                report.tell(&format!("not copied: what the module {name} keeps beside the keys"))
+                unread_indexes = unread_indexes.or(indexes::copy(name, reader.take_module_data().as_deref(), applier)?);
             }
             Some(Event::Key { key, kind, deadline_ms }) => {
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
@@ -94,7 +97,7 @@ pub(crate) fn load(
     progress.keys = keys.get();
     operator.show(&Progress::Loading(*progress));
     loader.finish()?;
-    Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database })
+    Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
 /// Acts on what an RDB says about itself.

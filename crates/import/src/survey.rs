@@ -128,10 +128,15 @@ pub(crate) fn tell_not_copied(
         report.tell("not copied: the cache of scripts. Clients get NOSCRIPT and load them again, as after a restart");
     }
     if info.contains("module:name=search") {
-        let indexes = |side: &mut Connection| side.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings);
-        let ours = indexes(cluster)?;
-        for name in indexes(source)?.iter().filter(|name| !ours.contains(name)) {
-            report.tell(&format!("not copied: the search index {}. Create it with FT.CREATE", shown(name)));
+        let dialect = |side: &mut Connection| {
+            let reply = side.ask(&["FT.CONFIG", "GET", "DEFAULT_DIALECT"])?;
+            anyhow::Ok(reply.and_then(|reply| strings(array(&reply).ok()?.first()?).ok()?.pop()))
+        };
+        if let Some((theirs, _)) = dialect(source)?.zip(dialect(cluster)?).filter(|(theirs, ours)| theirs != ours) {
+            report.tell(&format!(
+                "not copied: the setting search-default-dialect, which is {} at the source",
+                shown(&theirs)
+            ));
         }
     }
     for name in ["notify-keyspace-events", "maxmemory-policy"] {

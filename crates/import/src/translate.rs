@@ -1,4 +1,4 @@
-//! Turns a command of the source into the one that the cluster gets.
+//! Turns a command of the source into those that the cluster gets.
 
 use bytes::Bytes;
 use dstore_rdb::seal_payload;
@@ -7,11 +7,18 @@ use dstore_resp::{CommandFlags, Group, resolve};
 use crate::applier::Applier;
 use crate::command::{Command, is_any, number};
 use crate::deadlines::Deadlines;
+use crate::definitions;
 
 pub(crate) const DELETES_KEPT_KEYS: &str = "it would delete the keys that --existing keep keeps";
 
-/// The command for the cluster. None, and a report, if there is none.
-pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Option<Command> {
+/// The commands for the cluster. If there are none, that is reported.
+pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Vec<Command> {
+    if let Some(mut commands) = definitions::translate(&command) {
+        for drop in commands.extract_if(.., |command| applier.keeps_keys() && definitions::deletes_documents(command)) {
+            applier.report().refuse(&drop, DELETES_KEPT_KEYS);
+        }
+        return commands;
+    }
     // A source has no say in who may use the cluster, how it is set up, or in the state of the import's connection.
     let is_about_server = resolve(&command.args).is_ok_and(|spec| {
         spec.flags.has(CommandFlags::ADMIN) || matches!(spec.group, Group::Connection | Group::Transactions)
@@ -27,7 +34,7 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
         rewrite(&mut command.args, deadlines);
         rewrite_payload(&mut command, deadlines, applier.value_bytes_max())
     };
-    result.inspect_err(|why| applier.report().refuse(&command, why)).ok().map(|()| command)
+    result.inspect_err(|why| applier.report().refuse(&command, why)).map_or(Vec::new(), |()| vec![command])
 }
 
 fn rewrite_payload(command: &mut Command, deadlines: &Deadlines, bytes_max: usize) -> Result<(), String> {

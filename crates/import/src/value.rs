@@ -3,21 +3,18 @@
 use std::path::Path;
 
 use anyhow::bail;
-use dstore_rdb::{
-    Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, is_json, json_text, may_be_json, seal_payload,
-};
+use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, seal_payload};
 
 use crate::applier::{Applier, MARK};
 use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
+use crate::module_value::ModuleValue;
 use crate::pieces::Pieces;
 
 /// Size of a value, encoded or not, from which on it is created piece by piece.
 const LARGE_BYTES: usize = 4 << 20;
 /// What an element takes in a payload besides its strings, at most.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
-
-const BINARY_JSON: &str = "it is JSON in a binary encoding; copy it with JSON.GET and JSON.SET";
 
 /// Gives a reader its next bytes.
 pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
@@ -42,8 +39,8 @@ impl Value<'_> {
         applier: &mut Applier,
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == MARK;
-        if !is_mark && may_be_json(reader.value_bytes()) {
-            return self.copy_document(reader, feed, applier);
+        if !is_mark && ModuleValue::may_begin(reader.value_bytes(), applier.string_bytes_max()) {
+            return self.copy_of_module(reader, feed, applier);
         }
         if is_mark || self.kind == Kind::Module {
             return self.skip(reader, feed, applier).map(|()| None);
@@ -82,8 +79,8 @@ impl Value<'_> {
         Ok(None)
     }
 
-    /// Reads the value of a module, which is copied only if it is a JSON document as text.
-    fn copy_document(
+    /// Reads the value of a module, which is copied only if it is a [`ModuleValue`].
+    fn copy_of_module(
         &self,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
@@ -93,7 +90,7 @@ impl Value<'_> {
         loop {
             match next(reader)? {
                 None => {
-                    if !may_be_json(reader.value_bytes()) {
+                    if !ModuleValue::may_begin(reader.value_bytes(), applier.string_bytes_max()) {
                         return self.skip(reader, feed, applier).map(|()| None);
                     }
                     feed(reader)?;
@@ -103,10 +100,10 @@ impl Value<'_> {
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        if json_text(&payload, applier.string_bytes_max())?.is_some() {
+        if ModuleValue::read(&payload, applier.string_bytes_max())?.is_some() {
             return self.restore(payload, applier).map(Some);
         }
-        applier.report().refuse(&self.key.command("RESTORE", &[]), if is_json(&payload) { BINARY_JSON } else { &why });
+        applier.report().refuse(&self.key.command("RESTORE", &[]), &why);
         Ok(None)
     }
 
@@ -165,7 +162,11 @@ impl Value<'_> {
 }
 
 fn foreign(name: ModuleName) -> String {
-    format!("the cluster has no values of the type {name}")
+    match name {
+        ModuleName::JSON => "it is JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET".to_owned(),
+        ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),
+        _ => format!("the cluster has no values of the type {name}"),
+    }
 }
 
 fn next(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> {

@@ -41,7 +41,7 @@ pub struct Index {
     pub(crate) schema: Schema,
     pub(crate) options: IndexOptions,
     /// The groups of each word.
-    synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
+    pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
     pub(crate) skips: Skips,
     /// What the last command has added, if it had SKIPINITIALSCAN.
     unscanned: Option<Vec<Subject>>,

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::{
     Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
-    ValueWriter, dump_json, dump_string, is_json, json_text, seal_payload,
+    ValueWriter, dump_json, dump_string, is_json, json_cbor, json_text, seal_payload,
 };
 use dstore_resp::Reply;
 use dstore_storage::layout::head;
@@ -31,7 +31,8 @@ use crate::types::{json, suggestions};
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_FORMAT: &str = "ERR Bad data format";
-const BINARY_JSON: &str = "ERR DUMP payload holds JSON in a binary encoding; copy it with JSON.GET and JSON.SET";
+const BINARY_JSON: &str =
+    "ERR DUMP payload holds JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET";
 const OTHER_TYPE: &str = "ERR DUMP payload holds a module's value, which is not kept here";
 
 /// `DUMP key`
@@ -263,7 +264,11 @@ fn put_json(
     if !evaluation.context.state.features.has_documents {
         return Err(Stop::error(errors::NO_REDIS_8));
     }
-    let text = json_text(payload, evaluation.context.limits.value_bytes_max).map_err(refuse)?;
+    let bytes_max = evaluation.context.limits.value_bytes_max;
+    let text = match json_cbor(payload, bytes_max).map_err(refuse)? {
+        Some(cbor) => Some(json::text_of_cbor(evaluation, &cbor)?),
+        None => json_text(payload, bytes_max).map_err(refuse)?,
+    };
     json::restore(evaluation, slot, &text.ok_or_else(|| Stop::error(BINARY_JSON))?, expires_at_ms)
 }
 

@@ -258,9 +258,18 @@ fn restore_checks_the_level_the_encoding_and_the_text() {
     let restore =
         |store: &mut Store, payload: Vec<u8>| flat(&store.run(&[words("RESTORE k 0"), vec![payload.into()]].concat()));
     assert!(restore(store, dstore_rdb::dump_json(b"[1,")).starts_with("ERR Bad data format"));
-    let mut binary = b"\x07\x81E\xe2R8\xdf\x91,\x04\x05\x01\x80\0".to_vec();
-    dstore_rdb::seal_payload(&mut binary, 14);
-    assert!(restore(store, binary).contains("binary encoding"));
+    let binary = |rest: &[u8]| {
+        let mut payload = [b"\x07\x81E\xe2R8\xdf\x91,", rest].concat();
+        dstore_rdb::seal_payload(&mut payload, 14);
+        payload
+    };
+    // A later version, a second part, and bytes behind the item.
+    for unknown in [&b"\x05\x05\x01\x80\0"[..], b"\x04\x05\x01\x80\x02\x01\0", b"\x04\x05\x02\x80\x80\0"] {
+        assert!(restore(store, binary(unknown)).contains("binary encoding"));
+    }
+    restore(store, binary(b"\x04\x05\x03\x82\x01\xf6\0"));
+    assert_eq!(said(store, &["JSON.GET", "k"]), "[1,null]");
+    said(store, &["DEL", "k"]);
     store.state.features.has_documents = false;
     assert_eq!(restore(store, dstore_rdb::dump_json(b"1")), NO_REDIS_8);
     assert_eq!(said(store, &["JSON.SET", "k", "$", "1"]), NO_REDIS_8);

@@ -63,6 +63,8 @@ pub(crate) struct VectorOptions {
     pub(crate) metric: Metric,
     /// The options of the algorithm that FT.INFO shows.
     pub(crate) tuning: Vec<(&'static str, Reply)>,
+    /// Only an export uses it.
+    pub(crate) ef_runtime: Option<u64>,
 }
 
 impl VectorOptions {
@@ -84,6 +86,7 @@ impl VectorOptions {
         }
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let mut tuning = algorithm.default_tuning();
+        let mut ef_runtime = None;
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
             let option = keyword(word);
@@ -101,6 +104,9 @@ impl VectorOptions {
                     let Some(value) = algorithm.tuning(&option, args).transpose().map_err(invalid)? else {
                         return refuse(format!("Bad arguments for algorithm {name}: {}", excerpt(word)));
                     };
+                    if let ("EF_RUNTIME", Reply::Integer(value)) = (option.as_str(), &value) {
+                        ef_runtime = Some(value.cast_unsigned());
+                    }
                     if let Some((_, shown)) = tuning.iter_mut().find(|(name, _)| name.eq_ignore_ascii_case(&option)) {
                         *shown = value;
                     }
@@ -121,6 +127,7 @@ impl VectorOptions {
             dimensions: dimensions.ok_or_else(|| missing("DIM"))?,
             metric: metric.ok_or_else(|| missing("DISTANCE_METRIC"))?,
             tuning,
+            ef_runtime,
         })
     }
 }

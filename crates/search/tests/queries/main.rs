@@ -6,5 +6,6 @@ mod behaviour;
 mod chinese;
 mod limits;
 mod properties;
+mod saved;
 mod shapes;
 mod support;

@@ -47,6 +47,10 @@ pub struct Export {
     #[arg(long = "for", value_enum, ignore_case = true, default_value_t = Loader::Redis)]
     loader: Loader,
 
+    /// Leave out search indexes, dictionaries and suggestions, for a Redis without the search module
+    #[arg(long)]
+    no_search: bool,
+
     #[command(flatten)]
     connect: ConnectArgs,
 
@@ -116,8 +120,9 @@ impl Export {
             Loader::Redis74 => Some(Format::Redis74),
             Loader::Redis72 => Some(Format::Common),
         };
+        let has_search = !self.no_search && matches!(self.loader, Loader::Redis | Loader::Redis74);
         let (partial, shown) = (scratch.join("partial"), || format!("cannot write {}", file.display()));
-        let written = write((&engine, last), format, &partial, &mut line).with_context(shown)?;
+        let written = write((&engine, last), format, has_search, &partial, &mut line).with_context(shown)?;
         drop(line);
         fs::rename(&partial, file).with_context(shown)?;
         sync_parent(file).with_context(shown)?;
@@ -128,11 +133,11 @@ impl Export {
             HumanCount(written.keys),
             time(state_ms)
         ));
-        Ok(report(&written, &indexes::commands(&engine)?))
+        Ok(report(&written))
     }
 }
 
-fn report(written: &Written, index_commands: &[String]) -> ExitCode {
+fn report(written: &Written) -> ExitCode {
     say(match written.format {
         Format::Common => "Redis and Valkey load it from 7.2 on\n",
         Format::Redis74 => "Redis loads it from 7.4 on. Valkey needs --for valkey\n",
@@ -145,9 +150,13 @@ fn report(written: &Written, index_commands: &[String]) -> ExitCode {
             written.documents
         ));
     }
+    if written.needs_search {
+        say("it has indexes, dictionaries or suggestions: a Redis without the search module needs --no-search\n");
+    }
     for (listing, what) in [
         (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
         (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
+        (&written.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
         (&written.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
         (
             &written.changed_libraries,
@@ -158,13 +167,14 @@ fn report(written: &Written, index_commands: &[String]) -> ExitCode {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
         }
     }
-    if !index_commands.is_empty() {
+    if !written.search_commands.is_empty() {
         say(&format!(
-            "search indexes are NOT in the file. These commands create them:\n  {}\n",
-            index_commands.join("\n  ")
+            "some search indexes or dictionaries are NOT in the file. These commands create them:\n  {}\n",
+            written.search_commands.join("\n  ")
         ));
     }
-    let losses = [&written.left_out, &written.refused_libraries, &written.changed_libraries];
-    let is_whole = index_commands.is_empty() && losses.iter().all(|listing| listing.count == 0);
+    let losses =
+        [&written.left_out, &written.suggestions_left_out, &written.refused_libraries, &written.changed_libraries];
+    let is_whole = written.search_commands.is_empty() && losses.iter().all(|listing| listing.count == 0);
     if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

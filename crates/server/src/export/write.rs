@@ -13,9 +13,11 @@ use dstore_kv::{
 };
 use dstore_node::DATABASES;
 use dstore_rdb::{
-    Dialect, FileWriter, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, is_json, rewrite_hash,
+    Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, is_json,
+    rewrite_hash,
 };
 use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_search::{save_dictionaries, save_indexes};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
@@ -23,6 +25,7 @@ use dstore_storage::{RangeId, Reader};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanCount;
 
+use super::indexes::Catalog;
 use crate::progress::Line;
 
 /// Bytes of the file that gather before they are written.
@@ -31,10 +34,12 @@ const PIECE_BYTES: usize = 1 << 20;
 const LISTED_MAX: usize = 20;
 /// The type of a stream with state that only Redis 8.8 knows.
 const STREAM_OF_8_8: u8 = 27;
+const MODULE_VALUE: u8 = 7;
 
 /// Who can load a file. Those of Redis are in the order of their age.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Format {
+    #[default]
     Common,
     Redis74,
     Redis88,
@@ -71,6 +76,7 @@ impl Format {
 }
 
 /// What a file has.
+#[derive(Default)]
 pub(super) struct Written {
     pub(super) format: Format,
     pub(super) keys: u64,
@@ -84,13 +90,11 @@ pub(super) struct Written {
     pub(super) refused_libraries: Listing,
     /// Libraries that the server loads with other bytes in some strings.
     pub(super) changed_libraries: Listing,
-}
-
-impl Written {
-    fn new(format: Format) -> Written {
-        let (left_out, reduced, refused_libraries, changed_libraries) = Default::default();
-        Written { format, keys: 0, documents: 0, left_out, reduced, refused_libraries, changed_libraries }
-    }
+    /// Whether only a server with the search module loads it.
+    pub(super) needs_search: bool,
+    pub(super) suggestions_left_out: Listing,
+    /// The commands for the indexes and dictionaries that are left out.
+    pub(super) search_commands: Vec<String>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -102,14 +106,21 @@ struct Needs(Format);
 pub(super) fn write(
     (engine, last): (&RocksEngine, Stamp),
     chosen: Option<Format>,
+    has_search: bool,
     path: &Path,
     line: &mut Line,
 ) -> anyhow::Result<Written> {
     let mut format = chosen.unwrap_or(Format::Common);
     loop {
-        let written = Written::new(format);
-        let writing =
-            Writing { engine, rdb: format.writer(), file: File::create(path)?, may_upgrade: chosen.is_none(), written };
+        let written = Written { format, ..Written::default() };
+        let writing = Writing {
+            engine,
+            rdb: format.writer(),
+            file: File::create(path)?,
+            may_upgrade: chosen.is_none(),
+            has_search,
+            written,
+        };
         match writing.write_all(last, line) {
             Ok(written) => return Ok(written),
             Err(error) => format = error.downcast::<Needs>()?.0,
@@ -129,19 +140,36 @@ struct Writing<'a> {
     rdb: FileWriter,
     file: File,
     may_upgrade: bool,
+    /// Whether the file may hold data of the search module.
+    has_search: bool,
     written: Written,
 }
 
 impl Writing<'_> {
     fn write_all(mut self, last: Stamp, line: &mut Line) -> anyhow::Result<Written> {
+        let Catalog { indexes, dictionaries, left_out } = Catalog::read(self.engine, self.has_search)?;
+        self.written.search_commands = left_out;
+        if !indexes.is_empty() || !dictionaries.is_empty() {
+            self.need_search()?;
+            self.rdb.module_data(save_indexes(&indexes)?);
+        }
         self.write_functions()?;
         for db in 0..DATABASES {
             self.write_database(db, last, line)?;
+        }
+        if !dictionaries.is_empty() {
+            self.rdb.module_data(save_dictionaries(&dictionaries)?);
         }
         self.rdb.end();
         self.flush()?;
         self.file.sync_all()?;
         Ok(self.written)
+    }
+
+    /// The data of the search module has the form of Redis Stack 7.4.
+    fn need_search(&mut self) -> Result<(), Needs> {
+        self.written.needs_search = true;
+        if self.written.format == Format::Common { Err(Needs(Format::Redis74)) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
@@ -241,6 +269,14 @@ impl Writing<'_> {
 
     /// The payload for this file's format, if that has a form for it.
     fn adapt(&mut self, name: &[u8], payload: Bytes) -> anyhow::Result<Option<Bytes>> {
+        let parts = payload.strip_prefix(&[MODULE_VALUE]).and_then(|parts| ModuleParts::new(parts, 0).ok());
+        if parts.is_some_and(|parts| parts.name() == ModuleName::SUGGESTIONS) {
+            if !self.has_search {
+                list(&mut self.written.suggestions_left_out, name.escape_ascii());
+                return Ok(None);
+            }
+            self.need_search()?;
+        }
         let hash =
             |dialect, ms_max: u64| Ok(Some(rewrite_hash(&payload, dialect, usize::MAX, &|ms| ms.min(ms_max))?.into()));
         match (Format::needed_for(&payload), self.written.format) {

@@ -42,6 +42,12 @@ pub(crate) fn part_bytes(evaluation: &Evaluation<'_>, record: &Record) -> Result
     Ok(stored::open(&Work::new(evaluation), record.data_key(), record)?.1.size())
 }
 
+/// The text of a document that Redis has dumped as CBOR.
+pub(crate) fn text_of_cbor(evaluation: &Evaluation<'_>, cbor: &[u8]) -> Result<Vec<u8>, Stop> {
+    let work = Work::new(evaluation);
+    dstore_json::text_of_cbor(cbor, &work).map_err(|error| work.stop_with("ERR Bad data format: ", error))
+}
+
 /// Stores the document with this text in a slot, whatever that holds.
 pub(crate) fn restore(
     evaluation: &mut Evaluation<'_>,

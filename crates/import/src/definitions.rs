@@ -1,0 +1,78 @@
+//! The commands that define search indexes, aliases, synonyms and dictionaries.
+//!
+//! Each primary of a Redis Cluster sends them, and a source that was asked for its indexes sends some again. So they are made repeatable:
+//! an index or an alias replaces what has its name.
+
+use bytes::Bytes;
+
+use crate::command::{Command, is_any};
+
+/// Our commands, and the names under which a source sends them.
+const NAMES: [(&str, &[&str]); 8] = [
+    ("FT.CREATE", &["FT._CREATEIFNX"]),
+    ("FT.ALTER", &["FT._ALTERIFNX"]),
+    ("FT.DROPINDEX", &["FT._DROPINDEXIFX", "FT.DROP", "FT._DROPIFX"]),
+    ("FT.ALIASUPDATE", &["FT.ALIASADD", "FT._ALIASADDIFNX"]),
+    ("FT.ALIASDEL", &["FT._ALIASDELIFX"]),
+    ("FT.SYNUPDATE", &[]),
+    ("FT.DICTADD", &[]),
+    ("FT.DICTDEL", &[]),
+];
+
+/// The commands for the cluster, if this is a definition.
+pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
+    let [verb, name, args @ ..] = &command.args[..] else { return None };
+    // Between the nodes of a Redis Cluster, the names begin with an underscore.
+    let verb = verb.strip_prefix(b"_").unwrap_or(verb);
+    let (ours, _) = NAMES.into_iter().find(|(ours, theirs)| is_any(verb, &[ours]) || is_any(verb, theirs))?;
+    // Definitions belong to database 0, whichever one the source's client had selected.
+    let with = |verb: &'static str, args: &[Bytes]| Command {
+        database: 0,
+        args: [&[verb.into(), name.clone()], args].concat(),
+    };
+    Some(match (ours, args) {
+        // Without the first command, the second would follow an alias, and drop another index.
+        ("FT.CREATE", _) => vec![with("FT.ALIASDEL", &[]), with("FT.DROPINDEX", &[]), with(ours, args)],
+        // The source has sent a DEL for each document that it deleted.
+        ("FT.DROPINDEX", [option]) if is_any(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => vec![with(ours, &[])],
+        ("FT.DROPINDEX", _) if is_any(verb, &["FT.DROP", "FT._DROPIFX"]) => vec![with(ours, &["DD".into()])],
+        _ => vec![with(ours, args)],
+    })
+}
+
+/// Whether [`translate`] has made this command.
+pub(crate) fn is_definition(command: &Command) -> bool {
+    command.is(&NAMES.map(|(ours, _)| ours))
+}
+
+/// Whether a translated command deletes the documents of an index.
+pub(crate) fn deletes_documents(command: &Command) -> bool {
+    command.is(&["FT.DROPINDEX"]) && command.args.get(2).is_some_and(|option| is_any(option, &["DD"]))
+}
+
+/// Whether the cluster's error only says that a command had nothing to do.
+pub(crate) fn was_needless(command: &Command, error: &str) -> bool {
+    [("FT.DROPINDEX", "Unknown Index name"), ("FT.ALIASDEL", "Alias does not exist"), ("FT.ALTER", "Duplicate field")]
+        .into_iter()
+        .any(|(name, text)| command.is(&[name]) && error.starts_with(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::tests::command;
+
+    #[test]
+    fn a_drop_deletes_documents_only_if_the_source_leaves_that_to_its_replicas() {
+        for (line, expected) in [
+            ("FT._DROPINDEXIFX i _FORCEKEEPDOCS", "FT.DROPINDEX i"),
+            ("_ft._dropindexifx i", "FT.DROPINDEX i"),
+            ("FT._DROPIFX i KEEPDOCS", "FT.DROPINDEX i"),
+            ("FT._DROPINDEXIFX i DD", "FT.DROPINDEX i DD"),
+            ("FT._DROPIFX i", "FT.DROPINDEX i DD"),
+        ] {
+            assert_eq!(translate(&Command { database: 3, ..command(line) }), Some(vec![command(expected)]));
+        }
+        assert_eq!((translate(&command("FT.SUGADD k a 1")), translate(&command("FT.DROP"))), (None, None));
+    }
+}

@@ -1,0 +1,207 @@
+//! What modules keep beside the keys of an RDB. Search indexes and dictionaries are copied, and other data is reported.
+//!
+//! If indexes are saved in an unknown form, a server is asked to describe them. Its answers are newer than its RDB, but the
+//! [commands that follow](crate::definitions) lead to the same end.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context;
+use bytes::Bytes;
+use dstore_rdb::{ModuleName, ModuleParts};
+use dstore_resp::Reply;
+use dstore_search::{described_commands, saved_commands};
+
+use crate::applier::Applier;
+use crate::command::{Command, shown};
+use crate::connection::{Connection, array, string, strings};
+use crate::definitions;
+use crate::progress::Listing;
+use crate::source::Server;
+use crate::target::PATIENCE;
+
+/// Indexes in an unknown form.
+pub(crate) struct Unread {
+    version: u16,
+    /// All strings of that form. No command lists the aliases, but they are among these.
+    strings: BTreeSet<Bytes>,
+}
+
+/// Copies or reports the data of a module, which is none if it was too long. The caller must act on the result.
+pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier) -> anyhow::Result<Option<Unread>> {
+    let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
+    if let Some(commands) = parts.clone().and_then(saved_commands) {
+        return define(commands, applier).map(|()| None);
+    }
+    let what = match name {
+        ModuleName::INDEXES => "the search indexes".to_owned(),
+        ModuleName::DICTIONARIES => "the dictionaries of FT.DICTADD".to_owned(),
+        _ => format!("what the module {name} keeps beside the keys"),
+    };
+    match parts.and_then(Unread::of) {
+        // An index and a dictionary have names, so there are none.
+        Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
+        }
+        Some(unread) if unread.strings.is_empty() => {
+            applier.report().tell(&format!("not copied: {what}: only numbers"))
+        }
+        Some(unread) if name == ModuleName::INDEXES => return Ok(Some(unread)),
+        _ => applier.report().lose(&format!("{what}: the saved form is unknown or too long")),
+    }
+    Ok(None)
+}
+
+fn define(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
+    for command in
+        commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args })).flatten()
+    {
+        applier.put(command)?;
+    }
+    applier.flush()
+}
+
+/// Sends a command to the source. The reply may be an error.
+type Ask<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
+
+/// What a source has said about its indexes.
+#[derive(Default)]
+struct Described {
+    commands: Vec<Vec<Bytes>>,
+    losses: Vec<String>,
+}
+
+impl Unread {
+    fn of(mut parts: ModuleParts<'_>) -> Option<Unread> {
+        let mut strings = BTreeSet::new();
+        while parts.clone().end().is_err() {
+            if parts.clone().integer().is_ok() {
+                parts.integer().ok()?;
+            } else if parts.clone().double().is_ok() {
+                parts.double().ok()?;
+            } else {
+                let mut string = parts.string().ok()?;
+                string.pop_if(|last| *last == 0);
+                strings.insert(string.into());
+            }
+        }
+        Some(Unread { version: parts.version(), strings })
+    }
+
+    /// Reports the indexes of a file.
+    pub(crate) fn refuse(&self, applier: &Applier) {
+        applier.report().lose(&format!(
+            "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
+            self.version
+        ));
+    }
+
+    /// Copies the indexes as the server describes them.
+    pub(crate) fn ask(&self, server: &Server, applier: &mut Applier) -> anyhow::Result<()> {
+        let (mut source, report) = (Connection::to_source(server, PATIENCE), applier.report().clone());
+        report.tell_once(
+            "warning: search indexes are copied as FT.INFO shows them, so a TEMPORARY index becomes permanent",
+        );
+        let described = self.describe(&mut |args| {
+            report.check_interrupt()?;
+            source.run(0, |client| {
+                client.put(args);
+                client.reply()
+            })
+        })?;
+        for loss in &described.losses {
+            report.lose(loss);
+        }
+        define(described.commands, applier)
+    }
+
+    fn describe(&self, ask: &mut Ask<'_>) -> anyhow::Result<Described> {
+        let mut described = Described::default();
+        let Ok(names) = strings(&ask(&[b"FT._LIST"])?) else {
+            described.losses.push("the search indexes: the source refuses FT._LIST".to_owned());
+            return Ok(described);
+        };
+        for name in &names {
+            let mut lose = |why: &str| described.losses.push(format!("the search index {}: {why}", shown(name)));
+            let Some(commands) = described_commands(&ask(&[b"FT.INFO", name])?, &ask(&[b"FT.SYNDUMP", name])?) else {
+                lose("the source refuses FT.INFO or FT.SYNDUMP, or answers in an unknown form");
+                continue;
+            };
+            let has_text = commands.iter().flatten().any(|word| word == "TEXT");
+            let probe: [&[u8]; 5] = [b"FT.EXPLAIN", name, b"dstore=>{$phonetic:true}", b"DIALECT", b"2"];
+            if has_text && !is_error(&ask(&probe)?, &["does not support phonetic"]) {
+                lose("it is copied without PHONETIC, because FT.INFO does not show which fields have that");
+            }
+            described.commands.extend(commands);
+        }
+        for alias in self.strings.iter().filter(|string| !names.contains(string)) {
+            let info = ask(&[b"FT.INFO", alias])?;
+            match array(&info).and_then(|entries| string(entries.get(1).context("the reply is empty")?)) {
+                Ok(index) => described.commands.push(vec!["FT.ALIASADD".into(), alias.clone(), index]),
+                Err(_) if is_error(&info, &["unknown index", "no such index", "index not found"]) => {}
+                Err(error) => {
+                    described.losses.push(format!("any aliases of search indexes: {error}"));
+                    break;
+                }
+            }
+        }
+        Ok(described)
+    }
+}
+
+/// Whether a reply is an error with one of these texts, in any case.
+fn is_error(reply: &Reply, texts: &[&str]) -> bool {
+    let Reply::Error(error) = reply else { return false };
+    texts.iter().any(|text| String::from_utf8_lossy(error).to_lowercase().contains(text))
+}
+
+/// The indexes that the cluster lacks, if there are any.
+pub(crate) fn missing(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<Listing>> {
+    if !source.info("modules")?.contains("module:name=search") {
+        return Ok(None);
+    }
+    let names = |side: &mut Connection| side.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings);
+    let (ours, mut missing) = (names(cluster)?, Listing::default());
+    for name in names(source)?.iter().filter(|name| !ours.contains(name)) {
+        missing.push(format!("the search index {}: missing in the cluster", shown(name)));
+    }
+    Ok((missing.count > 0).then_some(missing))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::tests::command;
+
+    /// Describes an index `i` with the alias `a`, at a source that refuses one command.
+    fn describe(refused: &str) -> Described {
+        let words = |line: &str| Vec::from_iter(command(line).args.into_iter().map(Reply::Status));
+        let mut info = words("index_name i index_options - index_definition - attributes -");
+        info[3] = Reply::Array(Vec::new());
+        info[5] = Reply::Array(words("key_type HASH"));
+        info[7] = Reply::Array(vec![Reply::Array(words("identifier t attribute t type TEXT"))]);
+        let unread = Unread { version: 99, strings: command("i t HASH a").args.into_iter().collect() };
+        let described = unread.describe(&mut |args| {
+            Ok(match args {
+                _ if args.join(&b' ').starts_with(refused.as_bytes()) => Reply::Error("NOPERM no".into()),
+                [b"FT._LIST"] => Reply::Array(words("i")),
+                [b"FT.INFO", b"i" | b"a"] => Reply::Array(info.clone()),
+                [b"FT.SYNDUMP", _] => Reply::Array(Vec::new()),
+                [b"FT.EXPLAIN", ..] => Reply::Error("field does not support phonetics".into()),
+                _ => Reply::Error("Unknown index name".into()),
+            })
+        });
+        described.unwrap()
+    }
+
+    #[test]
+    fn a_source_confirms_its_aliases_and_each_open_question_is_a_loss() {
+        let Described { commands, losses } = describe("nothing");
+        assert_eq!(
+            commands,
+            ["FT.CREATE i ON HASH SCHEMA t AS t TEXT", "FT.ALIASADD a i"].map(|line| command(line).args)
+        );
+        assert!(losses.is_empty());
+        for refused in ["FT._LIST", "FT.INFO i", "FT.INFO a", "FT.SYNDUMP", "FT.EXPLAIN"] {
+            assert_eq!(describe(refused).losses.len(), 1, "{refused}");
+        }
+    }
+}

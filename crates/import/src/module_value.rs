@@ -1,0 +1,60 @@
+//! [`ModuleValue`]: the values of modules that the cluster has types for. These are read as a whole.
+
+use dstore_json::{Unlimited, text_of_cbor};
+use dstore_rdb::{ModuleName, ModuleParts, RdbError, json_cbor, json_text, may_be_json};
+
+const MODULE_TYPE: u8 = 7;
+/// More than the bytes around the string of a document.
+const FRAME_BYTES: usize = 64;
+
+pub(crate) enum ModuleValue {
+    /// The text of a JSON document.
+    Document(Vec<u8>),
+    Suggestions(Vec<Suggestion>),
+}
+
+#[derive(Hash)]
+pub(crate) struct Suggestion {
+    text: Vec<u8>,
+    score_bits: u32,
+    payload: Vec<u8>,
+}
+
+impl ModuleValue {
+    /// Whether a value that begins with these bytes has to be kept for [`ModuleValue::read`].
+    pub(crate) fn may_begin(start: &[u8], string_bytes_max: usize) -> bool {
+        start.len() <= string_bytes_max + FRAME_BYTES && (may_be_json(start) || suggestion_parts(start, 0).is_some())
+    }
+
+    /// None for another type, or an unknown encoding.
+    pub(crate) fn read(value: &[u8], string_bytes_max: usize) -> Result<Option<ModuleValue>, RdbError> {
+        if let Some(parts) = suggestion_parts(value, string_bytes_max) {
+            return Ok(suggestions(parts).ok().map(ModuleValue::Suggestions));
+        }
+        let text = match json_cbor(value, string_bytes_max)? {
+            Some(cbor) => text_of_cbor(&cbor, &Unlimited).ok(),
+            None => json_text(value, string_bytes_max)?,
+        };
+        Ok(text.map(ModuleValue::Document))
+    }
+}
+
+fn suggestion_parts(value: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
+    let parts = ModuleParts::new(value.strip_prefix(&[MODULE_TYPE])?, string_bytes_max).ok()?;
+    (parts.name() == ModuleName::SUGGESTIONS && parts.version() == 1).then_some(parts)
+}
+
+fn suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> {
+    let mut all = Vec::new();
+    for _ in 0..parts.integer()? {
+        let mut suggestion = Suggestion {
+            text: parts.string()?,
+            score_bits: (parts.double()? as f32).to_bits(),
+            payload: parts.string()?,
+        };
+        // Redis saves an arbitrary byte behind a payload.
+        suggestion.payload.pop();
+        all.push(suggestion);
+    }
+    parts.end().map(|()| all)
+}

@@ -1,0 +1,58 @@
+//! [`Definition`]: the words of an index that comes from Redis, and the commands that they make.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::numbers::field;
+use crate::arguments::keyword;
+
+/// A field with one of these identifiers could be read as an option of the field before it.
+const OPTION_WORDS: &str =
+    "NOSTEM PHONETIC WITHSUFFIXTRIE INDEXEMPTY INDEXMISSING SORTABLE UNF NOINDEX WEIGHT SEPARATOR CASESENSITIVE";
+
+#[derive(Default)]
+pub(super) struct Definition {
+    pub(super) name: Bytes,
+    /// The words before SCHEMA.
+    pub(super) options: Vec<Bytes>,
+    /// Each begins with its identifier.
+    pub(super) fields: Vec<Vec<Bytes>>,
+    /// The words of each group.
+    pub(super) synonyms: BTreeMap<Bytes, Vec<Bytes>>,
+}
+
+impl Definition {
+    pub(super) fn commands(self) -> Vec<Vec<Bytes>> {
+        let command = |verb: &'static str, args: &[Bytes]| [&[verb.into(), self.name.clone()], args].concat();
+        let (mut commands, mut last) = (Vec::new(), command("FT.CREATE", &self.options));
+        last.push("SCHEMA".into());
+        for (at, field) in self.fields.iter().enumerate() {
+            if at > 0 && OPTION_WORDS.split(' ').any(|option| option == keyword(&field[0])) {
+                commands.push(std::mem::replace(&mut last, command("FT.ALTER", &["SCHEMA".into(), "ADD".into()])));
+            }
+            last.extend_from_slice(field);
+        }
+        commands.push(last);
+        for (group, words) in &self.synonyms {
+            // A first word that looks like the option needs the option before it.
+            let option = words.first().filter(|word| keyword(word) == "SKIPINITIALSCAN");
+            commands.push(command(
+                "FT.SYNUPDATE",
+                &Vec::from_iter([group].into_iter().chain(option).chain(words).cloned()),
+            ));
+        }
+        commands
+    }
+}
+
+/// The word, the number of values, and the values.
+pub(super) fn counted(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
+    [word.into(), values.len().to_string().into()].into_iter().chain(values)
+}
+
+/// The last words of a field with these flags.
+pub(super) fn field_options(flags: u64) -> impl Iterator<Item = Bytes> {
+    let options = field::OPTIONS.into_iter().filter(move |(flag, _)| flags & flag != 0);
+    options.flat_map(|(_, words)| words.split(' ')).map(Bytes::from)
+}

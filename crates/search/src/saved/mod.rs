@@ -1,0 +1,26 @@
+//! Definitions as Redis saves them beside the keys of an `.rdb` file, and as its FT.INFO describes them.
+//!
+//! Redis does not document the saved form. This is version 23, as seen in the files of Redis Stack 7.4. Other versions, and flags that
+//! were never seen, are refused. A text ends with a zero byte; `x?` is 0, or 1 and `x`; `x*` is a count and as many `x`.
+//!
+//! ```text
+//! indexes      = 1 index*
+//! index        = name flags field* rule [stop word*] [synonym*] lifetime_ms alias*        flags announce the parts in brackets
+//! field        = name identifier? type flags sort_position details
+//! details      = TEXT: number weight | TAG: flags separator | GEOSHAPE: system | VECTOR: blob_bytes (flat | hnsw)
+//! flat         = 0     element dimensions metric is_multiple capacity block_size
+//! hnsw         = 2 1 0 element dimensions metric is_multiple capacity m ef_construction ef_runtime
+//! rule         = "HASH"|"JSON" prefix* filter? language_field? score_field? payload_field? score language
+//! synonym      = word group*
+//! dictionaries = 1 | 2 (name (term 1.0)*)*
+//! ```
+
+mod definition;
+mod described;
+mod numbers;
+mod read;
+mod write;
+
+pub use self::described::described_commands;
+pub use self::read::saved_commands;
+pub use self::write::{check_savable, save_dictionaries, save_indexes};

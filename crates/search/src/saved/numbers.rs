@@ -1,0 +1,64 @@
+//! The numbers of the saved form. In a list of names, the position is the number.
+
+pub(super) const INDEXES_VERSION: u16 = 23;
+pub(super) const DICTIONARIES_VERSION: u16 = 1;
+pub(super) const BEFORE_KEYS: u64 = 1;
+pub(super) const BEHIND_KEYS: u64 = 2;
+
+pub(super) const LANGUAGES: &str = "english arabic basque catalan chinese danish dutch finnish french german greek hindi hungarian \
+    italian indonesian irish lithuanian nepali norwegian portuguese romanian russian spanish swedish tamil turkish armenian serbian yiddish";
+pub(super) const ELEMENTS: &str = "FLOAT32 FLOAT64 BFLOAT16 FLOAT16";
+pub(super) const METRICS: &str = "L2 IP COSINE";
+pub(super) const COORDINATES: &str = "FLAT SPHERICAL";
+/// A field has the bit at the position of its type.
+pub(super) const TYPES: &str = "TEXT NUMERIC GEO TAG VECTOR GEOSHAPE";
+
+pub(super) const FLAT: u64 = 0;
+pub(super) const HNSW: [u64; 3] = [2, 1, 0];
+pub(super) const PLAIN_TAG: u64 = 6;
+pub(super) const CASE_SENSITIVE_TAG: u64 = 7;
+
+/// The flags of an index.
+pub(super) mod index {
+    pub(crate) const OFFSETS: u64 = 1;
+    pub(crate) const FIELDS: u64 = 1 << 1;
+    pub(crate) const STOP_WORDS: u64 = 1 << 3;
+    pub(crate) const FREQUENCIES: u64 = 1 << 4;
+    pub(crate) const HIGHLIGHTS: u64 = 1 << 6;
+    pub(crate) const MANY_TEXT_FIELDS: u64 = 1 << 7;
+    pub(crate) const SYNONYMS: u64 = 1 << 8;
+    pub(crate) const TEMPORARY: u64 = 1 << 9;
+    pub(crate) const PHONETIC: u64 = 1 << 10;
+    pub(crate) const RENAMED_FIELD: u64 = 1 << 14;
+    pub(crate) const VECTOR: u64 = 1 << 15;
+    pub(crate) const TEXT_SUFFIXES: u64 = 1 << 16;
+    pub(crate) const SHAPE: u64 = 1 << 18;
+    /// A TEXT or TAG field lacks INDEXEMPTY.
+    pub(crate) const SKIPS_EMPTY: u64 = 1 << 19;
+    /// These and bits 11 and 12, which are ASYNC and SKIPINITIALSCAN. Redis indexes all keys of a file despite those two.
+    pub(crate) const KNOWN: u64 = 0b1101_1101_1111_1101_1011;
+}
+
+/// The flags of a field.
+pub(super) mod field {
+    pub(crate) const SORTABLE: u64 = 1;
+    pub(crate) const NOSTEM: u64 = 1 << 1;
+    pub(crate) const NOINDEX: u64 = 1 << 2;
+    pub(crate) const PHONETIC: u64 = 1 << 3;
+    pub(crate) const UNF: u64 = 1 << 5;
+    pub(crate) const WITHSUFFIXTRIE: u64 = 1 << 6;
+    pub(crate) const INDEXEMPTY: u64 = 1 << 8;
+    pub(crate) const INDEXMISSING: u64 = 1 << 9;
+
+    /// In the order that FT.CREATE needs. Redis does not save the language of PHONETIC.
+    pub(crate) const OPTIONS: [(u64, &str); 8] = [
+        (NOSTEM, "NOSTEM"),
+        (PHONETIC, "PHONETIC dm:en"),
+        (WITHSUFFIXTRIE, "WITHSUFFIXTRIE"),
+        (INDEXEMPTY, "INDEXEMPTY"),
+        (INDEXMISSING, "INDEXMISSING"),
+        (SORTABLE, "SORTABLE"),
+        (UNF, "UNF"),
+        (NOINDEX, "NOINDEX"),
+    ];
+}
