@@ -15,6 +15,8 @@ use dstore_storage::{RangeId, Term};
 use dstore_transaction::messages::Participant;
 use dstore_wire::PerRange;
 
+use crate::indexes::IndexCache;
+
 /// How requests reach a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Route {
@@ -64,6 +66,7 @@ pub struct RangeCache {
     changed: Vec<RangeId>,
     /// The ranges that have gone, each with its first key.
     absorbed: Vec<(RangeId, Bytes)>,
+    pub(crate) indexes: IndexCache,
 }
 
 impl RangeCache {
@@ -75,6 +78,7 @@ impl RangeCache {
             starts: vec![Bytes::new()],
             changed: Vec::new(),
             absorbed: Vec::new(),
+            indexes: IndexCache::default(),
         }
     }
 
@@ -183,6 +187,14 @@ impl RangeCache {
     /// The place among [`RangeCache::ids`] of the range that gets the requests for a data key.
     pub(crate) fn place_at(&self, data_key: &[u8]) -> usize {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
+    }
+
+    /// The place of the range that had all documents of an index at its last search, if that range has a leader.
+    pub(crate) fn place_of_index(&self, name: &[u8]) -> Option<usize> {
+        let spans = self.indexes.spans(name)?.spans();
+        let at = self.place_at(spans.iter().map(|span| &span.start).min()?);
+        let has_all = self.starts.get(at + 1).is_none_or(|next| spans.iter().all(|span| span.end <= *next));
+        (has_all && self.leader(self.owners[at]).is_some()).then_some(at)
     }
 
     /// The range that gets the requests for a data key.

@@ -10,7 +10,7 @@ use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::fetch::State;
 use dstore_transaction::messages::{Assumptions, Id, Part, QuotaState, TransactionName};
-use dstore_transaction::{Locks, Member, PortionQueue, Waiter};
+use dstore_transaction::{KeySet, Locks, Member, PortionQueue, Waiter};
 use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 
 /// Asks the node for an evaluation.
@@ -32,6 +32,23 @@ pub(crate) struct EvaluationRequest {
     pub(crate) quota_state: QuotaState,
     /// The evaluation reads these ranges at these stamps or later.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
+    pub(crate) moment: Option<MomentUse>,
+}
+
+/// One frozen state of some keys in all their ranges, which searches share. Its data is kept as long as it exists.
+#[derive(Debug)]
+pub(crate) struct Moment {
+    pub(crate) number: u64,
+    pub(crate) keys: KeySet,
+}
+
+/// What an evaluation does with a moment.
+#[derive(Clone, Debug)]
+pub(crate) enum MomentUse {
+    /// It runs no work. It freezes the data, and counts as a read of the moment's keys.
+    Freezes(Arc<Moment>),
+    /// It runs its work over that data.
+    Reads(Arc<Moment>),
 }
 
 /// What the evaluation of a batch needs.
@@ -127,6 +144,8 @@ pub(crate) struct Evaluation {
     pub(crate) flushes_nothing: bool,
     /// Set if the evaluation creates more than its parts should carry.
     pub(crate) staged: Option<StagedRecords>,
+    /// The spans that the evaluation has read through indexes. Empty below feature level 13.
+    pub(crate) searched: KeySet,
 }
 
 /// What a member of a batch gets once that is committed.

@@ -17,6 +17,7 @@
 //! | `evaluation`, `status` | what `commit` and `evaluate` exchange; what operators see |
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
 //! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
+//! | `indexes` | the spans of the indexes that were searched lately |
 
 /// Records that a marked place was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
@@ -32,6 +33,7 @@ mod dispatcher;
 mod divide;
 mod evaluate;
 mod evaluation;
+mod indexes;
 #[cfg(feature = "marks")]
 pub mod marks;
 mod send;

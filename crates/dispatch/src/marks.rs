@@ -34,5 +34,7 @@ dstore_raft::list_marks! {
     FetchWaits => "a leader has not applied what a fetch must see",
     FetchFailed => "a draft fails because a leader does not answer its fetch",
     StatePinned => "a leader keeps a state for the later fetches of a draft",
+    RangeSurveyed => "a leader searches its index for another node",
+    SearchAtMoment => "a search of a busy index is answered from a frozen moment",
     DraftElsewhere => "another thread evaluates the draft of a transaction",
 }

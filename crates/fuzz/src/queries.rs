@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
-use dstore_resp::ProtocolVersion;
-use dstore_search::{Dictionaries, Dictionary, Index, MemoryDocuments, explain, info, search, spell_check};
+use dstore_resp::{CommandId, ProtocolVersion};
+use dstore_search::{Dictionaries, Dictionary, Index, MemoryDocuments, explain, info, search, spell_check, survey};
 
 const WORK_MAX: usize = 50_000_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -24,6 +24,7 @@ pub(crate) fn run(input: &[u8]) {
     for command in [search, explain, info] {
         let _ = command(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
+    let _ = survey(CommandId::FtSearch, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
     let dictionaries = Dictionaries::from([(&document[0], Dictionary::default().with(&document).unwrap_or_default())]);
     let _ = spell_check(
         &index,

@@ -1,12 +1,13 @@
 //! Transactions across ranges: their messages, their records, and the spans of ranges.
 
 use bytes::Bytes;
-use dstore_kv::Change;
+use dstore_kv::{Change, Survey};
 use dstore_range::{Shape, is_prepared, metadata_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
+use dstore_transaction::messages::fetch::{Fetch, SURVEY_PREFIX};
 use dstore_transaction::messages::{
-    Action, Answer, Envelope, LockRequest, Part, Participant, Portion, Record, Step, Verdict, Wait, WireChange,
+    Action, Answer, Envelope, LockRequest, Part, Participant, Pause, Portion, Record, Step, Verdict, Wait, WireChange,
     WireLocks,
 };
 use dstore_transaction::{KeySet, LockBag, Locks};
@@ -16,6 +17,10 @@ use prost::Message as _;
 pub(crate) fn envelope(body: &[u8]) {
     let Ok(envelope) = Envelope::decode(body) else { return };
     assert_eq!(Envelope::decode(&envelope.encode_to_vec()[..]).unwrap(), envelope);
+    let keys = envelope.fetches.iter().flat_map(|fetch| &fetch.keys);
+    for survey in keys.filter_map(|key| Survey::decode(key.strip_prefix(&SURVEY_PREFIX)?).ok()) {
+        assert_eq!(Survey::decode(&survey.encode_to_vec()[..]).unwrap(), survey);
+    }
     for action in envelope.steps.into_iter().filter_map(|step| step.action) {
         match action {
             Action::Validate(part) | Action::Prepare(part) => check_part(&part),
@@ -43,6 +48,8 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let envelope = |action| Envelope {
         steps: vec![Step { term: 2, action: Some(action), ..Step::default() }],
         answers: vec![Answer { verdict: Some(Verdict::YES), ..Answer::default() }],
+        fetches: vec![Fetch { keys: vec![survey_key()], pins: true, pinned_by: Some(1), ..Fetch::default() }],
+        pauses: vec![Pause { gate: 1, ..Pause::default() }],
         ..Envelope::default()
     };
     actions.map(|action| envelope(action).encode_to_vec()).into()
@@ -94,6 +101,15 @@ fn check_locks(wire: &WireLocks) {
     assert_eq!(table.conflicts_with(&locks), !locks.writes.is_empty());
     table.remove(&locks);
     assert!(!table.conflicts_with(&locks));
+}
+
+fn survey_key() -> Bytes {
+    let survey = Survey {
+        args: ["FT.SEARCH", "i", "*"].map(Bytes::from).into(),
+        left_out: vec![b"k".to_vec()],
+        ..Survey::default()
+    };
+    [&SURVEY_PREFIX[..], &survey.encode_to_vec()].concat().into()
 }
 
 fn part() -> Part {

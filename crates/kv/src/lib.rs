@@ -68,6 +68,7 @@ pub use eval::layer::{Bounds, Layer, scan_through};
 pub use eval::meter::{Memory, Meter, RECORD_BYTES};
 pub use eval::need::Need;
 pub use eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow, OverflowView};
+pub use eval::remote::{RemoteRanges, Survey, SurveyAnswer};
 pub use eval::settings::policy::Policy;
 pub use eval::settings::quota::{DatabaseQuotas, DatabaseSet, PerDatabase, Quota};
 pub use eval::settings::shared::Shared;
@@ -86,6 +87,7 @@ pub use script::library::declares_no_writes;
 pub use search::indexer::{
     Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, check_indexes,
 };
+pub use search::queries::answer_survey;
 pub use types::collection::members::NamedMember;
 pub use types::string::commands::get_plain;
 

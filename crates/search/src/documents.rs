@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_json::Value;
 
 use crate::error::Error;
+use crate::findings::{Counts, Findings};
 use crate::segment::{Pages, Segment};
 
 /// The value of a key.
@@ -39,7 +40,7 @@ pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
 /// The keys that have an index's type and one of its prefixes. They must not change during a command, which may visit them several times.
 ///
-/// Each document either has a visible row in one segment, or is *loose*. A visitor may call any method but `visit`.
+/// Each document has a visible row in one segment, is *loose*, or is known through [`Documents::exchange`]. A visitor may call any method but `visit`.
 pub trait Documents: Pages {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
@@ -47,10 +48,20 @@ pub trait Documents: Pages {
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Shows the document with this key, if there is one.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
+    /// Takes the counts of the segments and the loose documents. Returns the counts of the whole index, with what [surveys](crate::survey())
+    /// have found in its other parts; none if it has no other parts. The listed documents can be loaded.
+    fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
+        Ok(None)
+    }
     /// What is still to be indexed, as far as the last visit has shown it.
     fn backlog(&self) -> Backlog {
         Backlog::default()
     }
+}
+
+/// What the other parts of an index list for a command without a query.
+pub(crate) fn listed_elsewhere(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
+    Ok(documents.exchange(&Counts::default)?.unwrap_or_default().items)
 }
 
 /// What an index has not yet put into segments.

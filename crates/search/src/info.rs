@@ -6,10 +6,11 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
+use prost::Message as _;
 
 use crate::budget::{Budget, Scope};
-use crate::documents::{Backlog, Document, Documents};
-use crate::error::{Error, refuse};
+use crate::documents::{Backlog, Document, Documents, listed_elsewhere};
+use crate::error::{Error, damaged, refuse};
 use crate::index::Index;
 use crate::schema::{Field, Kind, Source};
 use crate::segment::format::{KEYS, TermKind};
@@ -19,7 +20,7 @@ use crate::text::{Language, StopWords};
 type Entry = (&'static str, Reply);
 
 /// Clients wait while an index says that it is `indexing`. Answers are always complete, so that pays only with more documents than this.
-const AWAITED_DOCUMENTS_MIN: usize = 1000;
+const AWAITED_DOCUMENTS_MIN: u64 = 1000;
 
 const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
     text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
@@ -27,16 +28,28 @@ const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size
 const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
 
 /// The documents that a value of the wrong type keeps out of the index.
-#[derive(Clone, Default)]
+#[derive(Clone, prost::Message)]
 struct Failures {
+    #[prost(int64, tag = 1)]
     count: i64,
-    /// The highest key among them, with its reason.
-    last: Option<(Bytes, Bytes)>,
+    /// The highest key among them.
+    #[prost(bytes = "bytes", tag = 2)]
+    key: Bytes,
+    #[prost(bytes = "bytes", tag = 3)]
+    reason: Bytes,
 }
 
 impl Failures {
+    fn add(&mut self, other: Failures) {
+        let count = self.count.saturating_add(other.count);
+        if other.count > 0 && other.key >= self.key {
+            *self = other;
+        }
+        self.count = count;
+    }
+
     fn entry(self) -> Entry {
-        let (key, reason) = self.last.unwrap_or(("N/A".into(), "N/A".into()));
+        let (key, reason) = if self.count > 0 { (self.key, self.reason) } else { ("N/A".into(), "N/A".into()) };
         let entries = [
             ("indexing failures", Reply::Integer(self.count)),
             ("last indexing error", Reply::Status(reason)),
@@ -47,17 +60,26 @@ impl Failures {
 }
 
 /// What an index has.
-#[derive(Default)]
-struct Census {
+#[derive(prost::Message)]
+pub(crate) struct Census {
+    #[prost(int64, tag = 1)]
     count: i64,
+    #[prost(message, required, tag = 2)]
     failures: Failures,
+    #[prost(message, repeated, tag = 3)]
     field_failures: Vec<Failures>,
     /// The size of its segments.
+    #[prost(uint64, tag = 4)]
     bytes: u64,
+    /// See [`Backlog`].
+    #[prost(uint64, tag = 5)]
+    changed: u64,
+    #[prost(uint64, tag = 6)]
+    unscanned: u64,
 }
 
 impl Census {
-    fn take(index: &Index, documents: &dyn Documents) -> Result<Census, Error> {
+    pub(crate) fn take(index: &Index, documents: &dyn Documents) -> Result<Census, Error> {
         let mut census =
             Census { field_failures: vec![Failures::default(); index.schema.fields.len()], ..Census::default() };
         for segment in documents.segments()? {
@@ -72,7 +94,26 @@ impl Census {
             }
         }
         documents.visit(&mut |document| census.add(index, document, 1, documents))?;
+        let Backlog { changed, unscanned } = documents.backlog();
+        census.changed = changed as u64;
+        census.unscanned = unscanned as u64;
+        for other in listed_elsewhere(documents)? {
+            census.join(Census::decode(other).map_err(|_| damaged())?);
+        }
         Ok(census)
+    }
+
+    /// Adds the census of another range. Its figures are capped, so that no sum overflows.
+    fn join(&mut self, other: Census) {
+        const FIGURE_MAX: u64 = 1 << 44;
+        self.count += other.count.clamp(0, FIGURE_MAX as i64);
+        self.bytes += other.bytes.min(FIGURE_MAX);
+        self.changed += other.changed.min(FIGURE_MAX);
+        self.unscanned += other.unscanned.min(FIGURE_MAX);
+        self.failures.add(other.failures);
+        for (own, other) in self.field_failures.iter_mut().zip(other.field_failures) {
+            own.add(other);
+        }
     }
 
     /// Adds `count` documents like this one.
@@ -81,11 +122,9 @@ impl Census {
             Admission::Indexed(_) => self.count += count,
             Admission::Filtered => {}
             Admission::Failed { field, reason } => {
-                let last = Some((Bytes::copy_from_slice(document.key), Bytes::from(reason)));
-                for failures in [&mut self.failures, &mut self.field_failures[field]] {
-                    failures.count += count;
-                    failures.last = failures.last.take().max(last.clone());
-                }
+                let failures = Failures { count, key: Bytes::copy_from_slice(document.key), reason: reason.into() };
+                self.failures.add(failures.clone());
+                self.field_failures[field].add(failures);
             }
         }
         Ok(())
@@ -105,8 +144,8 @@ pub fn info(
 ) -> Result<Reply, Error> {
     let Index { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
-    let Census { count, failures, field_failures, bytes } = Census::take(index, documents)?;
-    let Backlog { changed, unscanned } = documents.backlog();
+    let Census { count, failures, field_failures, bytes, changed, unscanned } = Census::take(index, documents)?;
+
     let awaited = if unscanned > AWAITED_DOCUMENTS_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
     let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
@@ -226,11 +265,16 @@ pub fn tag_values(
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
+    Ok(Reply::Set(tags(index, args, documents)?.into_iter().map(Reply::Bulk).collect()))
+}
+
+/// The tags of the field that FT.TAGVALS names.
+pub(crate) fn tags(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<BTreeSet<Bytes>, Error> {
     let Some(field) = args.first().and_then(|name| index.schema.position(name)) else { return refuse("No such field") };
     if !matches!(index.schema.fields[field].kind, Kind::Tag(_)) {
         return refuse("Not a tag field");
     }
-    let mut tags: BTreeSet<Bytes> = BTreeSet::new();
+    let mut tags = BTreeSet::from_iter(listed_elsewhere(documents)?);
     let mut add = |tag: &[u8]| {
         documents.spend(200)?;
         if !tags.contains(tag) {
@@ -247,5 +291,5 @@ pub fn tag_values(
         let Admission::Indexed(summary) = Summary::of(index, document, &scope)? else { return Ok(()) };
         summary.for_each_tag(index, field, documents, &mut add)
     })?;
-    Ok(Reply::Set(tags.into_iter().map(Reply::Bulk).collect()))
+    Ok(tags)
 }

@@ -3,12 +3,13 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use dstore_resp::{ProtocolVersion, Reply};
+use dstore_resp::{CommandId, ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
+use crate::findings::{Counts, Findings};
 use crate::index::Index;
 use crate::segment::{Pages, Segment, SegmentCache};
 
@@ -23,27 +24,17 @@ pub fn profile(
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    let mut args = Arguments::new(args);
-    let command = if args.accept("SEARCH") {
-        crate::search::search
-    } else if args.accept("AGGREGATE") {
-        crate::aggregate::without_cursor
-    } else {
-        return refuse("No `SEARCH` or `AGGREGATE` provided");
-    };
-    args.accept("LIMITED");
-    if !args.accept("QUERY") {
-        return refuse("The QUERY keyword is expected");
-    }
-    let counted = Counted { documents, visited: Cell::new(0), loaded: Cell::new(0) };
-    let results = command(index, args.rest(), protocol, &counted)?;
+    let (id, args) = profiled(args)?;
+    let command = if id == CommandId::FtSearch { crate::search::search } else { crate::aggregate::without_cursor };
+    let counted = Counted { documents, visited: Cell::new(0), loaded: Cell::new(0), other_segments: Cell::new(0) };
+    let results = command(index, args, protocol, &counted)?;
     let entry = |name, value| (Reply::Simple(name), value);
     let step =
         |name, count| Reply::Map(vec![entry("Type", Reply::Simple(name)), entry("Counter", Reply::Integer(count))]);
     let shard = Reply::Map(vec![
         entry("Iterators profile", step("SCAN", counted.visited.get())),
         entry("Result processors profile", Reply::Array(vec![step("Loader", counted.loaded.get())])),
-        entry("Segments", Reply::Integer(documents.segments()?.len() as i64)),
+        entry("Segments", Reply::Integer(documents.segments()?.len() as i64 + counted.other_segments.get())),
     ]);
     let profile =
         Reply::Map(vec![entry("Shards", Reply::Array(vec![shard])), entry("Coordinator", Reply::Map(Vec::new()))]);
@@ -53,11 +44,27 @@ pub fn profile(
     })
 }
 
+/// The command that FT.PROFILE runs, with its arguments.
+pub(crate) fn profiled(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
+    let mut args = Arguments::new(args);
+    let command = if args.accept("SEARCH") {
+        CommandId::FtSearch
+    } else if args.accept("AGGREGATE") {
+        CommandId::FtAggregate
+    } else {
+        return refuse("No `SEARCH` or `AGGREGATE` provided");
+    };
+    args.accept("LIMITED");
+    if args.accept("QUERY") { Ok((command, args.rest())) } else { refuse("The QUERY keyword is expected") }
+}
+
 /// Counts the documents that a command reads.
 struct Counted<'a> {
     documents: &'a dyn Documents,
     visited: Cell<i64>,
     loaded: Cell<i64>,
+    /// The segments that other nodes have read.
+    other_segments: Cell<i64>,
 }
 
 impl Budget for Counted<'_> {
@@ -99,5 +106,9 @@ impl Documents for Counted<'_> {
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
         self.documents.load(key, each)
+    }
+
+    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
+        Ok(self.documents.exchange(own)?.inspect(|findings| self.other_segments.set(findings.segments.into())))
     }
 }

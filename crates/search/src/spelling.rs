@@ -28,7 +28,7 @@ pub fn spell_check(
     dictionaries: &Dictionaries<'_>,
 ) -> Result<Reply, Error> {
     let mut custom = CustomTerms::new(dictionaries);
-    let (query, checked) = fuzzy_query(index, args, &mut custom, documents)?;
+    let (query, checked) = fuzzy_query(index, args, |args| custom.accept(args), documents)?;
     let (terms, total) = count_terms(index, &query, documents)?;
     let mut similar = vec![Vec::new(); query.probes.len()];
     let is_word = |text: &[u8]| !matches!(text, [] | [STEM_MARK | SOUND_MARK | SYNONYM_MARK, ..]);
@@ -64,11 +64,21 @@ pub fn spell_check(
     })
 }
 
-/// The query with each of its words made fuzzy, and the probes of these words.
+/// Only counts the similar words, for [`Documents::exchange`].
+pub(crate) fn count_similar(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
+    let skip_terms = |args: &mut Arguments<'_>| {
+        let (_operation, _dictionary) = (args.next(), args.next());
+        Ok(())
+    };
+    let (query, _) = fuzzy_query(index, args, skip_terms, documents)?;
+    count_terms(index, &query, documents).map(drop)
+}
+
+/// The query with each of its words made fuzzy, and the probes of these words. `take_terms` reads what follows TERMS.
 fn fuzzy_query(
     index: &Index,
     args: &[Bytes],
-    custom: &mut CustomTerms<'_>,
+    mut take_terms: impl FnMut(&mut Arguments<'_>) -> Result<(), Error>,
     documents: &dyn Documents,
 ) -> Result<(Query, Vec<usize>), Error> {
     documents.spend(200 * args.len())?;
@@ -82,7 +92,7 @@ fn fuzzy_query(
             };
             edits_max = edits;
         } else if args.accept("TERMS") {
-            custom.accept(&mut args)?;
+            take_terms(&mut args)?;
         } else if !options.accept(&mut args)? {
             return refuse(format!("Unknown argument `{}`", excerpt(word)));
         }

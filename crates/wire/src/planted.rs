@@ -246,6 +246,10 @@ FinishWithoutJournal,
     SilenceAllWriters,
     /// The leaders do not validate the documents that an aggregation has read.
     SkipSearchedKeys,
+    /// A search joins a moment whose data may be frozen already.
+    JoinFrozenMoment,
+    /// A search that has waited for a moment reads the latest data instead, without validation.
+    SearchPastMoment,
     /// A transaction keeps its holds while it waits behind long work.
     KeepHoldsWhileQueued,
     /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.

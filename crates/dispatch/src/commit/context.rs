@@ -8,6 +8,7 @@ use dstore_transaction::messages::Id;
 
 use super::commits::Commits;
 use super::crossings::Crossings;
+use super::moments::Moments;
 use super::outbox::{Outbox, Output};
 use crate::cache::RangeCache;
 use crate::status::TransactionCounts;
@@ -24,6 +25,7 @@ pub(super) struct Shared {
     pub(super) commits: Commits,
     pub(super) counts: TransactionCounts,
     pub(super) crossings: Crossings,
+    pub(super) moments: Moments,
 }
 
 /// The shared state during one event, with the time and the ranges.
@@ -37,6 +39,7 @@ pub(super) struct Context<'a> {
     pub(super) commits: &'a mut Commits,
     pub(super) counts: &'a mut TransactionCounts,
     pub(super) crossings: &'a mut Crossings,
+    pub(super) moments: &'a mut Moments,
 }
 
 impl Shared {
@@ -64,6 +67,7 @@ impl Shared {
             commits: &mut self.commits,
             counts: &mut self.counts,
             crossings: &mut self.crossings,
+            moments: &mut self.moments,
         }
     }
 }

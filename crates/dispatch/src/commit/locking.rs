@@ -55,6 +55,8 @@ pub(super) struct Locking {
     asked: BTreeMap<RangeId, (Participant, Option<(Grant, Time)>)>,
     /// Whether the transaction has taken so long that it asks ahead.
     is_slow: bool,
+    /// Whether it asks all ranges at once from the start, because many writers wait for it.
+    is_parallel: bool,
     /// The last range in which the transaction was queued while it had all earlier locks.
     queued_in: Option<RangeId>,
     /// The range that the transaction waits for while it stands back.
@@ -110,6 +112,7 @@ impl Locking {
             is_for_batch: self.batch.is_some(),
             invites,
             is_reservation: self.is_reservation(),
+            is_parallel: self.is_parallel,
         }))
     }
 
@@ -209,6 +212,14 @@ impl Locking {
         }
     }
 
+    /// The attempt locks these keys for reading, in one round trip.
+    pub(super) fn want_in_parallel(&mut self, keys: &KeySet, outbox: &Outbox<'_>) {
+        let states = outbox.ranges.states().filter(|(_, state)| !state.span.is_empty());
+        let shares = states.map(|(range, state)| (range, Locks::shared(keys.within(&state.span))));
+        self.wanted = shares.filter(|(_, locks)| !locks.reads.is_empty()).collect();
+        self.is_parallel = true;
+    }
+
     /// The next attempt keeps all other writers from the ranges that this evaluation writes.
     pub(super) fn want_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         for (range, replica) in outbox.ranges.states() {
@@ -254,7 +265,10 @@ impl Locking {
             return Some(Awaits::Leader(*range));
         }
         // Transactions on the same keys queue for their first lock, so only one of them asks ahead.
-        let asks_ahead = self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range);
+        let asks_ahead = match self.is_parallel {
+            true => self.queued_in < Some(range),
+            false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
+        };
         let next = self.wanted.range(range..).take(if asks_ahead || self.is_reservation() { usize::MAX } else { 1 });
         let unasked = next.filter(|(range, _)| !self.has(**range));
         let steps =
@@ -269,7 +283,8 @@ impl Locking {
 
     /// A lock waits in a range's queue. The owner of its keys may wait for a later range, so the locks there are given back.
     pub(super) fn note_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        if self.first_missing() != Some(range) {
+        let is_awaited = self.is_parallel && matches!(self.asked.get(&range), Some((_, None)));
+        if self.first_missing() != Some(range) && !is_awaited {
             return;
         }
         self.queued_in = Some(range);
@@ -281,7 +296,9 @@ impl Locking {
 
     /// The lock in this range will take long. Others must not wait for that, so the transaction stands back.
     pub(super) fn note_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        if self.first_missing() != Some(range) || self.asked.len() < 2 || self.batch.is_some() {
+        // A parallel lock hears of short waits too.
+        let is_early = self.is_parallel && !self.is_slow;
+        if self.first_missing() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
         }
         self.stalls += 1;

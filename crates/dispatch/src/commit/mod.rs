@@ -10,6 +10,7 @@ mod crossings;
 mod group_pause;
 mod line;
 mod locking;
+mod moments;
 mod outbox;
 mod scatter;
 mod staging;
@@ -27,7 +28,7 @@ use dstore_wire::{LaneId, NodeLimits, Origin, Request};
 
 use self::batches::Batches;
 use self::blocked::BlockedGuests;
-use self::clients::{ActiveTransaction, Seat};
+use self::clients::{ActiveTransaction, MomentClient, Seat};
 use self::context::{Context, Shared};
 
 pub(crate) use self::outbox::Output;
@@ -116,8 +117,12 @@ impl Coordinator {
     /// `has_homes`: whether all nodes know homes.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
-        if !self.batches.has_work() {
+        if !self.batches.has_work() && !self.shared.moments.has_work() {
             return false;
+        }
+        while let Some((moment, work)) = self.shared.moments.poll() {
+            let (name, deadline) = (self.batches.next_name(), now + self.shared.request_timeout);
+            self.begin(now, ranges, ActiveTransaction::of_moment(name, moment, work, deadline));
         }
         self.batches.has_homes = has_homes;
         while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.shared.outbox(ranges)) {
@@ -283,7 +288,7 @@ impl Coordinator {
 
     /// The next time at which [`Coordinator::handle_timeout`] has work.
     pub(crate) fn deadline(&self) -> Time {
-        if !self.shared.outputs.is_empty() || self.batches.has_work() {
+        if !self.shared.outputs.is_empty() || self.batches.has_work() || self.shared.moments.has_work() {
             return Time::default();
         }
         let repeat = if self.shared.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
@@ -356,10 +361,19 @@ impl Coordinator {
             self.catching_up.extend(active.is_catching_up().then_some(name));
         } else if let Some(active) = self.transactions.remove(&name) {
             self.blocked.remove(name, &active);
-            if let Some(mut batch) = active.into_batch() {
+            if let Some(ended) = active.moment() {
+                self.end_moment(now, ranges, ended);
+            } else if let Some(mut batch) = active.into_batch() {
                 self.settle_blocked(now, ranges, name, &mut batch);
                 self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
             }
+        }
+    }
+
+    /// The searches that have waited for a moment go on.
+    fn end_moment(&mut self, now: Time, ranges: &mut RangeCache, ended: &MomentClient) {
+        for name in self.shared.moments.end(ended.moment.number) {
+            self.with(now, ranges, name, |active, context| active.handle_moment(ended, context));
         }
     }
 

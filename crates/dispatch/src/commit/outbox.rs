@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use dstore_raft::NodeId;
 use dstore_storage::RangeId;
 use dstore_transaction::Member;
-use dstore_transaction::messages::{Action, Id, Participant, Step, Subject, TransactionName};
+use dstore_transaction::messages::{Action, Id, Participant, Pause, Step, Subject, TransactionName};
 use dstore_wire::{Done, Hint, Outcome, Refused, Request, Told};
 
 use crate::cache::RangeCache;
@@ -16,6 +16,8 @@ use crate::evaluation::EvaluationRequest;
 pub(crate) enum Output {
     /// Pass a step to a node, which may be this one. It may be lost.
     Step(NodeId, Step),
+    /// Pass this to the gates of a node, which may be this one. It may be lost.
+    Pause(NodeId, Pause),
     /// Evaluate a batch; then call [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
     Evaluate(EvaluationRequest),
     /// The evaluation for this transaction is no longer needed. Its result must not be passed in.

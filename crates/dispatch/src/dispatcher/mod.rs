@@ -1,5 +1,6 @@
 //! [`Dispatcher`]: owns the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
 
+mod gates;
 mod host;
 mod links;
 mod transport;
@@ -20,6 +21,7 @@ use dstore_transaction::{Member, Overdue};
 use dstore_wire::traffic::Traffic;
 use dstore_wire::{Batch, NodeLimits, Request, SessionId, SessionLane};
 
+use self::gates::Gates;
 pub use self::host::{Event, LocalRanges, Output};
 use self::links::Links;
 use crate::cache::{RangeCache, Route};
@@ -39,6 +41,7 @@ pub struct Dispatcher {
     coordinator: Coordinator,
     evaluations: Evaluations,
     pages: Pages,
+    gates: Gates,
     links: Links,
     me: Identity,
     /// Answers are taken in after the entries that came with them are applied.
@@ -56,6 +59,7 @@ impl Dispatcher {
             coordinator: Coordinator::new(last_id, limits),
             evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
             pages: Pages::new(pool.clone(), limits),
+            gates: Gates::new(limits.election_timeout),
             links: Links::default(),
             me,
             answers: VecDeque::new(),
@@ -144,6 +148,7 @@ impl Dispatcher {
     pub fn handle_timeout(&mut self, now: Time) {
         self.coordinator.handle_timeout(now, self.sender.ranges_mut());
         self.sender.handle_timeout(now);
+        self.gates.handle_timeout(now);
     }
 
     /// Time until [`Dispatcher::handle_timeout`] or [`Dispatcher::poll`] has work.
@@ -151,6 +156,7 @@ impl Dispatcher {
         self.coordinator
             .deadline()
             .min(self.sender.next_due(now))
+            .min(self.gates.deadline())
             .since(now)
             .min(self.evaluations.poll_timeout(now))
             .min(self.pages.poll_timeout())

@@ -101,6 +101,9 @@ impl Dispatcher {
         for pin in envelope.pins.into_iter().filter(|pin| pin.subject.id.node == from) {
             self.pages.handle_pin(now.mono, pin);
         }
+        for pause in envelope.pauses.into_iter().filter(|pause| pause.subject.id.node == from) {
+            self.gates.handle_pause(now.mono, pause);
+        }
         for step in envelope.steps {
             // This node lacks the range, so it does not vote. The coordinator's own node answers for merged ranges.
             if ranges.replica(step.subject.range).is_none() {
@@ -197,6 +200,7 @@ impl Dispatcher {
         !self.coordinator.has_output()
             && self.evaluations.is_idle()
             && self.unsent.is_empty()
+            && !self.gates.has_admitted()
             && !self.pages.poll_timeout().is_zero()
     }
 
@@ -212,6 +216,12 @@ impl Dispatcher {
                 if let event @ Some(_) = self.carry_out(now, output, ranges, out)? {
                     return Ok(event);
                 }
+            }
+            if let Some(subject) = self.gates.poll_admitted() {
+                let earlier = self.answer_count();
+                self.handle_answer(subject.id.node, Answer::new(subject, Verdict::YES), out);
+                self.take_answers_behind(now.mono, earlier);
+                continue;
             }
             let spawn = |job| out.push_back(Output::Job(job).into());
             let polled =
@@ -248,6 +258,8 @@ impl Dispatcher {
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
+            FromCoordinator::Pause(to, pause) if to == self.me.node => self.gates.handle_pause(now.mono, pause),
+            FromCoordinator::Pause(to, pause) => self.links.envelope(to, pause.encoded_len(), out).pauses.push(pause),
             FromCoordinator::Return(range, woken) => match ranges.replica(range) {
                 Some(home) => home.take_back(now, woken)?,
                 None => return Ok(Some(Event::Outcome(woken.request.outcome(Err(Refused::NotLeader))))),

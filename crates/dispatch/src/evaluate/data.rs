@@ -9,16 +9,18 @@ use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_kv::{Direction, Need, View, ViewError, Visitor};
+use dstore_kv::{Direction, Need, RemoteRanges, Survey, SurveyAnswer, View, ViewError, Visitor};
 use dstore_range::eval::WorkMemory;
 use dstore_storage::RangeId;
-use dstore_storage::layout::{Generation, key};
-use dstore_transaction::messages::fetch::{Scan, Stub};
+use dstore_storage::layout::{Generation, Stamp, key};
+use dstore_transaction::KeySet;
+use dstore_transaction::messages::fetch::{SURVEY_PREFIX, Scan, Stub};
+use prost::Message as _;
 
 use super::job::Pass;
 use super::remote::excerpt::{Excerpt, Gap};
 use super::source::{Location, Source};
-use super::sources::Sources;
+use super::sources::{HAVE_ALL_KEYS, Sources};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::Evaluated;
 
@@ -36,6 +38,10 @@ pub(super) struct AllData<'a> {
     need: Cell<Need>,
     /// Set for a long evaluation.
     memory: Option<&'a WorkMemory>,
+    /// The spans that were read through indexes.
+    pub(super) searched: RefCell<KeySet>,
+    /// The first deadline that a survey has met.
+    pub(super) surveyed_deadline_ms: Cell<Option<u64>>,
 }
 
 /// The records of one source, with the range-local ones.
@@ -54,6 +60,8 @@ impl<'a> AllData<'a> {
             seen: Cell::new(0),
             need: Cell::default(),
             memory: None,
+            searched: RefCell::default(),
+            surveyed_deadline_ms: Cell::new(None),
         }
     }
 
@@ -172,12 +180,18 @@ impl View for AllData<'_> {
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        if !self.sources.settings.state.features.has_sections {
+            return Ok(false);
+        }
+        self.searched.borrow_mut().add_span(span.start, span.end);
         for source in self.within(&span) {
-            if !source.is_local() || !source.decided().over(self.local).read_indexed(span.clone(), changed)? {
-                return Ok(false);
-            }
+            source.decided().over(self.local).read_indexed(span.clone(), changed)?;
         }
         Ok(true)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        (!self.sources.are_local).then_some(self)
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
@@ -210,6 +224,35 @@ impl View for AllData<'_> {
         let span = key::db_span(db);
         let mut sources = self.within(&(&span.start[..]..&span.end[..])).iter();
         sources.try_fold(0, |sum, source| Ok(self.of(source).key_count(db)?.saturating_add(sum)))
+    }
+}
+
+impl RemoteRanges for AllData<'_> {
+    fn spans(&self, span: Range<&[u8]>) -> Vec<Range<Bytes>> {
+        self.within(&span).iter().filter(|source| !source.is_local()).map(|source| source.span().clone()).collect()
+    }
+
+    /// Each pass must ask the same, but the time moves on unless the sources are frozen. So the survey first assumes that nothing has expired.
+    /// If that is wrong, the evaluation begins again as a long one.
+    fn ask(&self, start: &[u8], survey: Survey) -> Result<Option<SurveyAnswer>, ViewError> {
+        let source = &self.sources.all[self.sources.owner(start).expect(HAVE_ALL_KEYS)];
+        let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
+        let survey = Survey { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..survey };
+        let stored = self.of(source).get(&[&SURVEY_PREFIX[..], &survey.encode_to_vec()].concat())?;
+        if stored.is_none() && self.has_misses() {
+            return Ok(None);
+        }
+        // An answer that cannot be read counts as declined.
+        let answer = stored.and_then(|stored| SurveyAnswer::decode(stored).ok()).unwrap_or_default();
+        if answer.first_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
+            return Err(ViewError::TooMuch);
+        }
+        self.surveyed_deadline_ms.update(|first| first.into_iter().chain(answer.first_deadline_ms).min());
+        Ok(Some(answer))
+    }
+
+    fn has_misses(&self) -> bool {
+        AllData::has_misses(self)
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_kv::{Change, Direction, Need, View, ViewError, Visitor};
+use dstore_kv::{Change, Direction, Need, RemoteRanges, View, ViewError, Visitor};
 use dstore_range::{LocalFeeds, covers, span_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::feed::{self, Feed};
@@ -197,6 +197,10 @@ impl View for MergedFeeds<'_, '_> {
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.data.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.data.remote()
     }
 
     /// KV.WATCH scans forward: all feeds, or the changes of one from some version on.

@@ -13,6 +13,7 @@ mod feeds;
 mod filled;
 pub(crate) mod job;
 mod misses;
+mod moments;
 mod point;
 mod remote;
 mod source;
@@ -35,13 +36,14 @@ use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
 use self::data::AllData;
 use self::job::{JobDone, JobResult, Pass, job};
+use self::moments::FrozenMoments;
 pub(crate) use self::remote::fetches::EvaluationOutput;
 use self::remote::fetches::{Fetches, RoundEnd};
 pub(crate) use self::remote::pages::{PageOutput, Pages};
 use self::sources::Sources;
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, MomentUse, Regroup};
 
 /// Long evaluations at a time. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
@@ -70,11 +72,11 @@ struct Long {
 /// How far the loop has taken a pass.
 enum Begun {
     Ended(Pass),
-    /// The pass is for another thread. A long evaluation has a new moment when its data was frozen just now.
+    /// The pass is for another thread. It `is_first` if the data of a long evaluation was frozen just now.
     Elsewhere {
         sources: Box<Sources>,
         data: FrozenEngine,
-        is_new_moment: bool,
+        is_first: bool,
     },
 }
 
@@ -91,6 +93,7 @@ pub(crate) struct Evaluations {
     /// The tasks that wait for pages.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
+    moments: FrozenMoments,
     /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
     /// Each long evaluation has a clone, and so has each evaluation whose portions are being staged.
@@ -116,10 +119,10 @@ impl Task {
 impl Evaluations {
     /// Creates the state for a start of a node. The seed must differ at every start.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Evaluations {
-        let (new, throttled, long, fetching, jobs, slots, last_token, passed) = Default::default();
+        let (new, throttled, long, fetching, moments, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
         let cursors = Cursors::new(seed);
-        Evaluations { pool, cursors, new, throttled, long, fetching, fetches, jobs, slots, last_token, passed }
+        Evaluations { pool, cursors, new, throttled, long, fetching, fetches, moments, jobs, slots, last_token, passed }
     }
 
     /// Later evaluations get versions above this stamp, which this node's replicas may not have reached.
@@ -166,7 +169,11 @@ impl Evaluations {
     /// Whether no request waits for the loop.
     #[inline]
     pub(crate) fn is_idle(&self) -> bool {
-        self.new.is_empty() && self.long.is_empty() && self.throttled.is_empty() && self.fetches.is_idle()
+        self.new.is_empty()
+            && self.long.is_empty()
+            && self.throttled.is_empty()
+            && self.fetches.is_idle()
+            && self.moments.is_empty()
     }
 
     /// The next output to carry out.
@@ -203,6 +210,7 @@ impl Evaluations {
         }) {
             self.new.push_back(Task::new(request));
         }
+        self.moments.tidy(&mut self.fetches);
         self.fetches.maybe_tick(now.mono, cache);
         loop {
             let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
@@ -218,10 +226,10 @@ impl Evaluations {
             } else if let Some(mut task) = self.next() {
                 match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
                     Begun::Ended(pass) => (task, pass),
-                    Begun::Elsewhere { sources, data, is_new_moment } => {
+                    Begun::Elsewhere { sources, data, is_first } => {
                         let news = (task.request.name, Evaluated::Frozen(sources.assumptions().clone()));
                         spawn(self.job(task, *sources, data));
-                        if is_new_moment {
+                        if is_first {
                             return Ok(Some(news));
                         }
                         continue;
@@ -258,16 +266,22 @@ impl Evaluations {
         cache: &RangeCache,
         coordinator: &Coordinator,
     ) -> Result<Begun, NodeError> {
-        if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
+        if let Some(MomentUse::Reads(moment)) = &task.request.moment {
+            let (sources, data) = self.moments.open(moment, (&task.request, task.long.is_some()), &mut self.fetches);
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
+        } else if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
             let sources = sources.with_fetched(&task.request, &self.fetches);
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
         }
-        let Some((bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
+        let Some((mut bare, engine)) = Sources::of(now, ranges, cache, coordinator, &task.request, self.passed) else {
             return Ok(Begun::Ended(Pass::Evaluated(Evaluated::Unavailable)));
         };
         #[cfg(feature = "planted")]
         self.fetches.planted.clone_from(&bare.planted);
-        if let Some(long) = &mut task.long {
+        bare.are_frozen = task.long.is_some() || task.request.moment.is_some();
+        if let Some(MomentUse::Freezes(moment)) = &task.request.moment {
+            return Ok(Begun::Ended(self.moments.freeze(moment, &task.request, (bare, engine), &self.fetches)?));
+        } else if let Some(long) = &mut task.long {
             // The evaluation's locks may end as soon as it is frozen, so their ranges are pinned first.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
             let unasked = sources.unasked(&task.request);
@@ -276,7 +290,7 @@ impl Evaluations {
             }
             let data =
                 long.frozen.insert((bare, freeze_for(&task.request.batch.items[0].work, engine).into())).1.clone();
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: true });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: true });
         }
         let sources = bare.with_fetched(&task.request, &self.fetches);
         if task.request.members.is_some() && !std::mem::replace(&mut task.has_begun, true) {
@@ -294,7 +308,7 @@ impl Evaluations {
         self.pool.turn.spend(meter.spent());
         if let Err(ViewError::NotInMemory) = pass {
             let data = freeze_for(&batch.items[0].work, engine).into();
-            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_new_moment: false });
+            return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let (Ok(Pass::Evaluated(_)), Some(twin)) = (&pass, twin) {
             self.cursors.join(twin);
         }
@@ -319,7 +333,9 @@ impl Evaluations {
                 return None;
             }
         };
-        self.fetches.end(task.request.name);
+        if !self.moments.need_pins_of(task.request.name) {
+            self.fetches.end(task.request.name);
+        }
         self.admit(task.request, task.long.map(|long| long.claim), evaluated)
     }
 

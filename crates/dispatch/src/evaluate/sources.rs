@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError, Visitor};
+use dstore_kv::{Change, Cursors, Meter, Need, Outcome, RemoteRanges, View, ViewError, Visitor};
 use dstore_range::eval::{
     CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, is_of_code, is_of_script,
     nothing_done, why_too_long,
@@ -45,6 +45,8 @@ pub(super) struct Sources {
     pub(super) are_local: bool,
     /// Whether all sources are local, and none shows more than the node's engine.
     pub(super) are_plain: bool,
+    /// Whether all passes see the same local data, at the same date.
+    pub(super) are_frozen: bool,
     /// Set for a batch.
     pub(super) members: Option<Arc<Members>>,
     /// Set for a guest that runs alone: its home, and itself.
@@ -125,6 +127,7 @@ impl Sources {
             waiters,
             all,
             ranges_ahead: 0,
+            are_frozen: false,
             settings,
             assumptions,
             has_locks: request.date_ms.is_some(),
@@ -222,7 +225,7 @@ impl Sources {
         let (ends, changes_library) = (read.ends(), changes.iter().any(needs_library_version));
         let assumptions = Assumptions {
             versions: versions_used,
-            expires_at_ms: read.first_deadline_ms(),
+            expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.surveyed_deadline_ms.get()).min(),
             // No change may appear behind a version that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
@@ -238,6 +241,7 @@ impl Sources {
         if evaluation.feed.is_some() {
             return Ok(Evaluated::Done(evaluation));
         }
+        evaluation.searched = all_data.searched.take();
         let mut reads = read.into_keys();
         if planted!(self, SkipSearchedKeys)
             && matches!(&first.work, Work::One(it) if it.spec.full_name == "ft.aggregate")
@@ -478,6 +482,10 @@ impl View for LibraryUse<'_> {
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.data.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.data.remote()
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

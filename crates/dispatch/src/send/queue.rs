@@ -14,6 +14,7 @@ use dstore_wire::{Batch, Command, Done, Hint, Item, Watched, Way, Work, array_of
 
 use super::fences::LastSender;
 use super::router::{Router, Target};
+use crate::indexes::searched_index;
 
 /// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -334,7 +335,11 @@ fn wait_of(work: &Work) -> Option<Duration> {
 fn names_all_keys(work: &Work) -> bool {
     // Only the replicas of the key's range know the answer to these commands.
     let asks_for_uses = |id| matches!(id, CommandId::ObjectFreq | CommandId::ObjectIdleTime);
-    matches!(work, Work::One(command) if !command.may_wait() && command.names_all_keys() && !asks_for_uses(command.spec.id))
+    let Work::One(command) = work else { return false };
+    !command.may_wait()
+        && command.names_all_keys()
+        && !asks_for_uses(command.spec.id)
+        && searched_index(command).is_none()
 }
 
 /// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent

@@ -9,6 +9,7 @@ use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
 
 use super::homes::Homes;
 use crate::cache::RangeCache;
+use crate::indexes::searched_index;
 
 /// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
 const JOINING_RUNS_MIN: usize = 3;
@@ -30,7 +31,8 @@ pub(super) struct Router {
 }
 
 impl Router {
-    /// The range that has all keys that a piece of work names; else the coordinator. A command without keys may concern any range.
+    /// The range that has all keys that a piece of work names; else the coordinator. A search counts with the prefixes of its index.
+    /// Other commands without keys may concern any range.
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
         if let [only] = self.ranges.ids()[..] {
@@ -104,16 +106,19 @@ impl Router {
     /// The owner's place among the ranges.
     pub(super) fn place_of(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
-        let mut is_with_others = |db: u8, name: &Bytes| {
-            let at = self.ranges.place_at(&key::encode_buf(db, name));
-            *owner.get_or_insert(at) == at
-        };
+        let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
+        let place = |db: u8, name: &Bytes| self.ranges.place_at(&key::encode_buf(db, name));
         let are_together = match work {
-            Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(*db, name)),
+            Work::Watch { db, keys } => keys.iter().all(|name| is_with_others(place(*db, name))),
             Work::One(_) | Work::Block { .. } => {
                 work.commands().iter().filter(|command| !publishes(command.spec)).all(|command| {
                     let mut names = command.spec.keys(&command.args).peekable();
-                    names.peek().is_some() && names.all(|name| is_with_others(command.db, name))
+                    if names.peek().is_some() {
+                        return names.all(|name| is_with_others(place(command.db, name)));
+                    }
+                    searched_index(command)
+                        .and_then(|name| self.ranges.place_of_index(name))
+                        .is_some_and(&mut is_with_others)
                 })
             }
         };

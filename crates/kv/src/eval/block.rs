@@ -29,6 +29,7 @@ use crate::eval::layer::{Bounds, Layer, scan_through};
 use crate::eval::meter::Meter;
 use crate::eval::need::Need;
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
+use crate::eval::remote::RemoteRanges;
 use crate::eval::view::{View, Visitor};
 
 /// The memory for the messages of a block's commands, which wait until it has ended.
@@ -253,6 +254,10 @@ impl View for Block<'_> {
             changes.range::<[u8], _>(bounds).for_each(|(key, _)| changed(key));
         }
         self.below.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.below.remote()
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

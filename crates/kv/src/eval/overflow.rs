@@ -10,6 +10,7 @@ use dstore_storage::Direction;
 
 use crate::eval::error::ViewError;
 use crate::eval::need::Need;
+use crate::eval::remote::RemoteRanges;
 use crate::eval::view::{View, Visitor};
 
 /// The memory of a changed record besides its bytes.
@@ -72,6 +73,10 @@ impl View for OverflowView<'_> {
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.below.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.below.remote()
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

@@ -8,6 +8,7 @@ use dstore_storage::Direction;
 use crate::eval::error::ViewError;
 use crate::eval::meter::Meter;
 use crate::eval::need::Need;
+use crate::eval::remote::RemoteRanges;
 
 /// Called with each key and value of a scan; returns whether to continue.
 pub type Visitor<'v> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'v;
@@ -53,6 +54,11 @@ pub trait View {
         Ok(false)
     }
 
+    /// The ranges whose indexes this view does not have. A view that passes [`View::read_indexed`] on to several ranges must pass this on too.
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        None
+    }
+
     /// The number of keys in a database, including expired keys that are not removed yet. For a single range there is a
     /// record of it: [`key_count`](crate::key_count).
     ///
@@ -95,6 +101,10 @@ impl<V: View + ?Sized> View for Metered<'_, V> {
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
         self.view.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.view.remote()
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

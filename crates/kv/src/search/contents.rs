@@ -2,11 +2,12 @@
 //!
 //! Each section of a prefix begins where the one before it ends. So a search follows them with lookups, and need not know the ranges.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_search::{Budget, Error, Segment};
+use dstore_search::{Budget, Counts, Error, Segment};
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::key;
 
@@ -14,6 +15,8 @@ use super::journal::Tail;
 use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
 use super::reader::Reader;
 use super::rights::Rights;
+use super::surveys::Surveyed;
+use crate::eval::catalog::INDEXED_DB;
 use crate::eval::stop::Stop;
 
 /// The memory of a key in a set, besides its bytes.
@@ -22,6 +25,27 @@ const KEY_BYTES: usize = 64;
 const DOCUMENT_WORK: u64 = 2_000;
 
 type Keys = BTreeSet<Vec<u8>>;
+
+/// How a search deals with other ranges.
+#[derive(Clone, Copy)]
+pub(super) enum Role<'a> {
+    /// It reads the documents of remote ranges.
+    Fetches,
+    /// It asks remote ranges about the command with these arguments.
+    Asks(&'a [Bytes]),
+    /// It answers a survey.
+    Answers(&'a Share),
+}
+
+/// The part of an index that a survey is about.
+pub(super) struct Share {
+    pub(super) span: Range<Bytes>,
+    pub(super) left_out: Keys,
+    /// The counts of the whole index, if the survey has them.
+    pub(super) sums: Option<Counts>,
+    /// Otherwise this gets the counts of the share.
+    pub(super) counts: Cell<Counts>,
+}
 
 /// Documents that no segment answers for.
 pub(super) enum Loose {
@@ -38,14 +62,24 @@ pub(super) struct Contents {
     pub(super) loose: Vec<Loose>,
     /// How many of these keys are in journals.
     pub(super) journaled: usize,
+    /// The ranges that answer for all other documents.
+    pub(super) surveyed: Surveyed,
 }
 
 impl Contents {
-    pub(super) fn open(reader: &Reader<'_, '_>, rights: &Rights<'_>) -> Result<Contents, Error> {
+    pub(super) fn open(reader: &Reader<'_, '_>, rights: &Rights<'_>, role: Role<'_>) -> Result<Contents, Error> {
         let (id, restriction) = (reader.index.id(), rights.restriction(reader.index));
         let mut opening =
             Opening { reader, rights, restriction, id, contents: Contents::default(), next_deadline: None };
-        spans_of(reader.index).try_for_each(|span| opening.add_span(span))?;
+        spans_of(reader.index).try_for_each(|span| match role {
+            Role::Fetches => opening.add_span(span, false),
+            Role::Asks(_) => opening.add_span(span, true),
+            Role::Answers(share) => {
+                let own = overlap(&span, &share.span);
+                let left_out = share.left_out.iter().filter(|name| own.contains(&key::encode(INDEXED_DB, name)));
+                opening.add_sections(own.clone(), left_out.cloned().collect())
+            }
+        })?;
         // The result holds only until this key expires. A transaction learns that from the heads that it reads.
         if let Some((_, key)) = opening.next_deadline {
             reader.or_stop(reader.evaluation.is_present(&key))?;
@@ -65,13 +99,29 @@ struct Opening<'a, 'e> {
 }
 
 impl Opening<'_, '_> {
-    fn add_span(&mut self, Range { mut start, end }: Range<Bytes>) -> Result<(), Error> {
+    fn add_span(&mut self, Range { mut start, end }: Range<Bytes>, asks: bool) -> Result<(), Error> {
         let (reader, view, mut changed) = (self.reader, self.reader.evaluation.view, Keys::new());
         let mut note = |record: &[u8]| changed.extend(key::decode(record).map(|decoded| decoded.key));
         if !reader.or_stop(view.read_indexed(&start..&end, &mut note))? {
             self.contents.loose.push(Loose::Span(start..end));
             return Ok(());
         }
+        for range in view.remote().map(|remote| remote.spans(&start..&end)).unwrap_or_default() {
+            let theirs = overlap(&range, &(start.clone()..end.clone()));
+            self.add_sections(start..theirs.start.clone(), take_below(&mut changed, &theirs.start))?;
+            start = theirs.end.clone();
+            let keys = take_below(&mut changed, &start);
+            if asks {
+                self.contents.surveyed.entry(range.start).or_default().extend(keys.iter().cloned());
+            }
+            self.contents.loose.push(if asks { Loose::Keys(keys) } else { Loose::Span(theirs) });
+        }
+        self.add_sections(start..end, changed)
+    }
+
+    /// Adds a span whose records are on this node.
+    fn add_sections(&mut self, Range { mut start, end }: Range<Bytes>, mut changed: Keys) -> Result<(), Error> {
+        let (reader, view) = (self.reader, self.reader.evaluation.view);
         while start < end {
             let section = SectionId { index: self.id, anchor: start };
             let (filled, next) =
@@ -134,6 +184,10 @@ impl Opening<'_, '_> {
         })?;
         Ok(keys.len() - before)
     }
+}
+
+fn overlap(one: &Range<Bytes>, other: &Range<Bytes>) -> Range<Bytes> {
+    (&one.start).max(&other.start).clone()..(&one.end).min(&other.end).clone()
 }
 
 /// Removes and returns the keys below a bound.

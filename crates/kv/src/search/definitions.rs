@@ -11,6 +11,7 @@ use super::rights::Rights;
 use crate::eval::catalog::{self, INDEXED_DB};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::need::Need;
 use crate::eval::stop::Stop;
 
 /// The work to decode a byte of a definition.
@@ -119,8 +120,9 @@ pub(super) fn drop_index(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     };
     let index = find_own(evaluation, command)?;
     if deletes {
-        let documents = StoredDocuments::new(evaluation, command, &index);
-        for key in documents.conclude(dstore_search::indexed_keys(&index, &documents))? {
+        let keys = StoredDocuments::run(evaluation, command, &index, |all| dstore_search::indexed_keys(&index, all))?;
+        evaluation.view.announce(Need::Heads);
+        for key in keys {
             let slot = evaluation.open(&key)?;
             evaluation.remove(&slot);
         }

@@ -4,12 +4,17 @@ use std::cell::{Cell, OnceCell};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_search::{Backlog, Budget, Documents, Error, Index, Pages, Segment, SegmentCache, Visitor};
+use dstore_search::{
+    Backlog, Budget, Counts, Documents, Error, Findings, Index, Pages, Segment, SegmentCache, Visitor,
+};
 
-use super::contents::{Contents, Loose};
+use super::contents::{Contents, Loose, Role};
 use super::reader::Reader;
 use super::rights::Rights;
+use super::surveys;
+use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
+use crate::eval::remote::Survey;
 use crate::eval::stop::Stop;
 
 /// A scan pauses after so many bytes of head records, to show their documents.
@@ -19,6 +24,9 @@ const SCAN_BYTES: u64 = 256 << 10;
 pub(super) struct StoredDocuments<'a, 'e> {
     reader: Reader<'a, 'e>,
     rights: Rights<'a>,
+    role: Role<'a>,
+    /// Whether a range has declined its survey.
+    was_declined: Cell<bool>,
     /// Opened at the first use: a command that reads no documents depends on none.
     contents: OnceCell<Contents>,
     /// The documents that the last visit has found by scans.
@@ -31,8 +39,35 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         command: Command<'a>,
         index: &'a Index,
     ) -> StoredDocuments<'a, 'e> {
-        let (reader, rights) = (Reader::new(evaluation, index), Rights::of(evaluation, command));
-        StoredDocuments { reader, rights, contents: OnceCell::new(), scanned: Cell::new(0) }
+        StoredDocuments::in_role(Role::Fetches, Reader::new(evaluation, index), Rights::of(evaluation, command))
+    }
+
+    pub(super) fn in_role(role: Role<'a>, reader: Reader<'a, 'e>, rights: Rights<'a>) -> StoredDocuments<'a, 'e> {
+        StoredDocuments {
+            reader,
+            rights,
+            role,
+            was_declined: Cell::new(false),
+            contents: OnceCell::new(),
+            scanned: Cell::new(0),
+        }
+    }
+
+    /// Does the work of a command with the help of remote ranges. If one declines, the work begins again and fetches their documents.
+    pub(super) fn run<T>(
+        evaluation: &'a Evaluation<'e>,
+        command: Command<'a>,
+        index: &'a Index,
+        work: impl Fn(&dyn Documents) -> Result<T, Error>,
+    ) -> Result<T, Stop> {
+        let mut documents = StoredDocuments::new(evaluation, command, index);
+        documents.role = Role::Asks(command.args);
+        let mut result = work(&documents);
+        if documents.was_declined.get() {
+            documents = StoredDocuments::new(evaluation, command, index);
+            result = work(&documents);
+        }
+        documents.conclude(result)
     }
 
     /// See [`Reader::conclude`].
@@ -43,18 +78,28 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     fn contents(&self) -> Result<&Contents, Error> {
         match self.contents.get() {
             Some(contents) => Ok(contents),
-            None => Contents::open(&self.reader, &self.rights).map(|contents| self.contents.get_or_init(|| contents)),
+            None => Contents::open(&self.reader, &self.rights, self.role)
+                .map(|contents| self.contents.get_or_init(|| contents)),
         }
     }
 
+    fn is_visible(&self, key: &[u8]) -> bool {
+        self.rights.may_read(key) && !matches!(self.role, Role::Answers(share) if share.left_out.contains(key))
+    }
+
     fn show(&self, key: &[u8], slot: Slot, each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.reader.or_stop(self.reader.load(slot))?.map_or(Ok(()), |loaded| each(loaded.named(key)))
+        let has_misses = || self.reader.evaluation.view.remote().is_some_and(|remote| remote.has_misses());
+        match self.reader.load(slot) {
+            // The search goes on, so that one round fetches the records of all its large documents.
+            Err(Stop::View(ViewError::NotHere | ViewError::Corrupt { .. })) if has_misses() => Ok(()),
+            loaded => self.reader.or_stop(loaded)?.map_or(Ok(()), |loaded| each(loaded.named(key))),
+        }
     }
 
     fn scan(&self, mut span: Range<Bytes>, each: &mut Visitor<'_>) -> Result<(), Error> {
         while !span.is_empty() {
             let slots =
-                self.reader.or_stop(self.reader.next_slots(&mut span, SCAN_BYTES, |key| self.rights.may_read(key)))?;
+                self.reader.or_stop(self.reader.next_slots(&mut span, SCAN_BYTES, |key| self.is_visible(key)))?;
             self.scanned.update(|scanned| scanned + slots.len());
             slots.into_iter().try_for_each(|(key, slot)| self.show(&key, slot, each))?;
         }
@@ -100,10 +145,30 @@ impl Documents for StoredDocuments<'_, '_> {
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
-        if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.rights.may_read(key) {
+        if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
             return Ok(());
         }
         self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, each)
+    }
+
+    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
+        let (reader, surveyed) = (&self.reader, &self.contents()?.surveyed);
+        match (self.role, reader.evaluation.view.remote()) {
+            (Role::Answers(share), _) => {
+                if share.sums.is_none() {
+                    share.counts.set(own());
+                }
+                Ok(share.sums.clone().map(|counts| Findings { counts, ..Findings::default() }))
+            }
+            (Role::Asks(args), Some(remote)) if !surveyed.is_empty() => {
+                let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
+                let survey = Survey { args: args.to_vec(), definition, user, ..Survey::default() };
+                let findings = reader.or_stop(surveys::collect(reader, remote, surveyed, survey, own()))?;
+                self.was_declined.set(findings.is_none());
+                findings.map(Some).ok_or(Error::Stopped)
+            }
+            (Role::Asks(_) | Role::Fetches, _) => Ok(None),
+        }
     }
 
     fn backlog(&self) -> Backlog {

@@ -8,6 +8,7 @@
 //! | `manifest`, `journal` | the records of a section |
 //! | `reader` | documents and pages, within the limits of an evaluation |
 //! | `contents`, `documents` | an index as one search sees it |
+//! | `surveys` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
 
 mod config;
@@ -20,6 +21,7 @@ pub(crate) mod indexer;
 mod journal;
 mod legacy;
 mod manifest;
-mod queries;
+pub(crate) mod queries;
 mod reader;
 mod rights;
+mod surveys;

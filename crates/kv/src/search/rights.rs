@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use dstore_acl::User;
 use dstore_search::Index;
 
@@ -23,11 +24,20 @@ impl<'a> Rights<'a> {
         Rights { user: evaluation.context.restricted_user(), command }
     }
 
+    /// The rights of the user that [`Rights::record`] has described.
+    pub(super) fn from_record(record: Option<&Bytes>, command: Command<'a>) -> Rights<'a> {
+        Rights { user: record.map(|record| User::from_record(Bytes::new(), record).into()), command }
+    }
+
+    /// The stored form of the user; none if it owns all keys of the index.
+    pub(super) fn record(&self, index: &Index) -> Option<Bytes> {
+        self.user.as_ref().filter(|_| self.check_prefixes(index).is_err()).map(|user| user.record())
+    }
+
     /// All that [`Rights::may_read`] depends on; none if the user owns all keys of the index.
     pub(super) fn restriction(&self, index: &Index) -> Option<Vec<u8>> {
-        let (user, Command { spec, args }) =
-            (self.user.as_ref().filter(|_| self.check_prefixes(index).is_err())?, self.command);
-        Some([spec.full_name.as_bytes(), b" ", &args[1].len().to_be_bytes(), &args[1], &user.record()].concat())
+        let (record, Command { spec, args }) = (self.record(index)?, self.command);
+        Some([spec.full_name.as_bytes(), b" ", &args[1].len().to_be_bytes(), &args[1], &record].concat())
     }
 
     pub(super) fn may_read(&self, name: &[u8]) -> bool {

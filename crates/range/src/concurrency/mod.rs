@@ -232,6 +232,12 @@ impl ConcurrencyManager {
         self.locks.in_doubt_before(locks).map(Blocker::InDoubt).or_else(long_work)
     }
 
+    /// Whether these locks would wait for other unreplicated locks. Unlike prepared parts, their holders may wait for other ranges.
+    pub(crate) fn waits_for_holder(&self, locks: &Locks) -> bool {
+        let mut held = self.locks.owners().filter(|(owner, _)| !matches!(owner, LockOwner::Prepared(_)));
+        self.unreplicated.are_awaited(locks) || held.any(|(_, held)| held.conflict_with(locks))
+    }
+
     /// Asks for the unreplicated lock of a transaction. Returns the locks if the caller must [grant](ConcurrencyManager::grant) them now.
     pub(crate) fn request(
         &mut self,

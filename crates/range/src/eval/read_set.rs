@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_cache::{Cached, EngineWrites};
-use dstore_kv::{Meter, Need, View, ViewError, Visitor};
+use dstore_kv::{Meter, Need, RemoteRanges, View, ViewError, Visitor};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Direction, Engine, RangeId};
@@ -126,6 +126,10 @@ impl View for Recorder<'_> {
             self.read.borrow_mut().keys.add_span(span.start, span.end);
         }
         self.view.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.view.remote()
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {

@@ -55,6 +55,7 @@ impl Leader {
         if request.invites && subject.id.node == context.replica.raft().id() {
             self.guests.invite(subject.id);
         }
+        let tells_wait = blocker.is_some() || (request.is_parallel && self.concurrency.waits_for_holder(&locks));
         let writes_wait =
             || context.scheduler.waiting(Reason::Lock).values().any(|it| matches!(it.resume, Resume::Write(_)));
         match self.concurrency.request(context.now.mono, subject, locks, request.is_for_batch, writes_wait) {
@@ -66,7 +67,7 @@ impl Leader {
                 &mut self.concurrency,
                 context.replica,
             ))),
-            None if blocker.is_some() => {
+            None if tells_wait => {
                 Response::Now(renew(context.now, subject.id, &self.participant, &mut self.concurrency, context.replica))
             }
             None => Response::Nothing,

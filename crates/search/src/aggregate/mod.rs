@@ -70,6 +70,12 @@ pub(crate) fn without_cursor(
     aggregate(index, args, protocol, documents)
 }
 
+/// The query of an aggregation, and whether it needs scores.
+pub(crate) fn query_of(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(Query, bool), Error> {
+    let request = Request::parse(args)?;
+    Ok((Query::parse(index, request.query, &request.options, documents)?, request.adds_scores))
+}
+
 fn run(
     index: &Index,
     request: &Request<'_>,

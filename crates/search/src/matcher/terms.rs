@@ -7,12 +7,13 @@ use smallvec::SmallVec;
 use super::{Detail, Hit};
 use crate::budget::{Budget, Scope};
 use crate::error::Error;
+use crate::findings::TermCount;
 use crate::query::Probe;
 use crate::schema::FieldMask;
 use crate::segment::format::Details;
 use crate::text::{Pattern, PatternKind, SOUND_MARK, SYNONYM_MARK};
 
-/// Clients choose the keys, so the hash has a random seed. Nothing iterates over such a table, and so the seed never shows.
+/// Clients choose the keys, so the hash has a random seed. Nothing depends on the order of such a table, so the seed never shows.
 pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -214,6 +215,29 @@ impl<'a> Terms<'a> {
     /// Adds documents to the count of a term.
     pub(crate) fn count(&mut self, id: TermId, documents: u64) {
         self.terms[id.0].documents += documents;
+    }
+
+    /// The counts of the terms that the query looks for, in order.
+    pub(crate) fn counts(&self) -> Vec<TermCount> {
+        let mut counts = Vec::new();
+        for (tag_field, dictionary) in &self.dictionaries {
+            let terms = dictionary.ids.values().map(|id| self.get(*id));
+            counts.extend(terms.filter(|term| term.documents > 0 && !term.probes.is_empty()).map(|term| TermCount {
+                tag_field: tag_field.map(|field| field as u32),
+                text: term.text.clone().into(),
+                documents: term.documents,
+            }));
+        }
+        counts.sort_unstable();
+        counts
+    }
+
+    /// Replaces the count of a term, if the query looks for it.
+    pub(crate) fn set_count(&mut self, count: &TermCount) -> Result<(), Error> {
+        if let Some(id) = self.sought(count.tag_field.map(|field| field as usize), &count.text)? {
+            self.terms[id.0].documents = count.documents;
+        }
+        Ok(())
     }
 
     /// Adds the current document to the counts of its terms.

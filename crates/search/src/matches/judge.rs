@@ -4,6 +4,7 @@ use super::candidates::{StoredTerm, find_terms};
 use crate::budget::{Budget, Scope};
 use crate::documents::{Document, Documents};
 use crate::error::Error;
+use crate::findings::{Counts, Findings};
 use crate::index::Index;
 use crate::matcher::{Detail, Distances, Hit, Matcher};
 use crate::query::Query;
@@ -64,6 +65,21 @@ impl<'a> Judge<'a> {
             }
         }
         Ok(found)
+    }
+
+    /// All own documents are counted. Takes the counts of the whole index instead, and returns what its other parts have found.
+    pub(super) fn exchange(&mut self) -> Result<Findings, Error> {
+        let Totals { documents, length } = self.totals;
+        let own = || match self.detail {
+            Detail::Verdict => Counts::default(),
+            _ => Counts { documents, length, terms: self.matcher.terms.counts() },
+        };
+        let Some(findings) = self.documents.exchange(&own)? else { return Ok(Findings::default()) };
+        if self.detail > Detail::Verdict {
+            self.totals = Totals { documents: findings.counts.documents, length: findings.counts.length };
+            findings.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_count(count))?;
+        }
+        Ok(findings)
     }
 
     /// Tests a document. If it `is_new`, it is added to the counts.

@@ -7,6 +7,8 @@
 //!
 //! Most scores depend on counts over all documents, which are known only after the walk over the loose ones. Until then its matches wait in
 //! memory, without their documents. If they are too many, they are dropped, and a second walk finds them again.
+//!
+//! Other ranges count their own documents, and name a shortlist of their matches. These are tested here like loose documents.
 
 mod candidates;
 mod judge;
@@ -23,8 +25,9 @@ use self::judge::{Found, Judge};
 use self::nearest::Neighbours;
 use self::rows::{RowReader, Selection};
 use crate::budget::{Budget, Scope};
-use crate::documents::{Document, Documents, Visitor};
+use crate::documents::{Document, Documents, Visitor, listed_elsewhere};
 use crate::error::Error;
+use crate::findings::Findings;
 use crate::index::Index;
 use crate::matcher::{Detail, Hit, Terms};
 use crate::query::{Query, Scorer};
@@ -96,6 +99,7 @@ pub(crate) fn for_each_match(
             matched.with_document(documents, &mut |document| each(Match { document, score, distances, hit, terms }))
         },
     )
+    .map(drop)
 }
 
 /// What a caller needs of the matches.
@@ -109,14 +113,14 @@ pub(crate) struct Wanted {
 
 type Receiver<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
-/// As [`for_each_match`], for a caller that needs few of the documents.
+/// As [`for_each_match`], for a caller that needs few of the documents. Returns the number of further matches, which other ranges have not listed.
 pub(crate) fn for_each_key(
     index: &Index,
     query: &Query,
     wanted: Wanted,
     documents: &dyn Documents,
     each: &mut Receiver<'_>,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     let scope = Scope::new(documents);
     let detail = if wanted.scores { score::detail(query) } else { Detail::Verdict };
     let mut scan = Scan::new(Judge::new(index, query, detail, documents, &scope)?, &scope)?;
@@ -128,9 +132,28 @@ pub(crate) fn for_each_key(
         })?;
     }
     if highest > 0.0 {
-        return scan.deliver(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }));
+        scan.deliver(wanted, &mut |matched| each(MatchedKey { score: matched.score / highest, ..matched }))?;
+    } else {
+        scan.deliver(wanted, each)?;
     }
-    scan.deliver(wanted, each)
+    Ok(scan.elsewhere.unlisted)
+}
+
+/// A shortlist of all matches. `with_scores`, it also exchanges the counts that these need.
+pub(crate) fn list_matches(
+    index: &Index,
+    query: &Query,
+    with_scores: bool,
+    documents: &dyn Documents,
+) -> Result<Findings, Error> {
+    let (scope, mut keys) = (Scope::new(documents), Vec::new());
+    let detail = if with_scores { score::detail(query) } else { Detail::Verdict };
+    let mut scan = Scan::new(Judge::new(index, query, detail, documents, &scope)?, &scope)?;
+    scan.deliver(Wanted::default(), &mut |MatchedKey { key, .. }| {
+        documents.hold(key.len() + size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
+    })?;
+    keys.sort();
+    Ok(Findings::of(keys))
 }
 
 /// The number of matches.
@@ -145,7 +168,7 @@ pub(crate) fn count_matches(index: &Index, query: &Query, documents: &dyn Docume
         count += 1;
         Ok(())
     })?;
-    Ok(count)
+    Ok(count.saturating_add(scan.elsewhere.unlisted))
 }
 
 /// The terms of a query, each with the number of documents that have it; and the number of all documents.
@@ -159,6 +182,7 @@ pub(crate) fn count_terms<'a>(
         judge.count_segment(segment, &Scope::new(documents))?;
     }
     walk(&mut judge, true, |_, _, _| Ok(()))?;
+    judge.exchange()?;
     Ok((judge.matcher.terms, judge.totals.documents))
 }
 
@@ -168,7 +192,7 @@ pub(crate) fn count_terms<'a>(
 ///
 /// If the budget ends.
 pub fn indexed_keys(index: &Index, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
-    let mut keys = Vec::new();
+    let mut keys = listed_elsewhere(documents)?;
     let mut keep = |key: &[u8]| {
         documents.hold(key.len() + 2 * size_of::<Bytes>()).map(|()| keys.push(Bytes::copy_from_slice(key)))
     };
@@ -192,8 +216,10 @@ type Kept = (Vec<u8>, Found);
 struct Scan<'a> {
     judge: Judge<'a>,
     selections: Vec<Selection<'a>>,
-    /// All other matches; none if a walk must find them.
+    /// The loose matches, or all after KNN; none if a walk must find them.
     kept: Option<Vec<Kept>>,
+    /// The matches in other ranges.
+    elsewhere: Findings,
 }
 
 impl<'a> Scan<'a> {
@@ -203,22 +229,26 @@ impl<'a> Scan<'a> {
         for segment in if named_keys(&judge).is_some() { &[] } else { judge.documents.segments()? } {
             selections.extend(Selection::of(segment, &mut judge, scope)?);
         }
-        let kept = match &judge.query.nearest {
+        let (kept, elsewhere) = match &judge.query.nearest {
             Some(nearest) => {
                 let mut neighbours = Neighbours::new(nearest, scope);
                 neighbours.offer_rows(std::mem::take(&mut selections), &mut judge)?;
                 walk(&mut judge, true, |_, document, found| neighbours.offer(document.key, found))?;
-                Some(neighbours.into_sorted())
+                for key in exchange(&mut judge)?.items {
+                    judge.test_key(&key)?.map_or(Ok(()), |found| neighbours.offer(&key, found))?;
+                }
+                (Some(neighbours.into_sorted()), Findings::default())
             }
-            None if judge.detail > Detail::Verdict => keep_all(&mut judge, scope)?,
-            None => None,
+            None if judge.detail > Detail::Verdict => (keep_all(&mut judge, scope)?, exchange(&mut judge)?),
+            None => (None, exchange(&mut judge)?),
         };
-        Ok(Scan { judge, selections, kept })
+        Ok(Scan { judge, selections, kept, elsewhere })
     }
 
     fn deliver(&mut self, wanted: Wanted, each: &mut Receiver<'_>) -> Result<(), Error> {
-        let Scan { judge, selections, kept } = self;
-        let mut delivery = Delivery { wanted, each, streams: Vec::new(), ahead: BinaryHeap::new() };
+        let Scan { judge, selections, kept, elsewhere } = self;
+        let mut delivery =
+            Delivery { wanted, each, listed: &elsewhere.items, streams: Vec::new(), ahead: BinaryHeap::new() };
         if !wanted.in_order {
             // A search that is too long for the loop should end before it has used its time there.
             judge.documents.spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
@@ -230,6 +260,7 @@ impl<'a> Scan<'a> {
                 walk(judge, false, |judge, document, found| delivery.show(document.key, Some(document), &found, judge))?
             }
         }
+        delivery.show_listed_before(None, judge)?;
         delivery.show_rows_before(None, judge)
     }
 }
@@ -237,6 +268,11 @@ impl<'a> Scan<'a> {
 /// The keys of INKEYS, if no other document matters.
 fn named_keys<'a>(judge: &Judge<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
     judge.query.options.in_keys.as_ref().filter(|_| judge.detail == Detail::Verdict)
+}
+
+/// See [`Judge::exchange`]. Named keys are loaded wherever they are.
+fn exchange(judge: &mut Judge<'_>) -> Result<Findings, Error> {
+    if named_keys(judge).is_some() { Ok(Findings::default()) } else { judge.exchange() }
 }
 
 /// Shows the matches among the loose documents. The first walk counts them all.
@@ -277,6 +313,8 @@ fn keep_all(judge: &mut Judge<'_>, budget: &dyn Budget) -> Result<Option<Vec<Kep
 struct Delivery<'a, 'r> {
     wanted: Wanted,
     each: &'a mut Receiver<'r>,
+    /// The rest of the other ranges' shortlists.
+    listed: &'a [Bytes],
     /// For each segment: its reader, its keys, and its candidates behind the next one.
     streams: Vec<(RowReader<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
     /// The next key and row of each stream.
@@ -307,6 +345,29 @@ impl<'a> Delivery<'a, '_> {
     }
 
     fn show(
+        &mut self,
+        key: &[u8],
+        document: Option<Document<'_>>,
+        found: &Found,
+        judge: &mut Judge<'_>,
+    ) -> Result<(), Error> {
+        self.show_listed_before(Some(key), judge)?;
+        self.show_next(key, document, found, judge)
+    }
+
+    fn show_listed_before(&mut self, end: Option<&[u8]>, judge: &mut Judge<'_>) -> Result<(), Error> {
+        let documents = judge.documents;
+        while let Some((key, rest)) = self.listed.split_first().filter(|(key, _)| end.is_none_or(|end| key[..] < *end))
+        {
+            self.listed = rest;
+            documents.load(key, &mut |document| {
+                judge.test(document, false)?.map_or(Ok(()), |found| self.show_next(key, Some(document), &found, judge))
+            })?;
+        }
+        Ok(())
+    }
+
+    fn show_next(
         &mut self,
         key: &[u8],
         document: Option<Document<'_>>,

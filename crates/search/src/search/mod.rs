@@ -5,6 +5,7 @@ mod highlight;
 mod request;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
@@ -16,12 +17,14 @@ pub(crate) use request::Request;
 use crate::best::{Best, rank_of};
 use crate::documents::Documents;
 use crate::error::{Error, excerpt, refuse};
+use crate::findings::Findings;
 use crate::index::Index;
-use crate::matcher::Distances;
-use crate::matches::{Wanted, count_matches, for_each_key};
+use crate::matcher::{Detail, Distances};
+use crate::matches::{Wanted, count_matches, count_terms, for_each_key, list_matches};
 use crate::numbers::general;
-use crate::query::Query;
+use crate::query::{Query, Scorer};
 use crate::schema::Field;
+use crate::score;
 use crate::segment::format::SortValue;
 use crate::values::{Loaded, sort_value};
 
@@ -65,6 +68,36 @@ pub fn search(
         ("warning", Reply::Array(Vec::new())),
     ];
     Ok(Reply::Map(entries.map(entry).into()))
+}
+
+/// The matches among some documents that may be on the page of the whole index, or before it.
+pub(crate) fn shortlist(
+    index: &Index,
+    args: &[Bytes],
+    has_sums: bool,
+    documents: &dyn Documents,
+) -> Result<Findings, Error> {
+    let (request, query) = Request::parse(index, args, documents)?;
+    let order = Order::new(index, &request, &query)?;
+    let is_by_score = matches!(order, Order::Score);
+    let with_scores = request.count > 0 && (request.with_scores || is_by_score);
+    if query.nearest.is_some() {
+        return list_matches(index, &query, with_scores, documents);
+    }
+    let needs_counts = with_scores && score::detail(&query) > Detail::Verdict;
+    // This scorer divides by the highest score, whose document may be on no page.
+    let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
+    if !has_sums && ((needs_counts && is_by_score) || needs_highest) {
+        count_terms(index, &query, documents)?;
+        return Ok(Findings { needs_sums: true, ..Findings::default() });
+    }
+    let request = Request { offset: 0, count: request.offset + request.count, ..request };
+    let (total, mut rows) = rank(index, &request, &query, order, documents)?;
+    if needs_highest {
+        rows.extend(rank(index, &Request { count: 1, ..Request::default() }, &query, Order::Score, documents)?.1);
+    }
+    let keys = BTreeSet::from_iter(rows.into_iter().map(|row| row.key));
+    Ok(Findings { unlisted: total as u64 - keys.len() as u64, ..Findings::of(keys) })
 }
 
 #[derive(Clone, Copy)]
@@ -143,7 +176,7 @@ fn rank(
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
     let wanted = Wanted { scores: request.with_scores || matches!(order, Order::Score), in_order: false, sort_field };
     let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
-    for_each_key(index, query, wanted, documents, &mut |matched| {
+    let unlisted = for_each_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
         let mut loaded = None;
         let value = match (order, matched.sort_value) {
@@ -177,7 +210,7 @@ fn rank(
         });
         Row { key: key.into(), score, sort_value, distances }
     });
-    Ok((total, page.collect()))
+    Ok((unlisted.saturating_add(total) as i64, page.collect()))
 }
 
 /// A part of a row in the reply, with its name in RESP3. None if the request does not ask for it.

@@ -3,9 +3,12 @@
 //! A [`Page`] shows the applied state of a leader. Like a local replica it may be stale, so it needs no lease.
 
 use bytes::Bytes;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{key, tag};
 
 use super::{Id, Subject};
+
+/// From feature level 13 on: a key with this prefix is an encoded [`Survey`](dstore_kv::Survey), and its value is the answer. No record has such a key.
+pub const SURVEY_PREFIX: [u8; 2] = [tag::INDEX, 0xFF];
 
 /// Asks the leader of a range for records. Answer: a [`Page`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -35,7 +38,7 @@ pub struct Fetch {
     #[prost(message, repeated, tag = "8")]
     pub scans: Vec<Scan>,
     /// The purpose, which is the same in all fetches of an evaluation.
-    #[prost(oneof = "Purpose", tags = "9, 10, 11")]
+    #[prost(oneof = "Purpose", tags = "9, 10, 11, 16")]
     pub purpose: Option<Purpose>,
     /// Whether the page may show the changes of parts that are committed, but not finished. One from a pinned state never does.
     #[prost(bool, tag = "12")]
@@ -46,6 +49,16 @@ pub struct Fetch {
     /// Whether the evaluation runs a script, which often reads a key after it has tested for it. Short values of single keys then come anyway.
     #[prost(bool, tag = "14")]
     pub is_for_script: bool,
+    /// From feature level 13 on: the number of another evaluation of the same node, whose pin the fetch reads.
+    #[prost(uint64, optional, tag = "15")]
+    pub pinned_by: Option<u64>,
+}
+
+impl Fetch {
+    /// Whether one of its keys is a survey.
+    pub fn has_survey(&self) -> bool {
+        self.keys.iter().any(|key| key.starts_with(&SURVEY_PREFIX))
+    }
 }
 
 /// Work that needs something else than plain records.
@@ -60,6 +73,9 @@ pub enum Purpose {
     /// It is the point of a backup.
     #[prost(message, tag = "11")]
     Point(()),
+    /// From feature level 13 on: it freezes or reads a moment of searches.
+    #[prost(message, tag = "16")]
+    Moment(()),
 }
 
 /// Asks for the first records of a span.
@@ -103,7 +119,7 @@ pub struct Page {
     /// One for each of the first keys.
     #[prost(message, repeated, tag = "5")]
     pub values: Vec<Value>,
-    /// Key and value of each record that the scans have found.
+    /// Key and value of each record that the scans have found, or that belongs to a document on a shortlist.
     #[prost(bytes = "bytes", repeated, tag = "6")]
     pub records: Vec<Bytes>,
     /// Start and end of each span that has no other records.

@@ -37,6 +37,23 @@ pub struct Envelope {
     /// About the states that it has pinned.
     #[prost(message, repeated, tag = "6")]
     pub pins: Vec<Pin>,
+    /// For its gates.
+    #[prost(message, repeated, tag = "7")]
+    pub pauses: Vec<Pause>,
+}
+
+/// From feature level 13 on: asks when searches may next pause the writers of an index. Answer: Yes, at that time.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Pause {
+    /// That of the answer.
+    #[prost(message, required, tag = "1")]
+    pub subject: Subject,
+    /// A hash of the index's first prefix.
+    #[prost(uint32, tag = "2")]
+    pub gate: u32,
+    /// The pause is over, or is no longer wanted. No answer.
+    #[prost(bool, tag = "3")]
+    pub has_ended: bool,
 }
 
 /// A request to the leader of a range.
@@ -250,6 +267,9 @@ pub struct LockRequest {
     /// From feature level 11 on: whether it takes the single keys that are free, and waits for no others.
     #[prost(bool, tag = "5")]
     pub is_reservation: bool,
+    /// From feature level 13 on: whether all ranges are asked at once. Then a lock that may be in a circle of waits gets Waiting at once.
+    #[prost(bool, tag = "6")]
+    pub is_parallel: bool,
 }
 
 /// Records of a large collection or string that an evaluation creates. Nobody sees them until its Finish writes the head.

@@ -1,24 +1,29 @@
 //! The clients of a [`Transaction`]. Each takes its [`Event`]s, decides the next step, and answers its requests.
 //!
-//! [`SingleClient`] takes the usual step after each event. The clients for blocking commands, feeds and backup points handle the events
+//! [`SingleClient`] takes the usual step after each event. The clients for blocking commands, feeds, searches and backup points handle the events
 //! that they treat differently, and pass the others on to it.
 
 mod batch;
 mod blocking;
 mod feed;
+mod moment;
+mod search;
 mod single;
 
 pub(super) use self::batch::{BatchClient, BatchFailure, Seat};
+use std::sync::Arc;
 use std::time::Duration;
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::Member;
 use dstore_transaction::messages::TransactionName;
-use dstore_wire::{Done, Request};
+use dstore_wire::{Batch, Done, Request};
 
 use self::blocking::BlockingClient;
 use self::feed::FeedClient;
+pub(super) use self::moment::MomentClient;
+use self::search::{SearchClient, may_search};
 use self::single::SingleClient;
 use super::commits::Commits;
 use super::context::Context;
@@ -26,7 +31,7 @@ use super::line::LineId;
 use super::locking::{BatchLocks, Locking};
 use super::transaction::{Event, Transaction};
 use crate::cache::RangeCache;
-use crate::evaluation::asks_for_point;
+use crate::evaluation::{Moment, asks_for_point};
 use crate::status::OpenTransaction;
 
 #[derive(Debug)]
@@ -35,6 +40,8 @@ enum Client {
     Batch(BatchClient),
     Blocking(BlockingClient),
     Feed(FeedClient),
+    Search(SearchClient),
+    Moment(MomentClient),
     /// `KV.BACKUP POINT`, a read of all keys.
     Point(SingleClient),
 }
@@ -56,6 +63,7 @@ impl ActiveTransaction {
             }
             _ if timeout.is_some() => Client::Blocking(BlockingClient::new(single, timeout)),
             _ if asks_for_point(&single.request.batch) => Client::Point(single),
+            work if may_search(work) => Client::Search(SearchClient::new(single)),
             _ => Client::Single(single),
         })
     }
@@ -99,6 +107,28 @@ impl ActiveTransaction {
         ActiveTransaction { transaction, client: Client::Batch(BatchClient::new(now, seats, line)) }
     }
 
+    /// The transaction that freezes a moment. `work` is that of its first search.
+    pub(super) fn of_moment(
+        name: TransactionName,
+        moment: Arc<Moment>,
+        work: Arc<Batch>,
+        deadline: Time,
+    ) -> ActiveTransaction {
+        let transaction = Transaction::new(work, Locking::new(name), deadline);
+        ActiveTransaction { transaction, client: Client::Moment(MomentClient::new(moment)) }
+    }
+
+    pub(super) fn moment(&self) -> Option<&MomentClient> {
+        if let Client::Moment(moment) = &self.client { Some(moment) } else { None }
+    }
+
+    /// The transaction of a moment has ended, for which this one may wait.
+    pub(super) fn handle_moment(&mut self, ended: &MomentClient, context: &mut Context<'_>) {
+        if let Client::Search(search) = &mut self.client {
+            search.handle_moment(ended, &mut self.transaction, context);
+        }
+    }
+
     /// Passes the transaction's events to its client, until both wait for input.
     pub(super) fn handle_events(&mut self, context: &mut Context<'_>) {
         let transaction = &mut self.transaction;
@@ -112,6 +142,8 @@ impl ActiveTransaction {
                 Client::Batch(client) => client.handle(event, transaction, context),
                 Client::Blocking(client) => client.handle(event, transaction, context),
                 Client::Feed(client) => client.handle(event, transaction, context),
+                Client::Search(client) => client.handle(event, transaction, context),
+                Client::Moment(client) => client.handle(event, transaction, context),
             }
         }
     }
@@ -223,6 +255,11 @@ impl ActiveTransaction {
         }
         match &self.client {
             Client::Single(single) | Client::Point(single) => add(&single.request, status),
+            Client::Search(search) => {
+                let phase = if self.transaction.is_idle() { "queued" } else { status.phase };
+                add(&search.single.request, OpenTransaction { phase, ..status })
+            }
+            Client::Moment(_) => {}
             Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) => {
                 add(&blocking.single.request, status)
             }

@@ -8,7 +8,7 @@ use super::{Obstacle, Phase, QUICK_CONFLICTS, Transaction};
 use crate::commit::context::Context;
 
 impl Transaction {
-    pub(super) fn prolong(&mut self, context: &Context<'_>) {
+    pub(in crate::commit) fn prolong(&mut self, context: &Context<'_>) {
         if self.conflicts < QUICK_CONFLICTS {
             self.deadline = self.deadline.max(context.now + context.request_timeout);
         }

@@ -273,6 +273,7 @@ impl Transaction {
             date_ms: self.locking.date_ms(now),
             quota_state: self.quota_state.clone(),
             at_least: self.locking.changed_at(),
+            moment: None,
         }
     }
 

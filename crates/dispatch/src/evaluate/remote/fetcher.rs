@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_range::STAMP_MAX;
-use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Scan, State};
+use dstore_transaction::messages::Subject;
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SURVEY_PREFIX, Scan, State};
 use dstore_wire::planted;
 
 use super::excerpt::Excerpt;
@@ -30,7 +31,7 @@ enum Phase {
 }
 
 /// See the [module](self).
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Fetcher {
     node: NodeId,
     /// The current fetch, without keys and scans.
@@ -56,6 +57,12 @@ impl Fetcher {
             #[cfg(feature = "planted")]
             planted: None,
         }
+    }
+
+    /// A fetcher for another evaluation, which reads this one's pin.
+    pub(super) fn share(&self, subject: Subject) -> Fetcher {
+        let fetch = Fetch { subject, pinned_by: Some(self.fetch.subject.id.number), ..self.fetch.clone() };
+        Fetcher { fetch, ..self.clone() }
     }
 
     pub(super) fn node(&self) -> NodeId {
@@ -89,6 +96,8 @@ impl Fetcher {
         } else if !self.fetch.pins {
             (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_MAX);
         }
+        // A survey costs too much to be repeated with each fetch.
+        self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SURVEY_PREFIX));
         self.keys.extend(wanted.keys);
         self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
         self.phase = Phase::Due;
@@ -164,6 +173,6 @@ impl Fetcher {
 
     /// The message that renews or releases the fetcher's pin, if it has one.
     pub(super) fn pin(&self, is_needed: bool) -> Option<Pin> {
-        self.fetch.pins.then_some(Pin { subject: self.fetch.subject, is_needed })
+        (self.fetch.pins && self.fetch.pinned_by.is_none()).then_some(Pin { subject: self.fetch.subject, is_needed })
     }
 }

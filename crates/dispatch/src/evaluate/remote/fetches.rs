@@ -153,6 +153,16 @@ impl Fetches {
         if is_keys(&request.batch) { usize::MAX } else { fetching.map_or(0, |fetching| fetching.ranges.len()) }
     }
 
+    /// Lets an evaluation that has fetched nothing yet read the states that another has pinned.
+    pub(crate) fn share_pins(&mut self, owner: TransactionName, name: TransactionName, is_long: bool) {
+        let Some(pinned) = self.all.get(&owner).filter(|_| !self.all.contains_key(&name)) else { return };
+        self.last_id.number += 1;
+        let id = self.last_id;
+        let ranges =
+            pinned.ranges.iter().map(|(&range, fetcher)| (range, fetcher.share(Subject { range, id, name }))).collect();
+        self.all.insert(name, Fetching { id, is_long, ranges, ..Fetching::default() });
+    }
+
     /// Begins a round, after a pass that has cost `spent`.
     pub(crate) fn begin_round(
         &mut self,
@@ -180,8 +190,12 @@ impl Fetches {
                     start: wanted.span.start.clone(),
                     end: wanted.span.end.clone(),
                     at_least: request.at_least.get(&range).copied().unwrap_or(0),
-                    pins: is_long,
-                    purpose: purpose_of(&request.batch),
+                    pins: is_long || request.moment.is_some(),
+                    purpose: if request.moment.is_some() {
+                        Some(Purpose::Moment(()))
+                    } else {
+                        purpose_of(&request.batch)
+                    },
                     is_for_batch: request.members.is_some(),
                     is_for_script: request.batches().flat_map(|batch| &batch.items).any(|item| item.work.runs_script()),
                     ..Fetch::default()

@@ -7,8 +7,10 @@ use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::key;
-use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, Scan, State, Stub, Value};
+use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, SURVEY_PREFIX, Scan, State, Stub, Value};
+use prost::Message as _;
 
+use super::surveyor::Surveyor;
 use crate::evaluate::misses::record_bytes;
 use dstore_range::eval::Barrier;
 
@@ -23,6 +25,7 @@ pub(super) fn read(
     fetch: &Fetch,
     view: &dyn View,
     (state, locked): (State, &impl Barrier),
+    surveyor: Option<&Surveyor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
     let page = Page { subject: fetch.subject, number: fetch.number, state: Some(state), ..Page::default() };
@@ -31,7 +34,10 @@ pub(super) fn read(
     let (mut keys, mut scans) = (fetch.keys.iter(), fetch.scans.iter());
     while reader.has_room() {
         if let Some(key) = keys.next() {
-            let mut record = view.get(key)?;
+            let mut record = match surveyor.filter(|_| key.starts_with(&SURVEY_PREFIX)) {
+                Some(surveyor) => Some(reader.survey(surveyor, key.slice(SURVEY_PREFIX.len()..), view)?),
+                None => view.get(key)?,
+            };
             if fetch.takes_stubs.get(reader.page.values.len()) == Some(&true) {
                 record = record.map(|record| reader.stub_of(key, &record, fetch.is_for_script).unwrap_or(record));
             }
@@ -57,6 +63,23 @@ struct PageReader<'a> {
 impl PageReader<'_> {
     fn has_room(&self) -> bool {
         self.cost < self.cost_max
+    }
+
+    /// Returns the answer to a survey. Adds the documents on its shortlist while the page has room, which saves a round trip.
+    fn survey(&mut self, surveyor: &Surveyor, survey: Bytes, view: &dyn View) -> Result<Bytes, ViewError> {
+        let answer = surveyor.answer(survey, view)?;
+        for name in answer.findings.iter().filter(|_| answer.lists_documents).flat_map(|findings| &findings.items) {
+            if !self.has_room() {
+                break;
+            }
+            let head = key::encode(0, name);
+            let Some(record) = view.get(&head)? else { continue };
+            self.take(&head, &record, false);
+            if let Some(end) = leap(&head, &record, Direction::Forward) {
+                self.scan_to_leap(&mut Scan { start: after(&head), end, bytes: u64::MAX, ..Scan::default() }, view)?;
+            }
+        }
+        Ok(answer.encode_to_vec().into())
     }
 
     fn scan(&mut self, mut rest: Scan, view: &dyn View) -> Result<(), ViewError> {

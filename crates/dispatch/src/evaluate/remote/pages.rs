@@ -11,10 +11,11 @@ use dstore_raft::Time;
 use dstore_range::eval::{Decided, IoMode, OverlayView, Ownership};
 use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
-use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, Scan, State};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SURVEY_PREFIX, Scan, State};
 use dstore_transaction::messages::{Id, Subject};
 use dstore_wire::{NodeLimits, Now, planted};
 
+use super::surveyor::Surveyor;
 use super::{page_bytes, page_reader};
 use crate::evaluate::job::{JobDone, JobResult, job};
 use crate::evaluate::source::state_of;
@@ -24,6 +25,9 @@ const FETCHES_MAX: usize = 16_384;
 
 /// Fetches on other threads at a time.
 const JOBS_MAX: usize = 8;
+
+/// So many of these may have surveys, which can take long.
+const SURVEYS_MAX: usize = 3;
 
 /// With so many frozen views, no pin gets another. Each may keep a copy of the write buffer.
 const VIEWS_MAX: usize = 32;
@@ -58,6 +62,15 @@ struct Pinned {
     state: State,
     /// Empty if the state is kept for later fetches.
     decided: Decided,
+    surveyor: Surveyor,
+}
+
+/// A state that is kept for later fetches.
+struct KeptPin {
+    pinned: Pinned,
+    used_at: Time,
+    /// See [`Surveyor::pin`].
+    _alive: Arc<()>,
 }
 
 /// What a fetch waits for.
@@ -79,8 +92,9 @@ pub(crate) struct Pages {
     /// The fetches in the queue and on other threads, by evaluation, range and number.
     open: BTreeMap<((Id, RangeId), u64), FetchWait>,
     jobs: usize,
-    /// The pins, each with the time of its last use.
-    pins: BTreeMap<(Id, RangeId), (Pinned, Time)>,
+    /// Each job with a survey has a clone.
+    surveys: Arc<()>,
+    pins: BTreeMap<(Id, RangeId), KeptPin>,
     expires_at: Time,
     latest: Weak<PinnedView>,
     views: Arc<()>,
@@ -89,8 +103,8 @@ pub(crate) struct Pages {
 impl Pages {
     /// Creates the state for a node.
     pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> Pages {
-        let (queue, open, pins, expires_at, latest, views) = Default::default();
-        Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, pins, expires_at, latest, views }
+        let (queue, open, surveys, pins, expires_at, latest, views) = Default::default();
+        Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, surveys, pins, expires_at, latest, views }
     }
 
     /// Queues a fetch, unless it has an answer at once.
@@ -113,7 +127,7 @@ impl Pages {
     /// Renews or releases a pin.
     pub(crate) fn handle_pin(&mut self, now: Time, Pin { subject, is_needed }: Pin) {
         if is_needed {
-            self.pins.entry(name_of(subject)).and_modify(|(_, used_at)| *used_at = now);
+            self.pins.entry(name_of(subject)).and_modify(|pin| pin.used_at = now);
         } else {
             self.pins.remove(&name_of(subject));
         }
@@ -131,7 +145,7 @@ impl Pages {
         self.due = self.queue.len();
         if !self.pins.is_empty() && now >= self.expires_at {
             self.expires_at = now + self.limits.election_timeout;
-            self.pins.retain(|_, (_, used_at)| now.since(*used_at) < self.limits.election_timeout * PIN_TIMEOUTS);
+            self.pins.retain(|_, pin| now.since(pin.used_at) < self.limits.election_timeout * PIN_TIMEOUTS);
         }
     }
 
@@ -182,15 +196,22 @@ impl Pages {
         led: impl Iterator<Item = &'a Range<E>> + Clone,
     ) -> Result<Result<PageOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(PageOutput::Page(refusal(fetch)))));
-        if (is_cold || fetch.pins) && self.jobs >= JOBS_MAX {
+        let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
+        // Writers wait for the pin of a moment, so it needs no thread. Other work must notice a stalled disk while it can still give up its locks.
+        let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
+        let only_pins = fetch.purpose == Some(Purpose::Moment(())) && is_empty && !self.pins.contains_key(&pin);
+        if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
             return Ok(Err(FetchWait::Thread));
-        } else if let Some((pinned, _)) = self.pins.get(&name_of(fetch.subject)).filter(|_| fetch.pins).cloned() {
+        } else if let Some(pinned) = self.pins.get(&pin).filter(|_| fetch.pins).map(|pin| pin.pinned.clone()) {
             return if self.allows(fetch, &pinned.ownership) { Ok(Ok(self.job(fetch, pinned))) } else { refused() };
         }
-        let Some(asked) = led.clone().find(|led| led.id() == range) else { return refused() };
+        let Some(asked) = led.clone().find(|led| led.id() == range && fetch.pinned_by.is_none()) else {
+            return refused();
+        };
         let is_allowed =
             |view: &AppliedView<'_, E>| self.allows(fetch, view.ownership) || planted!(view, FetchPastSpan);
-        let Some(AppliedView { ownership, applied, engine, .. }) = asked.applied_view(now).filter(is_allowed) else {
+        let Some(AppliedView { ownership, applied, engine, settings, .. }) = asked.applied_view(now).filter(is_allowed)
+        else {
             return refused();
         };
         let feed = if let Some(Purpose::Feed(prefix)) = &fetch.purpose { Some(prefix) } else { None };
@@ -202,7 +223,7 @@ impl Pages {
         let decided = if fetch.is_for_batch && !fetch.pins { asked.decided(|_| None) } else { Decided::default() };
         if !fetch.pins {
             let view = OverlayView::of_node(engine, IoMode::NonBlocking);
-            match read_page(fetch, &view, (state, ownership, &decided), page_bytes(&self.limits)) {
+            match read_page(fetch, &view, (state, ownership, &decided), None, page_bytes(&self.limits)) {
                 Err(ViewError::NotInMemory) if self.jobs >= JOBS_MAX => return Ok(Err(FetchWait::Thread)),
                 Err(ViewError::NotInMemory) => {}
                 page => {
@@ -212,24 +233,45 @@ impl Pages {
                 }
             }
         }
-        let frozen = match self.latest.upgrade().filter(|frozen| frozen.applied.get(&range) == Some(&state.index)) {
-            Some(frozen) => frozen,
-            // Waiting could be a deadlock: the evaluation may have pins on other nodes.
-            None if fetch.pins && Arc::strong_count(&self.views) > VIEWS_MAX => return refused(),
-            None => {
-                let walks = fetch.scans.iter().any(|scan| scan.leaps);
-                let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
-                let applied = led.map(|range| (range.id(), range.applied().position.index.0)).collect();
-                Arc::new(PinnedView { data, applied, _counted: self.views.clone() })
-            }
-        };
-        self.latest = Arc::downgrade(&frozen);
-        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided };
+        let Some(frozen) = self.freeze(fetch, state.index, engine, led) else { return refused() };
+        let alive = Arc::new(());
+        let surveyor =
+            Surveyor { span: ownership.span().clone(), settings: settings.clone(), pin: Arc::downgrade(&alive) };
+        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided, surveyor };
         if fetch.pins {
             mark!(StatePinned);
-            self.pins.insert(name_of(fetch.subject), (pinned.clone(), now.mono));
+            self.pins.insert(pin, KeptPin { pinned: pinned.clone(), used_at: now.mono, _alive: alive });
         }
-        Ok(Ok(self.job(fetch, pinned)))
+        Ok(Ok(if only_pins {
+            PageOutput::Page(Page { state: Some(state), ..refusal(fetch) })
+        } else {
+            self.job(fetch, pinned)
+        }))
+    }
+
+    fn has_thread_for(&self, fetch: &Fetch) -> bool {
+        self.jobs < JOBS_MAX && (Arc::strong_count(&self.surveys) <= SURVEYS_MAX || !fetch.has_survey())
+    }
+
+    /// A view with this applied index of the fetch's range. None if there are too many: waiting could be a deadlock, since the evaluation may
+    /// have pins on other nodes.
+    fn freeze<'a, E: Engine + 'a>(
+        &mut self,
+        fetch: &Fetch,
+        index: u64,
+        engine: &impl Engine,
+        led: impl Iterator<Item = &'a Range<E>>,
+    ) -> Option<Arc<PinnedView>> {
+        let latest = self.latest.upgrade().filter(|frozen| frozen.applied.get(&fetch.subject.range) == Some(&index));
+        if latest.is_some() || (fetch.pins && Arc::strong_count(&self.views) > VIEWS_MAX) {
+            return latest;
+        }
+        let walks = fetch.scans.iter().any(|scan| scan.leaps);
+        let data = engine.freeze(if walks { Caching::Pass } else { Caching::Keep });
+        let applied = led.map(|range| (range.id(), range.applied().position.index.0)).collect();
+        let frozen = Arc::new(PinnedView { data, applied, _counted: self.views.clone() });
+        self.latest = Arc::downgrade(&frozen);
+        Some(frozen)
     }
 
     /// Whether the range has the span that a fetch assumes, and all that it asks for.
@@ -238,18 +280,21 @@ impl Pages {
         let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);
         let pattern_bytes = if let Some(Purpose::Names(pattern)) = &fetch.purpose { pattern.len() } else { 0 };
         (&ownership.span().start, &ownership.span().end) == (&fetch.start, &fetch.end)
-            && fetch.keys.iter().all(|key| spans.contain(key))
+            && fetch.keys.iter().all(|key| spans.contain(key) || (fetch.pins && key.starts_with(&SURVEY_PREFIX)))
             && fetch.scans.iter().all(is_own)
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided }: Pinned) -> PageOutput {
+    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided, surveyor }: Pinned) -> PageOutput {
         let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
+        let counted = fetch.has_survey().then(|| self.surveys.clone());
         self.jobs += 1;
         self.open.insert((name_of(fetch.subject), fetch.number), FetchWait::Thread);
         PageOutput::Job(job(move || {
             let view = OverlayView::of_node(&*frozen.data, IoMode::Blocking);
-            Ok(JobResult::Page(read_page(&fetch, &view, (state, &ownership, &decided), cost_max)?.into()))
+            let page = read_page(&fetch, &view, (state, &ownership, &decided), Some(&surveyor), cost_max)?;
+            drop(counted);
+            Ok(JobResult::Page(page.into()))
         }))
     }
 }
@@ -258,9 +303,11 @@ fn read_page(
     fetch: &Fetch,
     view: &dyn View,
     (state, ownership, decided): (State, &Ownership, &Decided),
+    surveyor: Option<&Surveyor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
-    let page = page_reader::read(fetch, &decided.over(view), (state, &decided.undecided(ownership)), cost_max)?;
+    let page =
+        page_reader::read(fetch, &decided.over(view), (state, &decided.undecided(ownership)), surveyor, cost_max)?;
     Ok(Page { after: decided.committed(), ..page })
 }
 

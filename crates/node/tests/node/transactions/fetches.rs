@@ -24,7 +24,11 @@ pub(super) fn many(text: &str, count: usize) -> String {
 }
 
 /// The last reply to requests of node 3, and the pages that they took. `between` runs before each message with fetches arrives.
-fn relay(cluster: &mut Cluster, lines: &str, mut between: impl FnMut(&mut Cluster, &[Fetch])) -> (String, Vec<Page>) {
+pub(super) fn relay(
+    cluster: &mut Cluster,
+    lines: &str,
+    mut between: impl FnMut(&mut Cluster, &[Fetch]),
+) -> (String, Vec<Page>) {
     cluster.withholds = |_, _, method, body| {
         method == TRANSACT && Envelope::decode(body).is_ok_and(|it| it.fetches.len() + it.pages.len() > 0)
     };

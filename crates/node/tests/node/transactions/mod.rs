@@ -32,12 +32,14 @@ mod indexes;
 mod isolation;
 mod large;
 mod memory;
+mod moments;
 mod outlasting;
 mod protocol;
 mod reads;
 mod reshape;
 mod search;
 mod spread;
+mod surveys;
 mod tracking;
 
 use dstore_node::{Administer, HandOver, METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};

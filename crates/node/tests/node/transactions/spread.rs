@@ -14,6 +14,8 @@ mod failures;
 mod isolation;
 #[path = "large.rs"]
 mod large;
+#[path = "moments.rs"]
+mod moments;
 #[path = "outlasting.rs"]
 mod outlasting;
 #[path = "protocol.rs"]

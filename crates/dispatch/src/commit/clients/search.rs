@@ -1,0 +1,162 @@
+//! [`SearchClient`]: a request that may search an index. If it only reads and meets a conflict, it shares a [`Moment`] instead of taking locks.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use dstore_transaction::KeySet;
+use dstore_transaction::messages::Refusal;
+use dstore_wire::{Work, planted};
+
+use super::moment::{MomentClient, MomentEnd};
+use super::single::SingleClient;
+use crate::commit::context::Context;
+use crate::commit::transaction::{Event, Transaction};
+use crate::evaluation::{Evaluation, EvaluationRequest, Moment, MomentUse};
+use crate::indexes::searched_index;
+
+/// After so many moments that have failed or lacked a key, a search takes its own locks. Then it cannot starve.
+const MOMENTS_MAX: u32 = 3;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub(super) struct SearchClient {
+    pub(super) single: SingleClient,
+    /// The first index that the work names.
+    index: Option<Bytes>,
+    /// What its evaluations have read. Empty unless the last one could share a moment.
+    keys: KeySet,
+    moments: u32,
+    /// The number of the moment that it waits for.
+    awaited: Option<u64>,
+    /// The moment of the current evaluation, with its stamp.
+    reading: Option<(Arc<Moment>, u64)>,
+}
+
+/// Whether the work needs this client.
+pub(super) fn may_search(work: &Work) -> bool {
+    work.runs_script() || work.commands().iter().any(|command| searched_index(command).is_some())
+}
+
+/// Whether the leaders have nothing to do for an evaluation but to confirm its reads.
+fn only_reads(evaluation: &Evaluation) -> bool {
+    !evaluation.writes() && evaluation.parts.values().all(|(_, part)| part.watched.is_empty() && part.feeds.is_empty())
+}
+
+impl SearchClient {
+    pub(super) fn new(single: SingleClient) -> SearchClient {
+        let index = single.request.batch.commands().find_map(searched_index).cloned();
+        SearchClient { single, index, keys: KeySet::default(), moments: 0, awaited: None, reading: None }
+    }
+
+    pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
+        let may_wait = self.moments < MOMENTS_MAX && transaction.locking.wanted().is_empty();
+        match event {
+            Event::Begun if may_wait && self.skips_attempt(context) => self.wait(transaction, context),
+            Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),
+            Event::Refused(Refusal { why: None, .. }) if may_wait && !self.keys.is_empty() => {
+                self.note_attempt(true, context);
+                self.wait(transaction, context);
+            }
+            Event::Confirmed { has_written: false } => {
+                self.note_attempt(false, context);
+                self.single.handle(event, transaction, context);
+            }
+            // The moment has its own deadline.
+            Event::Timeout => transaction.prolong(context),
+            Event::Reshaped { is_void: false } => {}
+            event => {
+                self.reading = None;
+                self.single.handle(event, transaction, context);
+            }
+        }
+    }
+
+    /// Whether the index is so busy that an optimistic attempt would be in vain.
+    fn skips_attempt(&mut self, context: &mut Context<'_>) -> bool {
+        let is_plain = self.moments == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
+        let index = self.index.as_ref().filter(|_| is_plain);
+        let Some(spans) = index.and_then(|name| context.outbox.ranges.indexes.take_skip(name)) else { return false };
+        self.keys = spans;
+        true
+    }
+
+    fn note_attempt(&self, met_conflict: bool, context: &mut Context<'_>) {
+        if let Some(name) = self.index.as_ref().filter(|_| self.moments == 0) {
+            context.outbox.ranges.indexes.note_attempt(name, met_conflict);
+        }
+    }
+
+    fn wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
+        transaction.end(context);
+        transaction.go_idle(None);
+        transaction.timer = context.now + context.interval;
+        self.moments += 1;
+        self.awaited = Some(context.moments.join(&self.keys, transaction.name(), &transaction.work));
+    }
+
+    /// The transaction of a moment has ended. An earlier request of this lane may have waited for it.
+    pub(super) fn handle_moment(
+        &mut self,
+        ended: &MomentClient,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
+        if self.awaited.take_if(|number| *number == ended.moment.number).is_none() {
+            return;
+        }
+        match &ended.end {
+            MomentEnd::Refused => transaction.begin_attempt(context),
+            MomentEnd::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
+            MomentEnd::Confirmed => {
+                self.reading = Some((ended.moment.clone(), ended.stamp));
+                let moment =
+                    (!planted!(context.commits, SearchPastMoment)).then(|| MomentUse::Reads(ended.moment.clone()));
+                let request = EvaluationRequest { moment, ..self.single.evaluation_request(transaction, context.now) };
+                transaction.begin_evaluation(request, context);
+            }
+        }
+    }
+
+    fn handle_evaluated(
+        &mut self,
+        mut evaluation: Box<Evaluation>,
+        transaction: &mut Transaction,
+        context: &mut Context<'_>,
+    ) {
+        if let Some(name) = &self.index {
+            context.outbox.ranges.indexes.learn(name, &evaluation.searched);
+        }
+        self.note_keys(&evaluation);
+        let Some((moment, stamp)) = self.reading.take() else { return transaction.check(evaluation, context) };
+        let is_confirmed = only_reads(&evaluation)
+            && evaluation.is_read_at(stamp)
+            && evaluation.parts.values().all(|(locks, _)| moment.keys.covers(&locks.reads));
+        self.single.request.sign(0, &mut evaluation.messages);
+        transaction.evaluation = Some(evaluation);
+        if is_confirmed {
+            mark!(SearchAtMoment);
+            self.single.handle(Event::Confirmed { has_written: false }, transaction, context);
+        } else if self.keys.is_empty() {
+            transaction.begin_attempt(context);
+        } else {
+            self.handle(Event::Refused(Refusal::default()), transaction, context);
+        }
+    }
+
+    /// Searches share a moment only if their keys are equal. So single documents within the spans are left out.
+    fn note_keys(&mut self, evaluation: &Evaluation) {
+        if evaluation.searched.is_empty() || !only_reads(evaluation) {
+            self.keys = KeySet::default();
+            return;
+        }
+        self.keys.join(&evaluation.searched);
+        for (locks, _) in evaluation.parts.values() {
+            for span in locks.reads.spans() {
+                self.keys.add_span(&span.start, &span.end);
+            }
+            for key in locks.reads.keys().filter(|key| !evaluation.searched.has(key)) {
+                self.keys.add_record(key);
+            }
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! [`FrozenMoments`]: the data of the [moments](Moment) that searches still use.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+
+use dstore_kv::ViewError;
+use dstore_range::eval::{IoMode, OverlayView};
+use dstore_range::metadata_span;
+use dstore_storage::{Caching, Engine};
+use dstore_transaction::messages::{Assumptions, TransactionName};
+
+use super::FrozenEngine;
+use super::data::AllData;
+use super::job::Pass;
+use super::remote::fetches::Fetches;
+use super::sources::{HAVE_ALL_KEYS, Sources};
+use crate::evaluation::{Evaluated, EvaluationRequest, Moment};
+
+struct FrozenMoment {
+    users: Weak<Moment>,
+    /// The transaction whose fetches have pinned the remote ranges.
+    name: TransactionName,
+    /// Without fetched records.
+    sources: Sources,
+    data: FrozenEngine,
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct FrozenMoments(BTreeMap<u64, FrozenMoment>);
+
+impl FrozenMoments {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the pins of this transaction must outlast its evaluation.
+    pub(super) fn need_pins_of(&self, name: TransactionName) -> bool {
+        self.0.values().any(|frozen| frozen.name == name)
+    }
+
+    /// A pass that counts as a read of a moment's keys. Once the remote ranges are pinned, it freezes the local data.
+    pub(super) fn freeze(
+        &mut self,
+        moment: &Arc<Moment>,
+        request: &EvaluationRequest,
+        (bare, engine): (Sources, &impl Engine),
+        fetches: &Fetches,
+    ) -> Result<Pass, ViewError> {
+        let (sources, local) =
+            (bare.clone().with_fetched(request, fetches), OverlayView::of_node(engine, IoMode::NonBlocking));
+        let data = AllData::new(&local, &sources);
+        // The searches may find keys expired.
+        let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
+        let shares = sources.share(&moment.keys, Vec::new()).expect(HAVE_ALL_KEYS);
+        let needs_library = moment.keys.meets(&metadata_span().into());
+        let pass = data.judge(Ok(sources.with_parts(Box::default(), shares, &assumptions, needs_library, &data)), 0)?;
+        if matches!(pass, Pass::Evaluated(Evaluated::Done(_))) {
+            let (users, data) = (Arc::downgrade(moment), engine.freeze(Caching::Keep).into());
+            self.0.insert(moment.number, FrozenMoment { users, name: request.name, sources: bare, data });
+        }
+        Ok(pass)
+    }
+
+    /// The sources and the local data for a pass of a search.
+    pub(super) fn open(
+        &self,
+        moment: &Moment,
+        (request, is_long): (&EvaluationRequest, bool),
+        fetches: &mut Fetches,
+    ) -> (Sources, FrozenEngine) {
+        let frozen = &self.0[&moment.number];
+        fetches.share_pins(frozen.name, request.name, is_long);
+        (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
+    }
+
+    /// Drops the moments that nobody uses, and releases their pins.
+    #[inline]
+    pub(super) fn tidy(&mut self, fetches: &mut Fetches) {
+        for (_, frozen) in self.0.extract_if(.., |_, frozen| frozen.users.strong_count() == 0) {
+            fetches.end(frozen.name);
+        }
+    }
+}

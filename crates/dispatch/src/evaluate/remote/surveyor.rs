@@ -1,0 +1,46 @@
+//! [`Surveyor`]: answers the surveys of searches over a pinned state, on another thread.
+
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use dstore_kv::{Changes, Context, Cursors, Meter, Mode, Survey, SurveyAnswer, View, ViewError, answer_survey};
+use dstore_range::eval::{Granularity, Recorder, Settings};
+use dstore_storage::layout::Stamp;
+use prost::Message as _;
+
+/// A survey may use as much memory as the fetched records of an evaluation, and at least so much.
+const MEMORY_BYTES_MIN: usize = 4 << 20;
+
+/// See the [module](self).
+#[derive(Clone)]
+pub(super) struct Surveyor {
+    pub(super) span: Range<Bytes>,
+    pub(super) settings: Arc<Settings>,
+    /// A survey stops when its pin has ended.
+    pub(super) pin: Weak<()>,
+}
+
+impl Surveyor {
+    pub(super) fn answer(&self, encoded: Bytes, view: &dyn View) -> Result<SurveyAnswer, ViewError> {
+        mark!(RangeSurveyed);
+        let (survey, Settings { limits, state }) = (Survey::decode(encoded).unwrap_or_default(), &*self.settings);
+        let stamp = Stamp::from_ms(survey.time_ms.min(Stamp::MS_MAX));
+        let goes_on = |_| self.pin.strong_count() > 0;
+        let may_hold = |bytes| bytes <= limits.fetched_bytes_max.max(MEMORY_BYTES_MIN);
+        let context = Context {
+            db: 0,
+            mode: Mode::Write { stamp, ordinal: 0 },
+            now_ms: stamp.ms(),
+            limits: &limits.commands,
+            state,
+            cursors: &mut Cursors::new(0),
+            meter: &Meter::in_portions(limits.portion_bytes_max, &goes_on).with_memory(&may_hold),
+            user: None,
+            spare: Changes::new(),
+        };
+        let view = Recorder::new(view, Granularity::Key(stamp));
+        let answer = answer_survey(survey, self.span.clone(), limits.portion_bytes_max as usize, &view, context)?;
+        Ok(SurveyAnswer { first_deadline_ms: view.finish().first_deadline_ms(), ..answer })
+    }
+}

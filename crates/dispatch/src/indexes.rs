@@ -1,0 +1,73 @@
+//! [`IndexCache`]: what this node's last searches have shown about their indexes. An outdated entry only costs time.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_resp::CommandId;
+use dstore_transaction::KeySet;
+use dstore_wire::Command;
+
+/// The cache is emptied when it has taken in so many bytes.
+const BYTES_MAX: usize = 4 << 20;
+/// The memory of an entry or a span, besides its bytes.
+const ITEM_BYTES: usize = 96;
+
+/// After each conflict, so many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
+const SKIPS: u32 = 8;
+const SKIPS_MAX: u32 = 1024;
+
+#[derive(Debug)]
+struct KnownIndex {
+    spans: KeySet,
+    skips: u32,
+}
+
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct IndexCache {
+    /// By name or alias.
+    all: BTreeMap<Bytes, KnownIndex>,
+    bytes: usize,
+}
+
+/// The index whose documents a command only reads.
+pub(crate) fn searched_index(command: &Command) -> Option<&Bytes> {
+    use CommandId::{FtAggregate, FtInfo, FtProfile, FtSearch, FtSpellCheck, FtTagVals};
+    let searches = matches!(command.spec.id, FtSearch | FtAggregate | FtProfile | FtInfo | FtTagVals | FtSpellCheck);
+    command.args.get(1).filter(|_| searches && command.db == 0)
+}
+
+impl IndexCache {
+    /// The spans of an index's prefixes.
+    pub(crate) fn spans(&self, name: &[u8]) -> Option<&KeySet> {
+        self.all.get(name).map(|known| &known.spans)
+    }
+
+    /// A search of this index has read these spans; none if the index is gone.
+    pub(crate) fn learn(&mut self, name: &[u8], spans: &KeySet) {
+        if spans.is_empty() {
+            self.all.remove(name);
+        } else if self.spans(name) != Some(spans) {
+            if self.bytes > BYTES_MAX {
+                *self = IndexCache::default();
+            }
+            let sizes = spans.spans().iter().map(|span| ITEM_BYTES + span.start.len() + span.end.len());
+            self.bytes += ITEM_BYTES + name.len() + sizes.sum::<usize>();
+            self.all.insert(Bytes::copy_from_slice(name), KnownIndex { spans: spans.clone(), skips: 0 });
+        }
+    }
+
+    /// An optimistic search has ended.
+    pub(crate) fn note_attempt(&mut self, name: &[u8], met_conflict: bool) {
+        if let Some(known) = self.all.get_mut(name) {
+            known.skips = if met_conflict { SKIPS_MAX.min(known.skips + SKIPS) } else { 0 };
+        }
+    }
+
+    /// The spans of an index, if its next search should skip the optimistic attempt.
+    pub(crate) fn take_skip(&mut self, name: &[u8]) -> Option<KeySet> {
+        let known = self.all.get_mut(name)?;
+        known.skips = known.skips.checked_sub(1)?;
+        Some(known.spans.clone())
+    }
+}

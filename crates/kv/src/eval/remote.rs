@@ -1,0 +1,69 @@
+//! [`RemoteRanges`]: lets a search ask the leaders of the ranges that its node lacks. From feature level 13 on.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_search::{Counts, Findings};
+
+use crate::eval::error::ViewError;
+
+/// The ranges of a view whose indexes are on other nodes.
+pub trait RemoteRanges {
+    /// The spans of those that have keys in this span, in order.
+    fn spans(&self, span: Range<&[u8]>) -> Vec<Range<Bytes>>;
+
+    /// The answer of the range that begins at `start`. None if it must be fetched first.
+    ///
+    /// # Errors
+    /// As [`View::get`](crate::View::get).
+    fn ask(&self, start: &[u8], survey: Survey) -> Result<Option<SurveyAnswer>, ViewError>;
+
+    /// Whether the view has lacked something. Then the evaluation will run again, and this run counts for nothing.
+    fn has_misses(&self) -> bool;
+}
+
+/// Asks a range what its documents add to the answer of a command. The answer depends on nothing but this and the range's data.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Survey {
+    /// The command with its name, and with the default dialect.
+    #[prost(bytes = "bytes", repeated, tag = 1)]
+    pub args: Vec<Bytes>,
+    /// The stored form of its index.
+    #[prost(bytes = "bytes", tag = 2)]
+    pub definition: Bytes,
+    /// The stored form of its user, unless that may read all documents.
+    #[prost(bytes = "bytes", optional, tag = 3)]
+    pub user: Option<Bytes>,
+    /// The keys that the command's MULTI or script has changed. They count as absent.
+    #[prost(bytes = "vec", repeated, tag = 4)]
+    pub left_out: Vec<Vec<u8>>,
+    /// The counts of the whole index, if an earlier answer has needed them.
+    #[prost(message, optional, tag = 5)]
+    pub sums: Option<Counts>,
+    /// The number of items that earlier answers have listed.
+    #[prost(uint64, tag = 6)]
+    pub listed: u64,
+    /// Keys expire as of this time. The view sets it.
+    #[prost(uint64, tag = 7)]
+    pub time_ms: u64,
+}
+
+/// The answer to a [`Survey`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SurveyAnswer {
+    /// None if the range declines: the command has failed there, or needs too much memory. Later answers have only items.
+    #[prost(message, optional, tag = 1)]
+    pub findings: Option<Findings>,
+    /// Whether further items follow.
+    #[prost(bool, tag = 2)]
+    pub has_more: bool,
+    /// Whether a key or a field was read as expired.
+    #[prost(bool, tag = 3)]
+    pub met_expired: bool,
+    /// The answer holds until this time.
+    #[prost(uint64, optional, tag = 4)]
+    pub first_deadline_ms: Option<u64>,
+    /// Whether the items are the keys of documents that the command reads next.
+    #[prost(bool, tag = 5)]
+    pub lists_documents: bool,
+}

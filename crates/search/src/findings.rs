@@ -1,0 +1,79 @@
+//! [`Findings`]: what one part of an index adds to the answer of a command that runs elsewhere.
+
+use bytes::Bytes;
+
+/// The counts that scores depend on.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Counts {
+    #[prost(uint64, tag = 1)]
+    pub(crate) documents: u64,
+    /// The sum of the documents' lengths.
+    #[prost(uint64, tag = 2)]
+    pub(crate) length: u64,
+    /// The terms that the query looks for.
+    #[prost(message, repeated, tag = 3)]
+    pub(crate) terms: Vec<TermCount>,
+}
+
+/// How many documents have a term or a tag.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub(crate) struct TermCount {
+    #[prost(uint32, optional, tag = 1)]
+    pub(crate) tag_field: Option<u32>,
+    #[prost(bytes = "bytes", tag = 2)]
+    pub(crate) text: Bytes,
+    #[prost(uint64, tag = 3)]
+    pub(crate) documents: u64,
+}
+
+/// What some of the documents of an index add to the answer of a command.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Findings {
+    /// Empty unless the command needs scores.
+    #[prost(message, required, tag = 1)]
+    pub counts: Counts,
+    /// For a query, its *shortlist*: the keys of the matches that the reply may depend on, in order. Other commands list tags, keys or a census.
+    #[prost(bytes = "bytes", repeated, tag = 2)]
+    pub items: Vec<Bytes>,
+    /// The number of the matches that are not on the shortlist.
+    #[prost(uint64, tag = 3)]
+    pub unlisted: u64,
+    /// The number of segments, for FT.PROFILE.
+    #[prost(uint32, tag = 4)]
+    pub segments: u32,
+    /// Whether the shortlist is missing, because it depends on the counts of the whole index.
+    #[prost(bool, tag = 5)]
+    pub needs_sums: bool,
+}
+
+impl Counts {
+    /// Adds the counts of other documents.
+    pub fn add(&mut self, other: Counts) {
+        self.documents = self.documents.saturating_add(other.documents);
+        self.length = self.length.saturating_add(other.length);
+        self.terms.extend(other.terms);
+        self.terms.sort();
+        self.terms.dedup_by(|later, first| {
+            let is_same = (later.tag_field, &later.text) == (first.tag_field, &first.text);
+            if is_same {
+                first.documents = first.documents.saturating_add(later.documents);
+            }
+            is_same
+        });
+    }
+}
+
+impl Findings {
+    pub(crate) fn of(items: impl IntoIterator<Item = Bytes>) -> Findings {
+        Findings { items: items.into_iter().collect(), ..Findings::default() }
+    }
+
+    /// Adds the findings among documents with higher keys.
+    pub fn append(&mut self, later: Findings) {
+        self.counts.add(later.counts);
+        self.items.extend(later.items);
+        self.unlisted = self.unlisted.saturating_add(later.unlisted);
+        self.segments = self.segments.saturating_add(later.segments);
+        self.needs_sums |= later.needs_sums;
+    }
+}

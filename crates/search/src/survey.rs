@@ -1,0 +1,40 @@
+//! A *survey* runs a command over one part of an index, for a caller that puts the parts together: see [`Documents::exchange`].
+
+use bytes::Bytes;
+use dstore_resp::CommandId;
+use prost::Message as _;
+
+use crate::documents::Documents;
+use crate::error::{Error, refuse};
+use crate::findings::Findings;
+use crate::index::Index;
+use crate::matches::{indexed_keys, list_matches};
+use crate::{aggregate, info, profile, search, spelling};
+
+/// What these documents add to the answer of a command. Their counts go to [`Documents::exchange`], which returns the sums if it `has_sums`.
+///
+/// # Errors
+///
+/// As the command itself.
+pub fn survey(
+    command: CommandId,
+    index: &Index,
+    args: &[Bytes],
+    has_sums: bool,
+    documents: &dyn Documents,
+) -> Result<Findings, Error> {
+    let (command, args) = if command == CommandId::FtProfile { profile::profiled(args)? } else { (command, args) };
+    let findings = match command {
+        CommandId::FtSearch => search::shortlist(index, args, has_sums, documents)?,
+        CommandId::FtAggregate => {
+            let (query, with_scores) = aggregate::query_of(index, args, documents)?;
+            list_matches(index, &query, with_scores, documents)?
+        }
+        CommandId::FtSpellCheck => spelling::count_similar(index, args, documents).map(|()| Findings::default())?,
+        CommandId::FtInfo => Findings::of([info::Census::take(index, documents)?.encode_to_vec().into()]),
+        CommandId::FtTagVals => Findings::of(info::tags(index, args, documents)?),
+        CommandId::FtDrop | CommandId::FtDropIndex => Findings::of(indexed_keys(index, documents)?),
+        _ => return refuse("ERR the command reads no index"),
+    };
+    Ok(Findings { segments: documents.segments()?.len() as u32, ..findings })
+}
