@@ -20,6 +20,7 @@ mod disks;
 mod examples;
 mod hostile;
 mod import;
+mod indexes;
 mod joining;
 mod kernel;
 mod languages;

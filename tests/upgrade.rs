@@ -24,6 +24,8 @@ use dstore_testkit::seed::seed;
 use dstore_testkit::spread;
 use redis::{Connection, cmd};
 
+use crate::indexes;
+
 /// Members that one round adds to each collection. They start in their head records, and outgrow them.
 const ROUND: usize = 10;
 
@@ -301,4 +303,38 @@ fn nodes_of_the_last_release_are_killed_amid_transactions_on_hot_keys_and_upgrad
     assert_eq!([-account, wallet, distinct.len() as i64], [listed.len() as i64; 3]);
     assert!(distinct.is_superset(&payments.acknowledged.lock().unwrap()), "a payment is lost");
     print!("{} payments, each once\n{}", listed.len(), cluster.check());
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn snapshots_pass_between_the_versions_and_an_index_is_built_after_the_upgrade() {
+    let (old, new) = (old_program(), dstore_program());
+    let mut cluster = Plan::new("upgrade-snapshots").flags(&SMALL).program(&old).start();
+    let upgrade = |cluster: &mut Cluster, node| {
+        assert_eq!(cluster.stop(node), Some(0), "{}", cluster.stderr(node));
+        cluster.use_program(node, &new);
+        cluster.restart(node);
+        cluster.wait_caught_up(node);
+    };
+    indexes::create_documents(cluster.address(0));
+    upgrade(&mut cluster, 0);
+    // Each newcomer gets its snapshot from a leader of the other version.
+    for (leader, program) in [(0, &old), (1, &new)] {
+        lead(&cluster, leader, &new);
+        let node = cluster.prepare_to_join(leader);
+        cluster.use_program(node, program);
+        cluster.restart(node);
+        until("it has a snapshot", || {
+            cluster.stderr(node).contains("range 1: the snapshot is installed").then_some(())
+        });
+    }
+    // Below feature level 12, the index can be created only after the upgrade.
+    let address = cluster.address(0);
+    let create = || cmd(indexes::CREATE[0]).arg(&indexes::CREATE[1..]).exec(&mut connect(address)).ok();
+    let created = create();
+    for node in 1..=3 {
+        upgrade(&mut cluster, node);
+    }
+    until("the index exists", || created.or_else(create));
+    indexes::assert_is_built(address);
 }

@@ -13,7 +13,7 @@ use super::caller::{Caller, Errand, refusal};
 use super::recorder::Recorder;
 use super::request::encode;
 use crate::random::Random;
-use crate::time::Moment;
+use crate::time::{MILLI, Moment};
 
 /// All keys of searchers begin with this. Only database 0 has indexes, so they share it with other clients.
 pub(super) const PREFIX: &str = "tagged:";
@@ -199,14 +199,14 @@ fn is_missing_index(reply: &Reply) -> bool {
 impl Search {
     fn block(&self, query: Query, pair: u64, random: &mut Random) -> Vec<String> {
         let (index, path) = INDEXES[query.parity];
-        let work = match random.below(80) {
+        let work = match random.below(24) {
             _ if !self.has_index[query.parity] => {
                 let schema = FIELDS.map(|(name, kind)| format!("{path}{name} AS {name} {kind}")).join(" ");
                 vec![format!("FT.CREATE {index} ON {index} PREFIX 1 {PREFIX} SCHEMA {schema}")]
             }
             _ if self.is_recovering => Vec::new(),
             0 => vec![format!("FT.DROPINDEX {index}")],
-            1..50 => change(pair, random),
+            1..18 => change(pair, random),
             _ => Vec::new(),
         };
         [&["MULTI".to_owned()][..], &query.commands(), &work, &query.commands(), &["EXEC".to_owned()]].concat()
@@ -240,6 +240,8 @@ fn check_counts(groups: &[Reply]) -> Result<(), &'static str> {
 }
 
 impl Errand for Search {
+    const THINK_MEAN: Moment = 30 * MILLI;
+
     fn ask(&mut self, _: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment) {
         let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
         let parity = pair as usize % 2;

@@ -79,7 +79,7 @@ fn by_snapshot(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) {
     cluster.pass(300);
 }
 
-/// Changes the data of the only node behind its back.
+/// Changes the data of node 1 behind its back.
 fn tamper(cluster: &mut Cluster, op: WriteOp) {
     cluster.flush_all(1);
     cluster.machines[&1].engine.write(&[op]).unwrap();
@@ -161,6 +161,23 @@ fn an_index_moves_with_its_range_and_counts_in_its_size() {
     let bytes = status(cluster, 4, RangeId(3)).share.unwrap().bytes.unwrap() + figures(cluster, 1).bytes;
     let placement = run(cluster, 1, "INFO placement");
     assert!(placement.contains(&format!(",bytes={bytes},")), "{bytes}: {placement}");
+
+    // A snapshot of a smaller range leaves such a record behind.
+    let key = stored(cluster, 4).remove(0);
+    tamper(cluster, WriteOp::Put { key, value: Bytes::new() });
+    cluster.back(1);
+    cluster.until("the stray section is deleted", |cluster| stored(cluster, 1).is_empty());
+}
+
+#[test]
+fn a_drop_or_a_flush_leaves_no_section_in_any_range() {
+    for line in ["FT.DROPINDEX i", "FLUSHALL"] {
+        let cluster = &mut indexed(cut_cluster());
+        split(cluster, "k3");
+        assert_eq!(run(cluster, 3, line), "+OK");
+        cluster.pass(50);
+        assert_eq!(stored(cluster, 2), [""; 0], "{line}");
+    }
 }
 
 #[test]
