@@ -2,7 +2,7 @@
 
 use std::fmt::Error;
 
-use dstore_node::{DataInCache, DatabaseCounts, DatabaseOverview, Databases, Reason, reason_name};
+use dstore_node::{DataInCache, DatabaseCounts, DatabaseOverview, Databases, IndexOverview, Reason, reason_name};
 use dstore_resp::Kind;
 use dstore_storage::PowerHistogram;
 use prometheus_client::collector::Collector;
@@ -38,6 +38,7 @@ impl Collector for Metrics {
         process(&mut page, snapshot)?;
         clients(&mut page, snapshot)?;
         databases(&mut page, &snapshot.databases)?;
+        indexes(&mut page, snapshot)?;
         times(&mut page, snapshot)?;
         transactions(&mut page, snapshot)?;
         placement(&mut page, snapshot)?;
@@ -119,6 +120,22 @@ fn databases(page: &mut Page<'_>, Databases { used, shared }: &Databases) -> Res
     }
     let limit = (shared.bytes_max > 0).then_some(([("policy", &*shared.policy)], shared.bytes_max));
     page.gauges("shared_limit", "The setting maxmemory", Some(Unit::Bytes), limit)
+}
+
+fn indexes(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    let help = "Memory that the cache of segments uses";
+    page.gauge("index_cache_used", help, Some(Unit::Bytes), snapshot.segment_cache_bytes)?;
+    let help = "Sections of indexes that the node has found damaged or wrong";
+    page.counter("index_rebuilds", help, None, snapshot.sections_rebuilt_total)?;
+    let indexes: Vec<(String, _)> = snapshot.indexes.iter().map(|index| (index.label(), index)).collect();
+    let mut gauge = |name, help, unit, value: fn(&IndexOverview) -> u64| {
+        page.gauges(name, help, unit, indexes.iter().map(|(label, it)| ([("index", &**label)], value(it))))
+    };
+    gauge("index_documents", "Documents in the segments of the index", None, |it| it.documents)?;
+    gauge("index_size", "Size of the segments of the index", Some(Unit::Bytes), |it| it.bytes)?;
+    gauge("index_segments", "Segments of the index", None, |it| it.segments)?;
+    gauge("index_backlog", "Writes that are not in the segments yet", None, |it| it.backlog)?;
+    gauge("index_filling", "1 while existing documents are being indexed", None, |it| it.is_filling.into())
 }
 
 fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
@@ -308,6 +325,11 @@ mod tests {
             assert!(page.lines().any(|it| it == line), "{line} is missing in\n{page}");
         }
         assert!(!page.contains("dstore_database_limit_bytes{db=\"0\""), "{page}");
+    }
+
+    #[test]
+    fn the_name_of_an_index_cannot_end_its_label() {
+        assert!(encode(&sample()).contains("dstore_index_documents{index=\"idx:%22a%22%0A\"} 5\n"));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use dstore_driver::DriverStatus;
-use dstore_node::{Databases, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
+use dstore_node::{Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
@@ -81,6 +81,15 @@ pub struct Snapshot {
     /// The sizes, limits and counters of the cluster's databases.
     #[serde(skip)]
     pub databases: Databases,
+    /// The cluster's first indexes by name.
+    #[serde(skip)]
+    pub indexes: Vec<IndexOverview>,
+    /// The memory that the cache of segments uses.
+    #[serde(skip)]
+    pub segment_cache_bytes: u64,
+    /// Sections of indexes that the node has found damaged or wrong.
+    #[serde(skip)]
+    pub sections_rebuilt_total: u64,
     /// Resident memory of the process in bytes.
     pub resident_bytes: u64,
     /// How much of the data the cache of records has: `loading`, `all` or `part`.
@@ -299,6 +308,9 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         merges_total: status.stats.merges,
         keys: status.keys.iter().sum(),
         databases: status.databases.clone(),
+        indexes: status.indexes.clone(),
+        segment_cache_bytes: status.segment_cache_bytes,
+        sections_rebuilt_total: status.stats.sections_rebuilt,
         resident_bytes: usage.resident_bytes,
         data_in_cache: cache.data.name(),
         cache_used_bytes: cache.bytes,
@@ -394,6 +406,7 @@ pub fn sample() -> Snapshot {
     Snapshot {
         command_us,
         databases: Databases { used, shared },
+        indexes: vec![IndexOverview { name: "idx:\"a\"\n".into(), documents: 5, ..IndexOverview::default() }],
         version: "0.1.0",
         cluster: "9f0c2b7a51d84e63a7c1e05d2f3b8846".to_owned(),
         node: "0000000000000001".to_owned(),

@@ -301,16 +301,25 @@ impl Operator {
     ///
     /// # Errors
     ///
-    /// No node answers, a range has no leader, or replicas differ.
+    /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
     pub fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
         let (mut outcomes, mut lacks_some, mut tell) = (Vec::new(), false, without_repeats(tell));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
+        let mut wrong_indexes = Vec::new();
         while let Some(check) = next.pop() {
             let answer = self.check_range(&check, &mut tell)?;
-            outcomes.push(done(&answer)?);
+            if answer.rebuilds_indexes {
+                // The later ranges may need the same repair.
+                wrong_indexes.push(answer.error.clone());
+            } else {
+                outcomes.push(done(&answer)?);
+            }
             lacks_some |= lacks_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
+        }
+        if !wrong_indexes.is_empty() {
+            bail!("{}", wrong_indexes.join("\n"));
         }
         outcomes.push(
             if lacks_some { "the replicas that answered agree; others were left out" } else { "all replicas agree" }

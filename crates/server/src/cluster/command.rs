@@ -79,9 +79,10 @@ pub enum ClusterCommand {
     /// Compare the replicas of the data on all nodes
     #[command(
         long_about = "Compare the copies of the data on all nodes, as they are at one entry of the log, while they serve.\n\n\
-            Nodes do so by themselves once a day. Copies that differ are a bug, or a disk that lies: the nodes are named.",
+            Nodes do so by themselves once a day. Copies that differ are a bug, or a disk that lies: the nodes are named.\n\n\
+            Indexes are also compared with their documents. A wrong index is named, and built again.",
         after_help = "Exit codes:\n  0  those that answer are alike, even if a node is down: the last line says so\n  \
-            1  they differ, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
+            1  they differ, an index is wrong, nobody answers, or there is no majority for 15 seconds\n  2  wrong usage\n\nExample:\n  \
             dstore cluster check --connect 10.0.0.1:6379"
     )]
     Check(CheckReplicas),

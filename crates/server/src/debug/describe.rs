@@ -7,7 +7,7 @@ use dstore_node::{Applied, METADATA_RANGE, Phase, SYSTEM_RANGE, Shape};
 use dstore_raft::Configuration;
 use dstore_storage::date::time;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::{Generation, Stamp, chunk, collection, key, local, system};
+use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, local, system};
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
 /// Bytes shown of a value unless the whole is requested.
@@ -99,7 +99,7 @@ pub fn key(bytes: &[u8]) -> String {
     if let Some((deadline_ms, data_key)) = local::decode_expiry(bytes) {
         return format!("expiry at {} of {}", time(deadline_ms), key_of_expiry(data_key));
     }
-    range_local(bytes).unwrap_or_else(|| quoted(bytes, usize::MAX))
+    range_local(bytes).or_else(|| of_section(bytes)).unwrap_or_else(|| quoted(bytes, usize::MAX))
 }
 
 /// Describes a record of the expiry index, which also lists generations to be deleted.
@@ -110,6 +110,22 @@ fn key_of_expiry(data_key: &[u8]) -> String {
         }
         _ => key(data_key),
     }
+}
+
+/// Describes a record of an index. The index is named by the beginning of its id.
+fn of_section(bytes: &[u8]) -> Option<String> {
+    let anchor = key::decode(index::mirrored(bytes)?).ok()?;
+    let (id, rest): (&index::IndexId, _) = anchor.sub.split_first_chunk()?;
+    let what = match rest {
+        [] => "manifest".to_owned(),
+        [0] => "end of the journal".to_owned(),
+        [0, number @ ..] => format!("journal record {}", u64::from_be_bytes(number.try_into().ok()?)),
+        [_, place @ ..] => {
+            let (file, page) = place.split_first_chunk()?;
+            format!("page {} of file {}", u32::from_be_bytes(page.try_into().ok()?), u64::from_be_bytes(*file))
+        }
+    };
+    Some(format!("{what} of index {:08x} from {}", u128::from_be_bytes(*id) >> 96, quoted(&anchor.key, usize::MAX)))
 }
 
 fn range_local(bytes: &[u8]) -> Option<String> {
@@ -272,6 +288,10 @@ mod tests {
         assert_eq!(key(&local::removed_key(RangeId(1), 5)), "node 0000000000000005 was removed, in range 1");
         let expiry = key(&local::expiry_key(RangeId(1), 1, &user));
         assert_eq!(expiry, "expiry at 1970-01-01 00:00:00.001 of db2 \"a\\x00b\"");
+        let section = index::SectionId { index: [0xab; 16], anchor: key::encode_prefix(0, b"d:").into() };
+        assert_eq!(key(&section.manifest_key()), "manifest of index abababab from \"d:\"");
+        assert_eq!(key(&section.journal_key(4)), "journal record 4 of index abababab from \"d:\"");
+        assert_eq!(key(&section.page_key(7, 2)), "page 2 of file 7 of index abababab from \"d:\"");
         for garbage in [&b""[..], b"\x01", b"\x01\0\0\0\0\0\0\0\x01", b"\x02\x01", b"\x03", b"\xff", &[1; 40]] {
             assert!(!key(garbage).is_empty());
             let _any = value(garbage, &Bytes::from_static(b"garbage"), 4);

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use dstore_driver::ClusterOverview;
 use dstore_node::{
-    Cut, KeyFigure, METADATA_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE, TransactionOverview, Viewer,
+    Cut, IndexOverview, KeyFigure, METADATA_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE,
+    TransactionOverview, Viewer,
 };
 use dstore_rpc::NodeId;
 use serde::Serialize;
@@ -37,6 +38,7 @@ pub(super) struct Page {
     keys: u64,
     nodes: Vec<Node>,
     databases: Vec<databases::Row>,
+    indexes: Vec<Index>,
     ranges: Vec<Range>,
     placement: Option<Placement>,
     /// None if the key space is not cut.
@@ -162,6 +164,7 @@ impl Page {
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster),
             databases: databases::rows(databases),
+            indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
@@ -348,4 +351,20 @@ fn text(name: &[u8]) -> String {
         Ok(text) => crate::console::printable(text).into_owned(),
         Err(_) => name.escape_ascii().to_string(),
     }
+}
+
+#[derive(Serialize)]
+struct Index {
+    name: String,
+    documents: u64,
+    bytes: u64,
+    segments: u64,
+    backlog: u64,
+    is_filling: bool,
+}
+
+/// Every viewer may see the name: INFO tells it too.
+fn index(overview: &IndexOverview) -> Index {
+    let IndexOverview { documents, bytes, segments, backlog, is_filling, .. } = *overview;
+    Index { name: text(&overview.name), documents, bytes, segments, backlog, is_filling }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use dstore_acl::User;
 use dstore_node::{
-    DatabaseCounts, DatabaseOverview, KeyFigure, MemberOverview, Overview, QuotaOverview, RangeOverview, Sample,
-    SlowCommand,
+    DatabaseCounts, DatabaseOverview, IndexOverview, KeyFigure, MemberOverview, Overview, QuotaOverview, RangeOverview,
+    Sample, SlowCommand,
 };
 use dstore_rpc::{ClusterId, Identity, Incarnation, NodeId};
 use serde_json::Value;
@@ -188,6 +188,14 @@ fn databases_are_summed_up_and_those_in_trouble_are_warnings() {
     assert_eq!(warned(&page), expected);
     let sums = ["keys", "bytes", "hits"].map(|name| page["databases"][4][name].as_u64());
     assert_eq!(sums, [40, 3000, 12].map(Some));
+}
+
+#[test]
+fn an_index_is_shown_with_a_name_of_any_bytes() {
+    let index = || IndexOverview { name: b"<b>\xff"[..].into(), documents: 7, ..IndexOverview::default() };
+    let page = page_after(&[0], |it| it.indexes = vec![index()]);
+    assert_eq!(page["indexes"][0]["name"], r"<b>\xff");
+    assert_eq!(page["indexes"][0]["documents"], 7);
 }
 
 const HIDDEN_KEY: &str = "(hidden from you)";

@@ -155,6 +155,20 @@ function showDatabases({ databases }) {
   );
 }
 
+function showIndexes({ indexes }) {
+  $("search").hidden = indexes.length === 0;
+  show("indexes", indexes, () =>
+    table(indexes, [
+      ["Index", (row) => h("code", {}, row.name)],
+      ["Documents", (row) => count(row.documents), "number"],
+      ["Size", (row) => bytes(row.bytes), "number"],
+      ["Segments", (row) => count(row.segments), "number extra"],
+      ["Backlog", (row) => count(row.backlog), "number extra"],
+      ["State", (row) => (row.is_filling ? "filling" : "built"), "number"],
+    ], ""),
+  );
+}
+
 const key = ({ db, name }) => h("code", {}, db === 0 ? name : `${name} (db${db})`);
 
 /// A range in a strip of the key space. A gap parts it from the next one, unless it is narrow.
@@ -300,6 +314,7 @@ function showState(state) {
   showFigures(state, points.at(-1));
   showNodes(state);
   showDatabases(state);
+  showIndexes(state);
   showPlacement(state);
   showLists(state);
   showRanges(state);
