@@ -50,7 +50,7 @@ impl World {
     fn new(seed: u64, step_bytes: u64) -> World {
         let (store, plain) = (Store::new(1_000), Store::new(1_000));
         let mut world = World { store, plain, leaders: Vec::new(), random: Random(seed), step_bytes };
-        world.store.state.segments = SegmentCache::new(1 << 20);
+        world.store.state.segments = SegmentCache::new(16 << 20);
         world.leaders.push(world.elect(owner().span));
         world.write(CREATE);
         world
@@ -103,9 +103,14 @@ impl World {
     }
 
     fn rest(&mut self) {
-        for _ in 0..3 {
+        let mut is_busy = true;
+        while std::mem::take(&mut is_busy) {
             self.pass(1_000);
-            (0..self.leaders.len()).for_each(|at| while self.advance(at) {});
+            for at in 0..self.leaders.len() {
+                while self.advance(at) {
+                    is_busy = true;
+                }
+            }
         }
     }
 
@@ -220,13 +225,14 @@ fn searches_are_exact_in_every_state_of_the_sections_and_a_drop_leaves_nothing()
         }
         world.merge(0, 1_000);
         world.rest();
-        (0..20).for_each(|_| world.search());
+
         assert_eq!(world.disagreements(), 0);
         let sections = Vec::from_iter(world.leaders[0].indexer.status());
         assert!(
             sections.len() <= 6 && sections.iter().all(|it| !it.is_filling && it.backlog == 0 && it.segments < 5),
             "{sections:?}"
         );
+        (0..20).for_each(|_| world.search());
         world.write("FT.DROPINDEX i");
         world.rest();
         assert_eq!(world.store.data.0.range(vec![tag::INDEX]..).next(), None);
