@@ -72,6 +72,7 @@ impl<R: Ord, T> PartialEq for Ranked<R, T> {
 impl<R: Ord, T> Eq for Ranked<R, T> {}
 
 /// An integer that sorts as the number does. Both zeros are equal, and NaN is last.
+#[inline]
 pub(crate) fn rank_of(number: f64) -> u64 {
     match number {
         0.0.. => number.to_bits() | 1 << 63,

@@ -32,7 +32,9 @@ impl<'b> Scope<'b> {
     }
 
     pub(crate) fn release_all(&self) {
-        self.budget.release(self.held_bytes.take());
+        if let held @ 1.. = self.held_bytes.take() {
+            self.budget.release(held);
+        }
     }
 }
 

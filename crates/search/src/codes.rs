@@ -119,8 +119,12 @@ impl Estimator {
 /// It is compiled for each set of vector instructions. The sum is of integers, so all give the same result.
 #[inline(always)]
 fn dot(origin: &[i16], code: &[u8]) -> i32 {
-    let products = origin.iter().zip(code).map(|(&a, &b)| i32::from(a).wrapping_mul(i32::from(b as i8)));
-    products.fold(0, i32::wrapping_add)
+    let mut sum = 0i32;
+    // An adapter such as `fold` may be left as a call, and would then have only the basic instructions.
+    for at in 0..origin.len().min(code.len()) {
+        sum = sum.wrapping_add(i32::from(origin[at]).wrapping_mul(i32::from(code[at] as i8)));
+    }
+    sum
 }
 
 #[cfg(test)]

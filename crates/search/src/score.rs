@@ -1,6 +1,6 @@
 //! The scorers. Their formulas are those that Redis prints for EXPLAINSCORE.
 
-use crate::matcher::{Detail, GroupKind, Hit, Terms};
+use crate::matcher::{Detail, GroupKind, Hit, TermId, Terms};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 
 /// BM25's saturation of frequencies. Redis has it in single precision, which shows in the scores.
@@ -79,6 +79,28 @@ impl Scoring<'_> {
         }
     }
 
+    fn having(&self, term: TermId) -> f64 {
+        self.terms.get(term).documents.max(1) as f64
+    }
+
+    #[inline]
+    fn average_length(&self) -> f64 {
+        self.totals.length as f64 / self.totals.documents as f64
+    }
+
+    /// BM25STD's weight of a term.
+    pub(crate) fn rarity(&self, term: TermId) -> f64 {
+        let (all, having) = (self.totals.documents as f64, self.having(term));
+        f64::from(1.0 + (all - having + 0.5) as f32 / (having + 0.5) as f32).ln()
+    }
+
+    /// What BM25STD makes of a document's length.
+    #[inline]
+    pub(crate) fn damping(&self, length: u32) -> f64 {
+        let average = self.average_length();
+        damping_of(if average > 0.0 { f64::from(length) / average } else { 1.0 })
+    }
+
     fn sum(&self, hit: &Hit, length: u32) -> f64 {
         let scorer = self.options.scorer;
         let is_standard = matches!(scorer, Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh);
@@ -93,25 +115,32 @@ impl Scoring<'_> {
             Hit::Value if is_standard => return 0.0,
             Hit::Value | Hit::Everything => (1.0, 1.0),
             Hit::Term { term, frequency } => {
-                let having = self.terms.get(*term).documents.max(1) as f64;
                 let rarity = if is_standard {
-                    f64::from(1.0 + (all - having + 0.5) as f32 / (having + 0.5) as f32).ln()
+                    self.rarity(*term)
                 } else {
-                    (1.0 + (all + 1.0) / having).log2().floor()
+                    (1.0 + (all + 1.0) / self.having(*term)).log2().floor()
                 };
                 (f64::from(*frequency), rarity)
             }
         };
-        let average = self.totals.length as f64 / all;
-        let saturation = |size: f64| frequency + f64::from(K1) * (1.0 - B + B * size);
         match scorer {
             Scorer::Bm25Std | Scorer::Bm25StdNorm | Scorer::Bm25StdTanh => {
-                let size = if average > 0.0 { f64::from(length) / average } else { 1.0 };
-                rarity * frequency * f64::from(K1 + 1.0) / saturation(size)
+                bm25(rarity, frequency, self.damping(length))
             }
-            Scorer::Bm25 => rarity * frequency / saturation(average),
+            Scorer::Bm25 => rarity * frequency / (frequency + damping_of(self.average_length())),
             Scorer::TfIdf | Scorer::TfIdfDocNorm => rarity * frequency,
             Scorer::DisMax | Scorer::DocScore | Scorer::Hamming => frequency,
         }
     }
+}
+
+#[inline]
+fn damping_of(size: f64) -> f64 {
+    f64::from(K1) * (1.0 - B + B * size)
+}
+
+/// What one term adds to a score of BM25STD.
+#[inline]
+pub(crate) fn bm25(rarity: f64, frequency: f64, damping: f64) -> f64 {
+    rarity * frequency * f64::from(K1 + 1.0) / (frequency + damping)
 }

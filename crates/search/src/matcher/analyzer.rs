@@ -109,7 +109,9 @@ impl<'a> Analyzer<'a> {
         if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
             return Ok(None);
         }
-        if !terms.wants_words() {
+        // An English stem begins as its word does. That spares most words of a loose document the stemmer and the cache.
+        let initial = self.word.first().filter(|byte| byte.is_ascii_alphanumeric() && language == Language::default());
+        if !terms.wants_words(initial.copied()) {
             return Ok(Some(&[]));
         }
         let word_len = self.word.len();

@@ -7,6 +7,7 @@ mod terms;
 use smallvec::{SmallVec, smallvec};
 
 pub(crate) use analyzer::Analyzer;
+pub(crate) use proximity::Limit;
 pub(crate) use terms::{TermId, Terms};
 
 use crate::budget::Budget;
@@ -98,7 +99,7 @@ impl<'a> Matcher<'a> {
         let mut searched: FieldMask = 0;
         query.root.walk(&mut |node| match node.condition {
             Condition::Probe(probe) if query.probes[probe].tag_field.is_none() => searched |= node.fields,
-            _ if limits_proximity(node, query) => {
+            _ if limit_of(node, query).is_some() => {
                 detail = detail.max(Detail::Positions);
             }
             _ => {}
@@ -157,9 +158,9 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Whether a node is a phrase, or another intersection that needs the positions of its words.
-pub(crate) fn limits_proximity(node: &Node, query: &Query) -> bool {
-    matches!(node.condition, Condition::And(_, own) if proximity::limit(own, query.options.proximity).is_some())
+/// The limit of a phrase, or of another intersection that needs the positions of its words.
+pub(crate) fn limit_of(node: &Node, query: &Query) -> Option<Limit> {
+    if let Condition::And(_, own) = node.condition { proximity::limit(own, query.options.proximity) } else { None }
 }
 
 /// The test of one document.

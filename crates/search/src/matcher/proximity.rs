@@ -6,7 +6,7 @@ use crate::error::Error;
 use crate::query::Proximity;
 
 #[derive(Clone, Copy)]
-pub(super) struct Limit {
+pub(crate) struct Limit {
     slop: i64,
     in_order: bool,
 }
@@ -24,11 +24,15 @@ impl Limit {
     /// Whether each hit has a position such that at most `slop` other words are between them.
     pub(super) fn admits(self, hits: &[Hit], terms: &Terms<'_>, budget: &dyn Budget) -> Result<bool, Error> {
         let scope = Scope::new(budget);
-        let lists = positions(hits, terms, &scope)?;
+        self.admits_positions(&positions(hits, terms, &scope)?, budget)
+    }
+
+    /// The same for the ascending positions of each part. No list is empty.
+    pub(crate) fn admits_positions(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         if lists.len() < 2 {
             return Ok(true);
         }
-        if self.in_order { self.admits_in_order(&lists, budget) } else { self.admits_any_order(&lists, budget) }
+        if self.in_order { self.admits_in_order(lists, budget) } else { self.admits_any_order(lists, budget) }
     }
 
     /// As in Redis, one word of the document may serve two neighbouring parts.

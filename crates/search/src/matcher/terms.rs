@@ -11,7 +11,7 @@ use crate::findings::TermCount;
 use crate::query::Probe;
 use crate::schema::FieldMask;
 use crate::segment::format::Details;
-use crate::text::{Pattern, PatternKind, SOUND_MARK, SYNONYM_MARK};
+use crate::text::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// Clients choose the keys, so the hash has a random seed. Nothing depends on the order of such a table, so the seed never shows.
 pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
@@ -57,6 +57,8 @@ pub(crate) struct Terms<'a> {
     terms: Vec<Term>,
     /// How many of them the query spells out. They come first.
     spelled: usize,
+    /// A bit for each byte that a word or stem which matters may begin with.
+    initials: u128,
     /// The terms of the current document.
     present: Vec<TermId>,
     /// The same for each probe.
@@ -74,6 +76,7 @@ impl<'a> Terms<'a> {
             dictionaries: BTreeMap::from_iter((detail >= Detail::AllTerms).then(Default::default)),
             terms: Vec::new(),
             spelled: 0,
+            initials: if detail >= Detail::AllTerms { u128::MAX } else { initials_of(probes) },
             present: Vec::new(),
             found: vec![Vec::new(); probes.len()],
             frequency_max: 0,
@@ -111,9 +114,10 @@ impl<'a> Terms<'a> {
         self.dictionaries.keys().flatten().copied()
     }
 
-    /// Whether any term of a TEXT field can matter.
-    pub(super) fn wants_words(&self) -> bool {
-        self.dictionaries.contains_key(&None)
+    /// Whether any term of a TEXT field can matter. `initial` is the first byte of a word and of its stem, if that is known and ASCII.
+    #[inline]
+    pub(super) fn wants_words(&self, initial: Option<u8>) -> bool {
+        self.initials & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
     }
 
     /// The id of a term of a TEXT field, if it matters.
@@ -162,6 +166,7 @@ impl<'a> Terms<'a> {
     }
 
     /// The posting of a term that occurs in the current document. The caller gives it a frequency.
+    #[inline]
     fn posting(&mut self, id: TermId) -> Result<&mut Posting, Error> {
         let term = &mut self.terms[id.0];
         if term.posting.frequency == 0 {
@@ -276,4 +281,12 @@ impl<'a> Terms<'a> {
         hits.sort_by_key(|hit| if let Hit::Term { term, .. } = hit { Some(place(term)) } else { None });
         Ok(hits)
     }
+}
+
+fn initials_of(probes: &[Probe]) -> u128 {
+    let patterns = probes.iter().filter(|probe| probe.tag_field.is_none()).flat_map(|probe| &probe.patterns);
+    patterns.fold(0, |initials, pattern| match pattern.prefix() {
+        [STEM_MARK, byte, ..] | [byte, ..] if byte.is_ascii_alphanumeric() => initials | 1 << byte,
+        _ => u128::MAX,
+    })
 }

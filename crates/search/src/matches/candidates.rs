@@ -4,19 +4,25 @@ use std::ops::Range;
 
 use roaring::{MultiOps, RoaringBitmap};
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Scope};
 use crate::codes::Estimator;
 use crate::error::Error;
 use crate::index::Index;
-use crate::matcher::{TermId, Terms, limits_proximity};
+use crate::matcher::{Limit, TermId, Terms, limit_of};
 use crate::query::{Condition, Interval, Node, Query};
-use crate::segment::format::{POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
-use crate::segment::postings::add_rows;
+use crate::schema::FieldMask;
+use crate::segment::format::{Details, POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
+use crate::segment::postings::{Cursor, add_rows};
 use crate::segment::{Pages, Segment};
 use crate::text::PatternKind;
 
 /// So few rows are tested one by one, whatever the number of terms.
 const FEW_ROWS: u64 = 16;
+/// The work to reach and decode a posting. One with many positions counts for more.
+pub(super) const POSTING_WORK: usize = 20;
+const MANY_POSITIONS: usize = 32;
+/// The matcher tests longer phrases. It has one cursor for a word that is repeated.
+const PHRASE_WORDS_MAX: usize = 32;
 
 /// A term of the query that a segment has.
 pub(super) struct StoredTerm {
@@ -83,8 +89,8 @@ pub(super) struct Sieve<'a> {
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Pages,
-    /// The rows of each term of each probe.
-    pub(super) probes: Vec<Vec<&'a RoaringBitmap>>,
+    /// The terms of each probe.
+    pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
 
 impl Sieve<'_> {
@@ -96,11 +102,13 @@ impl Sieve<'_> {
             Condition::Nothing => Candidates::exact(RoaringBitmap::new()),
             Condition::Everything | Condition::Optional(_) => Candidates::exact(among.clone()),
             &Condition::Probe(probe) => {
-                let terms = self.probes[probe].iter().copied();
-                self.pages.spend(terms.clone().map(|rows| 50 + rows.serialized_size() / 4).sum())?;
                 let has_all_fields = || self.index.schema.text_fields(|_, _| true) & !node.fields == 0;
-                let are_exact = self.query.probes[probe].tag_field.is_some() || has_all_fields();
-                Candidates { rows: terms.union() & among, are_exact }
+                let terms = self.probes[probe].iter();
+                self.pages.spend(terms.clone().map(|term| 50 + term.rows.serialized_size() / 4).sum())?;
+                Candidates::exact(match self.query.probes[probe].tag_field.is_some() || has_all_fields() {
+                    true => terms.map(|term| &term.rows).union() & among,
+                    false => terms.map(|term| self.in_fields(term, node.fields, among)).union()?,
+                })
             }
             Condition::Numeric { field, interval } => Candidates::exact(self.in_interval(*field, interval, among)?),
             Condition::Geo { field, circle } => {
@@ -124,9 +132,11 @@ impl Sieve<'_> {
             }
             Condition::Missing { field } => Candidates::exact(among - self.with_items(*field, among, 10, |_| true)?),
             Condition::And(children, _) => {
-                let mut all = self.intersection(children, among)?;
-                all.are_exact &= !limits_proximity(node, self.query);
-                all
+                let all = self.intersection(children, among)?;
+                match limit_of(node, self.query) {
+                    Some(limit) if !all.rows.is_empty() => self.within_limit(children, limit, all.rows)?,
+                    _ => all,
+                }
             }
             Condition::Or(children) => {
                 children.iter().try_fold(Candidates::exact(RoaringBitmap::new()), |any, child| {
@@ -158,6 +168,53 @@ impl Sieve<'_> {
             let left = self.node(child, &all.rows)?;
             Ok(Candidates { are_exact: all.are_exact && left.are_exact, ..left })
         })
+    }
+
+    fn cursor(&self, term: &StoredTerm) -> Result<Cursor<'_>, Error> {
+        let mut entries = self.segment.column(POSTINGS, self.pages)?;
+        let mut cursor = Cursor::new(&entries);
+        cursor.open(&mut entries, term.place).map(|_| cursor)
+    }
+
+    /// The rows that have a word in one of these fields.
+    fn in_fields(&self, term: &StoredTerm, fields: FieldMask, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
+        let (rows, mut cursor) = (&term.rows & among, self.cursor(term)?);
+        self.pages.spend(200 + POSTING_WORK * rows.len() as usize)?;
+        select(&rows, |row| {
+            cursor.advance(row)?;
+            Ok(Details::decode(cursor.details())?.fields & fields != 0)
+        })
+    }
+
+    /// Of the rows that have all children, those in which these are near enough. Unless each child is one term, as in a phrase, that is
+    /// left to the matcher.
+    fn within_limit(&self, children: &[Node], limit: Limit, rows: RoaringBitmap) -> Result<Candidates, Error> {
+        let mut cursors = Vec::new();
+        for child in children {
+            if let Condition::Probe(probe) = child.condition
+                && let ([term], None, ..=PHRASE_WORDS_MAX) =
+                    (&self.probes[probe][..], self.query.probes[probe].tag_field, children.len())
+            {
+                cursors.push(self.cursor(term)?);
+            } else {
+                return Ok(Candidates { rows, are_exact: false });
+            }
+        }
+        self.pages.spend(POSTING_WORK * children.len() * rows.len() as usize)?;
+        let mut lists = vec![Vec::new(); children.len()];
+        let near = select(&rows, |row| {
+            let scope = Scope::new(self.pages);
+            for (cursor, list) in cursors.iter_mut().zip(&mut lists) {
+                cursor.advance(row)?;
+                if let bytes @ MANY_POSITIONS.. = cursor.details().len() {
+                    scope.spend(4 * bytes).and_then(|()| scope.hold(size_of::<i64>() * bytes))?;
+                }
+                list.clear();
+                list.extend(Details::decode(cursor.details())?.positions().map(i64::from));
+            }
+            limit.admits_positions(&lists, self.pages)
+        });
+        near.map(Candidates::exact)
     }
 
     fn in_interval(&self, field: usize, interval: &Interval, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
@@ -202,7 +259,20 @@ impl Sieve<'_> {
     ) -> Result<RoaringBitmap, Error> {
         self.pages.spend(work * among.len() as usize)?;
         let mut items = self.segment.column(item_table(field), self.pages)?;
-        let passes = |row| items.get(row).map(|items| items.get(1..).is_some_and(&test).then_some(row)).transpose();
-        among.iter().filter_map(passes).collect()
+        select(among, |row| Ok(items.get(row)?.get(1..).is_some_and(&test)))
     }
+}
+
+/// The rows that pass a test, which gets them in order.
+pub(super) fn select(
+    rows: &RoaringBitmap,
+    mut test: impl FnMut(u32) -> Result<bool, Error>,
+) -> Result<RoaringBitmap, Error> {
+    let mut passed = Vec::new();
+    for row in rows {
+        if test(row)? {
+            passed.push(row);
+        }
+    }
+    Ok(RoaringBitmap::from_sorted_iter(passed).expect("the rows ascend"))
 }

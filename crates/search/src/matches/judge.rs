@@ -8,7 +8,7 @@ use crate::findings::{Counts, Findings};
 use crate::index::Index;
 use crate::matcher::{Detail, Distances, Hit, Matcher};
 use crate::query::Query;
-use crate::score::{self, Evidence, Totals};
+use crate::score::{self, Evidence, Scoring, Totals};
 use crate::segment::Segment;
 use crate::segment::format::Norms;
 use crate::summary::{Admission, Summary};
@@ -80,6 +80,10 @@ impl<'a> Judge<'a> {
             findings.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_count(count))?;
         }
         Ok(findings)
+    }
+
+    pub(super) fn scoring(&self) -> Scoring<'_> {
+        Scoring { options: &self.query.options, terms: &self.matcher.terms, totals: self.totals }
     }
 
     /// Tests a document. If it `is_new`, it is added to the counts.

@@ -14,6 +14,7 @@ mod candidates;
 mod judge;
 mod nearest;
 mod rows;
+mod top;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -31,7 +32,7 @@ use crate::findings::Findings;
 use crate::index::Index;
 use crate::matcher::{Detail, Hit, Terms};
 use crate::query::{Query, Scorer};
-use crate::score::{self, Scoring};
+use crate::score;
 use crate::segment::Column;
 use crate::segment::format::{KEYS, SortValue, sort_table};
 use crate::summary::{Admission, Summary};
@@ -92,7 +93,7 @@ pub(crate) fn for_each_match(
     for_each_key(
         index,
         query,
-        Wanted { scores: with_scores, in_order: true, sort_field: None },
+        Wanted { scores: with_scores, in_order: true, ..Wanted::default() },
         documents,
         &mut |matched| {
             let MatchedKey { score, distances, hit, terms, .. } = matched;
@@ -109,11 +110,13 @@ pub(crate) struct Wanted {
     /// In the order of their keys, and with their terms.
     pub(crate) in_order: bool,
     pub(crate) sort_field: Option<usize>,
+    /// Only so many with the highest scores are needed. The others may just be counted.
+    pub(crate) best: Option<usize>,
 }
 
 type Receiver<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
-/// As [`for_each_match`], for a caller that needs few of the documents. Returns the number of further matches, which other ranges have not listed.
+/// As [`for_each_match`], for a caller that needs few of the documents. Returns the number of matches that it has not shown.
 pub(crate) fn for_each_key(
     index: &Index,
     query: &Query,
@@ -124,6 +127,12 @@ pub(crate) fn for_each_key(
     let scope = Scope::new(documents);
     let detail = if wanted.scores { score::detail(query) } else { Detail::Verdict };
     let mut scan = Scan::new(Judge::new(index, query, detail, documents, &scope)?, &scope)?;
+    let mut unshown = scan.elsewhere.unlisted;
+    if let Some(count) = wanted.best {
+        for selection in &mut scan.selections {
+            unshown = unshown.saturating_add(top::keep_best(selection, count, &mut scan.judge)?);
+        }
+    }
     let mut highest: f64 = 0.0;
     if detail > Detail::Verdict && query.options.scorer == Scorer::Bm25StdNorm {
         scan.deliver(wanted, &mut |matched| {
@@ -136,7 +145,7 @@ pub(crate) fn for_each_key(
     } else {
         scan.deliver(wanted, each)?;
     }
-    Ok(scan.elsewhere.unlisted)
+    Ok(unshown)
 }
 
 /// A shortlist of all matches. `with_scores`, it also exchanges the counts that these need.
@@ -323,7 +332,7 @@ struct Delivery<'a, 'r> {
 
 impl<'a> Delivery<'a, '_> {
     fn add(&mut self, selection: &'a Selection<'a>, judge: &mut Judge<'_>) -> Result<(), Error> {
-        let Wanted { scores, in_order, sort_field } = self.wanted;
+        let Wanted { scores, in_order, sort_field, .. } = self.wanted;
         let column = |table| selection.segment.column(table, selection.documents);
         let (mut keys, mut sort_values) = (column(KEYS)?, sort_field.map(sort_table).map(column).transpose()?);
         let (mut reader, mut rows) =
@@ -402,10 +411,6 @@ impl<'a> Delivery<'a, '_> {
 #[inline]
 fn matched<'a>(key: &'a [u8], found: &'a Found, with_score: bool, judge: &'a Judge<'a>) -> MatchedKey<'a> {
     let (Found { evidence, distances }, terms) = (found, &judge.matcher.terms);
-    let score = if with_score {
-        Scoring { options: &judge.query.options, terms, totals: judge.totals }.score(evidence)
-    } else {
-        0.0
-    };
+    let score = if with_score { judge.scoring().score(evidence) } else { 0.0 };
     MatchedKey { key, score, distances, sort_value: SortValue::Unknown, document: None, hit: &evidence.hit, terms }
 }

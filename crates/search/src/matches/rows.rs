@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
-use super::candidates::{Candidates, Sieve};
+use super::candidates::{Candidates, Sieve, select};
 use super::judge::{Found, Judge};
 use crate::budget::{Budget, Scope};
 use crate::documents::Documents;
@@ -23,7 +23,7 @@ pub(super) struct Selection<'a> {
     pub(super) documents: &'a dyn Documents,
     pub(super) candidates: Candidates,
     /// The query's terms, each with its place in the segment.
-    terms: Vec<(TermId, u32)>,
+    pub(super) terms: Vec<(TermId, u32)>,
 }
 
 impl<'a> Selection<'a> {
@@ -39,7 +39,7 @@ impl<'a> Selection<'a> {
         let mut probes = vec![Vec::new(); query.probes.len()];
         for term in &found {
             for &probe in &judge.matcher.terms.get(term.id).probes {
-                probes[probe].push(&term.rows);
+                probes[probe].push(term);
             }
         }
         let mut among = segment.listed(documents)?;
@@ -59,8 +59,7 @@ impl<'a> Selection<'a> {
     pub(super) fn make_exact(&mut self, judge: &mut Judge<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
             let mut reader = RowReader::new(self, false, judge)?;
-            let matches = |row| reader.test(row, judge).map(|found| found.and(Some(row))).transpose();
-            let rows = self.candidates.rows.iter().filter_map(matches).collect::<Result<_, _>>()?;
+            let rows = select(&self.candidates.rows, |row| Ok(reader.test(row, judge)?.is_some()))?;
             self.candidates = Candidates { rows, are_exact: true };
         }
         Ok(())

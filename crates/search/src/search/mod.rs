@@ -174,7 +174,8 @@ fn rank(
         return Ok((count_matches(index, query, documents)? as i64, Vec::new()));
     }
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
-    let wanted = Wanted { scores: request.with_scores || matches!(order, Order::Score), in_order: false, sort_field };
+    let best = matches!(order, Order::Score).then_some(request.offset + request.count);
+    let wanted = Wanted { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
     let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let unlisted = for_each_key(index, query, wanted, documents, &mut |matched| {
         total += 1;

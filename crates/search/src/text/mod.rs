@@ -22,6 +22,7 @@ pub(crate) fn marked(mark: u8, text: &[u8]) -> Vec<u8> {
 }
 
 /// Whether a byte ends a word. As in Redis, a line break does not.
+#[inline]
 pub(crate) fn is_separator(byte: u8) -> bool {
     const SEPARATORS: [bool; 256] = {
         let mut table = [false; 256];

@@ -66,7 +66,15 @@ proptest! {
         prop_assert_eq!(nearest, reply(total.min(count), keys.rev().take(count)));
     }
 
-    #[test]
+    /// The fixture compares the replies with and without segments.
+#[test]
+fn the_best_scores_are_the_first_of_all((query, _) in formula(), weight in select(&[0.0, 0.3, 1.0, 1.0]), count in 1..4usize) {
+    let (fixture, query) = (combinations(), format!("({query})=>{{$weight: {weight}}} | cow"));
+    let [best, all] = [count, 32].map(|count| fixture.search(&query, &format!("WITHSCORES NOCONTENT LIMIT 0 {count}")));
+    prop_assert!(all.starts_with(&best) && best.split(' ').count() == 1 + 2 * count);
+}
+
+#[test]
     fn a_page_is_a_part_of_the_sorted_matches(numbers in vec(-3..3i32, 0..30), offset in 0..9usize, count in 1..9usize) {
         let mut fixture = Fixture::new("SCHEMA n NUMERIC");
         for (key, number) in numbers.iter().enumerate() {

@@ -1,0 +1,113 @@
+//! Finds the rows of a segment with the best scores of BM25STD, without giving all its matches to the matcher.
+//!
+//! A score is at most the sum of what each term of the row could add, whether or not its part of the query matches. These *ceilings* take
+//! one pass over the postings of each term. Only a row whose ceiling is above the best scores so far gets its true score.
+
+use super::candidates::POSTING_WORK;
+use super::judge::Judge;
+use super::rows::{RowReader, Selection};
+use crate::best::{Best, rank_of};
+use crate::budget::{Budget, Scope};
+use crate::error::Error;
+use crate::query::{Condition, Node, Scorer};
+use crate::score::bm25;
+use crate::segment::format::{Details, NORMS, Norms, POSTINGS};
+use crate::segment::postings::Cursor;
+
+/// A ceiling with several parts is summed in another order than the score, and may be too low by less than this factor.
+const ROUNDING: f64 = 1.0 + 1e-9;
+
+/// The weights of the leaves of a query, with those of the nodes above them.
+#[derive(Default)]
+struct Weights {
+    probes: Vec<f64>,
+    /// Of `*`.
+    everything: f64,
+    /// Whether any node has a weight other than 1.
+    are_uneven: bool,
+}
+
+impl Weights {
+    fn add(&mut self, node: &Node, above: f64) {
+        let weight = above * node.weight.abs();
+        self.are_uneven |= node.weight != 1.0;
+        match node.condition {
+            Condition::Probe(probe) => self.probes[probe] += weight,
+            Condition::Everything => self.everything += above,
+            Condition::Not(_) => {}
+            _ => node.children().iter().for_each(|child| self.add(child, weight)),
+        }
+    }
+}
+
+/// A match while its ceiling is summed.
+struct Ceiling {
+    row: u32,
+    prior: f32,
+    damping: f64,
+    sum: f64,
+}
+
+/// Removes candidates that match, but are not among the `count` best of their segment. Returns how many. The judge's counts must be complete.
+pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut Judge<'_>) -> Result<u64, Error> {
+    let matches = selection.candidates.rows.len();
+    if judge.query.options.scorer != Scorer::Bm25Std || !selection.candidates.are_exact || matches <= 3 * count as u64 {
+        return Ok(0);
+    }
+    let scope = Scope::new(selection.documents);
+    let (ceilings, margin) = ceilings(selection, judge, &scope)?;
+    let (mut best, mut reader) = (Best::new(count), RowReader::new(selection, true, judge)?);
+    // Among equal scores the first key wins, and so the first row.
+    for Ceiling { row, prior, sum, .. } in ceilings {
+        let ceiling = f64::from(prior.abs()) * sum * margin;
+        if (ceiling.is_nan() || best.bar().is_none_or(|(bar, _)| rank_of(-ceiling) < *bar))
+            && let Some(found) = reader.test(row, judge)?
+        {
+            best.offer((rank_of(-judge.scoring().score(&found.evidence)), row), (), 0, &scope)?;
+        }
+    }
+    selection.candidates.rows = best.into_sorted().map(|((_, row), ())| row).collect();
+    Ok(matches - selection.candidates.rows.len())
+}
+
+/// The ceilings of the candidates, and the factor that covers their errors of rounding.
+fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> Result<(Vec<Ceiling>, f64), Error> {
+    let (Selection { segment, documents, candidates, terms }, scoring) = (selection, judge.scoring());
+    let mut weights = Weights { probes: vec![0.0; judge.query.probes.len()], ..Weights::default() };
+    weights.add(&judge.query.root, 1.0);
+    let (mut norms, mut entries, count) =
+        (segment.column(NORMS, *documents)?, segment.column(POSTINGS, *documents)?, candidates.rows.len() as usize);
+    scope.spend(POSTING_WORK * count)?;
+    scope.hold(size_of::<Ceiling>() * count)?;
+    let mut ceilings = Vec::with_capacity(count);
+    for row in &candidates.rows {
+        let Norms { length, score: prior, .. } = Norms::decode(norms.get(row)?);
+        let damping = scoring.damping(length);
+        let sum = if weights.everything == 0.0 { 0.0 } else { weights.everything * bm25(1.0, 1.0, damping) };
+        ceilings.push(Ceiling { row, prior, damping, sum });
+    }
+    let (mut cursor, mut parts) = (Cursor::new(&entries), weights.everything);
+    for &(term, place) in terms {
+        let weight: f64 = judge.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
+        let (rarity, mut rest, mut steps) = (scoring.rarity(term).abs(), &mut ceilings[..], 10);
+        parts += weight;
+        cursor.open(&mut entries, place)?;
+        while let Some(next) = rest.first().filter(|_| weight != 0.0)
+            && let Some(row) = cursor.advance(next.row)?
+        {
+            // Rows are distinct, so the one at this distance is not below `row`.
+            let near = rest.len().min((row - next.row) as usize);
+            let skipped = rest[..near].partition_point(|ceiling| ceiling.row < row);
+            let found = rest.get_mut(skipped).filter(|ceiling| ceiling.row == row);
+            let passed = skipped + usize::from(found.is_some());
+            if let Some(ceiling) = found {
+                ceiling.sum +=
+                    weight * bm25(rarity, Details::decode(cursor.details())?.frequency.into(), ceiling.damping);
+            }
+            (rest, steps) = (&mut rest[passed..], steps + 1);
+        }
+        scope.spend(POSTING_WORK * steps)?;
+    }
+    // A sum of two numbers has only one order.
+    Ok((ceilings, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { ROUNDING }))
+}
