@@ -3,7 +3,7 @@
 use crate::budget::{Budget, Scope};
 use crate::codes;
 use crate::documents::Document;
-use crate::error::Error;
+use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::matcher::{Analyzer, Detail, Terms};
 use crate::schema::{Field, FieldMask, Kind};
@@ -17,7 +17,7 @@ use crate::values::{Loaded, sort_value};
 
 /// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
 pub const INDEXED_BYTES_MAX: usize = 2 << 20;
-/// What a number, a point or a string counts for that limit, besides its length.
+/// What a number, a point, a tag or a string counts for that limit, besides its length.
 const ITEM_BYTES: usize = 16;
 /// SORTBY reads a longer text from its document. A SORTABLE field has the second limit.
 const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
@@ -59,6 +59,17 @@ impl<'a> Builder<'a> {
             rows: 0,
             length: 0,
         })
+    }
+
+    /// A measure of what a document adds to a builder, whose memory is at most a small multiple of the sum. Many fields may index one value,
+    /// so this can be far more than the document's size.
+    pub fn weigh(index: &Index, document: Document<'_>, budget: &dyn Budget) -> usize {
+        let scope = Scope::new(budget);
+        if let Ok(Admission::Indexed(summary)) = Summary::of(index, document, &scope) {
+            indexed_bytes(index, &summary)
+        } else {
+            0
+        }
     }
 
     /// Adds a document whose key is above all earlier ones. `deadline_ms` is the first time at which it or one of its fields expires.
@@ -106,18 +117,17 @@ impl<'a> Builder<'a> {
     }
 
     fn read(&mut self, document: Document<'_>, summary: &Summary<'_>) -> Result<(), Error> {
-        let fields = self.index.schema.fields.iter().enumerate();
-        let sizes =
-            fields.clone().flat_map(|(at, field)| summary.items(at).iter().map(|item| size_of_item(field, item)));
-        if sizes.sum::<usize>() > INDEXED_BYTES_MAX {
-            return Err(Error::Stopped);
+        if indexed_bytes(self.index, summary) > INDEXED_BYTES_MAX {
+            return refuse("The document is too large for a segment");
         }
-        for (at, field) in fields {
+        for (at, field) in self.index.schema.fields.iter().enumerate() {
             self.read_sort_value(at, field, document)?;
             self.read_items(at, field, summary)?;
         }
         self.terms.clear_postings();
         let length = self.analyzer.read(summary, &mut self.terms)?;
+        // Synonyms give a word any number of terms.
+        self.budget.hold(self.terms.postings().map(|(_, posting)| 4 + posting.positions.len()).sum())?;
         self.words.resize_with(self.terms.all().len(), Block::default);
         let mut details = Vec::new();
         for (term, posting) in self.terms.postings() {
@@ -188,8 +198,16 @@ impl<'a> Builder<'a> {
     }
 }
 
+fn indexed_bytes(index: &Index, summary: &Summary<'_>) -> usize {
+    let fields = index.schema.fields.iter().enumerate();
+    fields.flat_map(|(at, field)| summary.items(at).iter().map(|item| size_of_item(field, item))).sum()
+}
+
 fn size_of_item(field: &Field, item: &Item<'_>) -> usize {
     match (item, &field.kind) {
+        (Item::Text(text), Kind::Tag(tag)) if text.len() <= INDEXED_BYTES_MAX => {
+            ITEM_BYTES * (1 + tag.separator.map_or(0, |byte| memchr::memchr_iter(byte, text).count())) + text.len()
+        }
         (Item::Text(text), _) => ITEM_BYTES + text.len(),
         (_, Kind::Vector(options)) => ITEM_BYTES + options.dimensions,
         _ => ITEM_BYTES,

@@ -16,6 +16,8 @@ use crate::eval::stop::Stop;
 
 /// The work to decode a byte of a definition.
 const DECODING_WORK: usize = 30;
+/// Each prefix has sections of its own, which every search opens.
+const PREFIXES_MAX: usize = 256;
 
 /// The index with this name or alias.
 fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Index>, Stop> {
@@ -77,8 +79,10 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
         return Err(Stop::error("Index already exists"));
     }
     let index = Index::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
+    if index.prefixes().len() > PREFIXES_MAX {
+        return Err(Stop::Reply(Reply::error(format!("ERR an index may have {PREFIXES_MAX} prefixes"))));
+    }
     Rights::of(evaluation, command).check_prefixes(&index)?;
-
     store(evaluation, index)
 }
 

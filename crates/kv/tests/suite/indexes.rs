@@ -69,7 +69,7 @@ impl World {
         assert_eq!(outcome.reply, self.plain.log(resolve(&args).unwrap(), &args).reply, "{line}");
         for Leader { span, indexer, .. } in &mut self.leaders {
             let mut journaled = effects.clone();
-            indexer.journal(&mut journaled);
+            indexer.journal(&mut journaled, usize::MAX);
             indexer.commit();
             self.store.data.apply(&journaled[effects.len()..]);
             if line.starts_with('F') && !effects.is_empty() {
@@ -286,4 +286,35 @@ fn only_the_writers_of_a_section_with_a_long_journal_wait() {
     assert_eq!(waits(&world), [true, false]);
     world.rest();
     assert_eq!(waits(&world), [false, false]);
+}
+
+#[test]
+fn a_step_is_bounded_by_what_it_indexes_and_journals_by_the_entry() {
+    let mut world = World::new(1, 100_000);
+    world.write("FT.DROPINDEX i");
+    (0..5).for_each(|number| _ = world.write(&format!("HSET d{number} t {}", "a,".repeat(200))));
+    world.write(
+        &(0..40).fold("FT.CREATE wide SCHEMA".to_owned(), |line, number| line + &format!(" t AS t{number} TAG")),
+    );
+    let rows = |world: &World| world.leaders[0].indexer.status().map(|section| section.rows).sum::<u64>();
+    while rows(&world) == 0 && world.advance(0) {}
+    assert_eq!(rows(&world), 1);
+
+    let keys = (0..10_000u32).map(|number| key::encode(0, &number.to_be_bytes()));
+    let mut effects = Vec::from_iter(keys.map(|key| dstore_storage::WriteOp::Delete { key }));
+    world.leaders[0].indexer.estimate(&mut effects, 1_000);
+    assert!((10_004..10_006).contains(&effects.len()));
+}
+
+#[test]
+fn each_of_the_most_prefixes_gets_its_section() {
+    let mut world = World::new(1, 100_000);
+    let create = |count| {
+        (0..count).fold(format!("FT.CREATE many PREFIX {count}"), |line, at| line + &format!(" {at}:"))
+            + " SCHEMA t TAG"
+    };
+    assert_eq!(world.write(&create(257)), Reply::error("ERR an index may have 256 prefixes"));
+    assert_eq!(world.write(&create(256)), Reply::OK);
+    world.rest();
+    assert_eq!(world.leaders[0].indexer.status().filter(|section| !section.is_filling).count(), 2 + 256);
 }

@@ -39,6 +39,8 @@ pub(super) struct Indexing {
     polls_at: Time,
     /// The executor's count of changes of the library when the definitions were read, and until when they hold.
     catalog: Option<(u64, Time)>,
+    /// Whether no step has had its chance since. A library that keeps changing must not starve the steps.
+    is_catalog_new: bool,
 }
 
 /// The indexer of a new leader.
@@ -114,9 +116,11 @@ impl Indexing {
     /// Begins to read the definitions if they may have changed. An older library than the range's would lack indexes that it has built.
     fn read_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
         let (now, reads, state) = (context.now.mono, context.executor.library_reads(), context.replica.state());
-        let is_due = self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
+        let is_due = !self.is_catalog_new
+            && self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
             && state.ownership().is_none_or(|ownership| context.executor.has_library(ownership.library_version()));
         if is_due {
+            self.is_catalog_new = true;
             let span = state.owner().span.clone();
             self.catalog = Some((reads, now + CATALOG_INTERVAL));
             self.spawn(JobPurpose::Clients, context, move |view| Catalog::read(view, &span).map(Read::Catalog));
@@ -126,6 +130,7 @@ impl Indexing {
 
     fn begin_step(&mut self, indexer: &mut Indexer, context: &mut Context<'_, impl Engine>) {
         let (now, settings) = (context.now.mono, context.executor.settings().clone());
+        self.is_catalog_new = false;
         let Some(step) = indexer.next_step(now.since(Time::default()).as_millis() as u64) else {
             self.polls_at = now + POLL_INTERVAL * (1 + indexer.len() as u32 / SECTIONS_A_POLL);
             return;

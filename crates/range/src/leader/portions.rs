@@ -102,7 +102,7 @@ pub(super) fn effect_bytes(
         Err(ViewError::Corrupt { .. }) => Ok(None),
         settled => settled.map(|()| {
             let (records, _) = FeedVersions::of(part).add(proposals.feeds(), replica.id(), &mut effects);
-            proposals.indexer.estimate(&mut effects);
+            proposals.indexer.estimate(&mut effects, proposals.entry_bytes_max);
             Some((spare + effects.iter().map(entry::encoded_len).sum::<usize>(), records))
         }),
     }

@@ -48,7 +48,7 @@ use crate::tally::{Delta, Tally};
 #[derive(Debug)]
 pub(crate) struct Proposals {
     term: Term,
-    entry_bytes_max: usize,
+    pub(super) entry_bytes_max: usize,
     open: Option<OpenEntry>,
     overlay: Overlay,
     results: PendingResults,
@@ -471,7 +471,7 @@ impl Proposals {
         }
         let is_missed = planted!(replica, FinishWithoutJournal) && self.prepared_versions.is_some();
         if !self.indexer.is_empty() && !is_missed {
-            self.indexer.journal(effects);
+            self.indexer.journal(effects, self.entry_bytes_max);
         }
         (versions, effects.iter().map(entry::encoded_len).sum())
     }

@@ -57,7 +57,8 @@ impl Fixture {
         let reply = run(&self.documents);
         let shown = reply.as_ref().map_or_else(|error| error.to_string(), show);
         // FT.INFO and FT.PROFILE tell about segments, and the cost depends on them.
-        if self.work_max.min(self.bytes_max) == usize::MAX
+        if reply.is_ok()
+            && self.work_max.min(self.bytes_max) == usize::MAX
             && !shown.contains("pending_keys")
             && !shown.contains("Segments")
         {

@@ -15,7 +15,7 @@ use crate::evaluation::{Evaluation, EvaluationRequest, Moment, MomentUse};
 use crate::indexes::searched_index;
 
 /// After so many moments that have failed or lacked a key, a search takes its own locks. Then it cannot starve.
-const MOMENTS_MAX: u32 = 3;
+const WAITS_MAX: u32 = 3;
 
 /// See the [module](self).
 #[derive(Debug)]
@@ -49,7 +49,7 @@ impl SearchClient {
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let may_wait = self.moments < MOMENTS_MAX && transaction.locking.wanted().is_empty();
+        let may_wait = self.moments < WAITS_MAX && transaction.locking.wanted().is_empty();
         match event {
             Event::Begun if may_wait && self.skips_attempt(context) => self.wait(transaction, context),
             Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),

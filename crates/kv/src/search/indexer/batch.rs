@@ -60,7 +60,7 @@ pub(super) struct Batch<'a, 'e> {
 }
 
 impl<'a, 'e> Batch<'a, 'e> {
-    /// An empty batch that is full after about so many bytes were read.
+    /// An empty batch that is full after about so many bytes were read, or are to be indexed.
     pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
         Batch { reader, entries: BTreeMap::new(), bytes_left: bytes }
     }
@@ -101,7 +101,11 @@ impl<'a, 'e> Batch<'a, 'e> {
             Err(Stop::Reply(_) | Stop::View(ViewError::Corrupt { .. })) => Entry::Oversized,
             loaded => loaded?.map_or(Entry::Absent, Entry::Document),
         };
-        self.bytes_left = self.bytes_left.saturating_sub(meter.spent() - before + key.len() as u64);
+        let (index, budget) = (self.reader.index, &Reader::new(self.reader.evaluation, self.reader.index));
+        let weigh =
+            |loaded: &Loaded| catch_unwind(AssertUnwindSafe(|| Builder::weigh(index, loaded.named(&key), budget)));
+        let weight = if let Entry::Document(loaded) = &entry { weigh(loaded).unwrap_or(0) as u64 } else { 0 };
+        self.bytes_left = self.bytes_left.saturating_sub(weight.max(meter.spent() - before) + key.len() as u64);
         self.entries.insert(key, entry);
         Ok(())
     }

@@ -35,13 +35,16 @@ use crate::eval::view::View;
 
 /// A journal is flushed when it has so many unread keys, and the last time was so many milliseconds ago. Larger segments cost less for
 /// each document, but every search reads the documents of the journal.
-const FLUSH_AFTER: [(u64, u64); 3] = [(1, 200), (32, 40), (2_048, 0)];
+const FLUSH_AFTER: [(u64, u64); 3] = [(1, 200), (32, 40), (URGENT_KEYS, 0)];
+const URGENT_KEYS: u64 = 2_048;
 /// With more unread keys, the writers of a section wait.
 const BACKLOG_KEYS_MAX: u64 = 8_192;
 /// A section without a new segment for so long is merged into fewer segments.
 const QUIET_MS: u64 = 1_000;
 /// The merges of a range that may be under way. A small one interrupts a large one.
 const MERGES_MAX: usize = 4;
+/// A plan and each of its changes take time for all sections. So a plan changes at most so many, and a range with more plans rarely.
+const PLANNED_SECTIONS_MAX: usize = 128;
 
 /// What the free space on the range's disks allows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,6 +86,8 @@ pub struct Indexer {
     cut: Option<Bytes>,
     /// Whether the sections fit the catalog and the cut.
     is_laid_out: bool,
+    /// Whether a section was filled, resized or removed since, which may allow a further change.
+    has_progressed: bool,
     space: Space,
     epoch: u64,
     /// The latest is last.
@@ -90,6 +95,8 @@ pub struct Indexer {
     writes: VecDeque<Write>,
     /// Counts the steps. Sections take turns, and so do their kinds of work.
     turn: usize,
+    /// Whether the last step was out of turn.
+    has_hurried: bool,
 }
 
 impl Indexer {
@@ -113,13 +120,14 @@ impl Indexer {
     }
 
     /// Adds the records of journals to the effects of a command. If these are logged, [`Indexer::commit`] must be the next call.
-    pub fn journal(&mut self, effects: &mut Vec<WriteOp>) {
-        self.journaled = Some(self.sections.journal(effects));
+    /// They must not be logged if they exceed `bytes_max`, since their journals may be incomplete.
+    pub fn journal(&mut self, effects: &mut Vec<WriteOp>, bytes_max: usize) {
+        self.journaled = Some(self.sections.journal(effects, bytes_max));
     }
 
     /// The same for effects that are only measured.
-    pub fn estimate(&self, effects: &mut Vec<WriteOp>) {
-        self.sections.journal(effects);
+    pub fn estimate(&self, effects: &mut Vec<WriteOp>, bytes_max: usize) {
+        self.sections.journal(effects, bytes_max);
     }
 
     /// The effects of the last [`Indexer::journal`] are logged.
@@ -174,7 +182,7 @@ impl Indexer {
             .iter()
             .filter(|it| it.id.anchor < cut && cut < (&it.manifest.end).min(&it.manifest.filled));
         let half = |section: &Section| self.sections.get(&SectionId { index: section.id.index, anchor: cut.clone() });
-        divided.all(|section| half(section).is_some_and(|half| half.manifest.is_filled()))
+        divided.all(|section| half(section).is_some_and(|half| half.manifest.is_filled() && half.manifest.end > cut))
     }
 
     /// Ends the sections before a cut there. These operations must precede the split: the child's leader does not write their journals.
@@ -200,10 +208,15 @@ impl Indexer {
 
     /// Plans the writes that create, resize and give up sections. No step may be under way.
     pub fn lay_out(&mut self) {
-        if let Some(catalog) = self.catalog.as_ref().filter(|_| !self.is_laid_out && self.writes.is_empty()) {
-            let changed = Layout::plan(&self.sections, catalog, self.cut.as_ref()).changed;
+        let is_settled = |it: &Section| it.manifest.is_filled() && it.manifest.end > it.id.anchor;
+        let is_due = !self.is_laid_out
+            || (self.has_progressed
+                && (self.len() <= PLANNED_SECTIONS_MAX || self.sections.all.iter().all(is_settled)));
+        if let Some(catalog) = self.catalog.as_ref().filter(|_| is_due && self.writes.is_empty()) {
+            let mut changed = Layout::plan(&self.sections, catalog, self.cut.as_ref()).changed;
+            (self.is_laid_out, self.has_progressed) = (changed.len() <= PLANNED_SECTIONS_MAX, false);
+            changed.truncate(PLANNED_SECTIONS_MAX);
             self.writes.extend(changed.into_iter().map(|(id, manifest)| Write::Manifest(id, Some(manifest.into()))));
-            self.is_laid_out = true;
         }
     }
 
@@ -215,7 +228,7 @@ impl Indexer {
         };
         let [before, after] = [self.sections.get(&id).map(|it| &it.manifest), manifest.as_ref()]
             .map(|manifest| manifest.map(|it| (&it.end, it.is_filled())));
-        self.is_laid_out &= before == after;
+        self.has_progressed |= before != after;
         if after.is_none_or(|(end, _)| *end <= id.anchor) {
             self.merges.retain(|merging| merging.section != id);
         }
@@ -225,7 +238,11 @@ impl Indexer {
     /// The next work, if any is due. All writes must be applied.
     pub fn next_step(&mut self, now_ms: u64) -> Option<IndexStep> {
         let (catalog, count) = (self.catalog.as_ref()?, self.sections.all.len());
-        let (turn, mut task) = (self.turn..self.turn + 3 * count).find_map(|turn| {
+        // Every second step is for the longest journal, if its writers may have to wait soon.
+        let longest = (0..count).max_by_key(|at| self.sections.all[*at].backlog())?;
+        let is_urgent = count > 1 && !self.has_hurried && self.sections.all[longest].backlog() >= URGENT_KEYS;
+        let mut turns = is_urgent.then_some(3 * longest).into_iter().chain(self.turn..self.turn + 3 * count);
+        let (turn, mut task) = turns.find_map(|turn| {
             let section = &self.sections.all[turn / 3 % count];
             let task = match turn % 3 {
                 _ if section.manifest.end <= section.id.anchor => Some(Task::Collect),
@@ -236,7 +253,10 @@ impl Indexer {
             };
             Some((turn, task?))
         })?;
-        self.turn = turn + 1;
+        self.has_hurried = is_urgent;
+        if !is_urgent {
+            self.turn = turn + 1;
+        }
         let section = &mut self.sections.all[turn / 3 % count];
         match &mut task {
             Task::Flush | Task::Fill => section.built_ms = now_ms,

@@ -73,7 +73,11 @@ impl Sections {
         let op =
             manifest.as_ref().map_or_else(|| WriteOp::Delete { key: id.manifest_key() }, |manifest| manifest.put(&id));
         match (self.place(&id), manifest) {
-            (Ok(at), Some(manifest)) => self.all[at].manifest = manifest,
+            (Ok(at), Some(manifest)) => {
+                if std::mem::replace(&mut self.all[at].manifest, manifest).reach == self.all[at].manifest.reach {
+                    return op;
+                }
+            }
             (Ok(at), None) => _ = self.all.remove(at),
             (Err(at), Some(manifest)) => {
                 self.all.insert(at, Section { id, manifest, tail: Tail::default(), built_ms: 0, widest: 0 })
@@ -99,8 +103,8 @@ impl Sections {
         earlier.take_while(move |at| reaches(self.all[*at].widest)).filter(move |at| reaches(*at))
     }
 
-    /// Adds the records of journals to some effects.
-    pub(super) fn journal(&self, effects: &mut Vec<WriteOp>) -> Journaled {
+    /// Adds the records of journals to some effects. It stops after `bytes_left` of keys: no entry may take these effects then.
+    pub(super) fn journal(&self, effects: &mut Vec<WriteOp>, mut bytes_left: usize) -> Journaled {
         let (mut tails, mut records, mut last) = (BTreeMap::new(), Vec::new(), None);
         for op in &*effects {
             match op {
@@ -109,6 +113,10 @@ impl Sections {
                         continue;
                     };
                     for at in self.around(head) {
+                        if bytes_left == 0 {
+                            break;
+                        }
+                        bytes_left = bytes_left.saturating_sub(head.len());
                         let Section { id, tail, .. } = &self.all[at];
                         records.extend(tails.entry(at).or_insert_with(|| tail.clone()).push(head, id));
                     }
