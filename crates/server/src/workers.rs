@@ -34,7 +34,7 @@ const BACKUPS_MAX: usize = 2;
 /// One checksum per range.
 const SUMS_MAX: usize = 2;
 
-/// By how much threads for snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
+/// By how much threads for searches, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
 const YIELDING: i32 = 5;
 
 /// The engine of a node, shared between its loop and its workers.
@@ -47,6 +47,7 @@ pub struct Workers {
     write_back: Lane,
     flusher: Lane,
     readers: Lane,
+    searchers: Lane,
     indexers: Lane,
     snapshots: Lane,
     /// Apart from the transfers, since writes may wait for an install.
@@ -59,11 +60,16 @@ impl Workers {
     /// Starts without threads.
     pub fn new(memory_bytes_max: usize) -> Workers {
         // The caches take up to three quarters.
-        let of_readers = Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
+        let of_readers = || Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
         Workers {
             write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
-            readers: Lane { shared: Arc::new(of_readers), ..Lane::new("reader", READERS_MAX) },
+            readers: Lane { shared: Arc::new(of_readers()), ..Lane::new("reader", READERS_MAX) },
+            searchers: Lane {
+                shared: Arc::new(of_readers()),
+                niceness: YIELDING,
+                ..Lane::new("searcher", READERS_MAX)
+            },
             indexers: Lane::new("indexer", INDEXERS_MAX),
             snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
             installs: Lane::new("install", 1),
@@ -82,6 +88,7 @@ impl Workers {
             Job::Read(reading) => match reading.purpose() {
                 JobPurpose::Consensus => self.readers.start(job, true, mailbox),
                 JobPurpose::Clients => self.readers.start(job, false, mailbox),
+                JobPurpose::Search => self.searchers.start(job, false, mailbox),
                 JobPurpose::Indexing => self.indexers.start(job, false, mailbox),
                 JobPurpose::Check => self.sums.start(job, false, mailbox),
             },
@@ -97,9 +104,16 @@ impl Workers {
     /// Waits for running jobs; others are dropped. Afterwards no job uses the engine any more, except for a flush that
     /// is abandoned after a disk failure.
     pub fn end(self, has_failed: bool) {
-        for lane in
-            [self.readers, self.indexers, self.snapshots, self.installs, self.backups, self.sums, self.write_back]
-        {
+        for lane in [
+            self.readers,
+            self.searchers,
+            self.indexers,
+            self.snapshots,
+            self.installs,
+            self.backups,
+            self.sums,
+            self.write_back,
+        ] {
             lane.end();
         }
         if !has_failed {

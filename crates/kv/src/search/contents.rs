@@ -21,8 +21,10 @@ use crate::eval::stop::Stop;
 
 /// The memory of a key in a set, besides its bytes.
 const KEY_BYTES: usize = 64;
-/// About the work for a loose document.
-const DOCUMENT_WORK: u64 = 2_000;
+/// A section with so many unread keys has writers, whom a search on the loop would hold up. So the search announces more work than a read
+/// may do there, and goes to another thread at once.
+const BUSY_KEYS: u64 = 8;
+const BUSY_WORK: u64 = 2 << 20;
 
 type Keys = BTreeSet<Vec<u8>>;
 
@@ -173,8 +175,9 @@ impl Opening<'_, '_> {
     fn read_journal(&self, section: &SectionId, manifest: &Manifest, keys: &mut Keys) -> Result<usize, Stop> {
         let (Opening { reader, rights, .. }, before) = (self, keys.len());
         let tail = Tail::get(reader.evaluation.view, section)?;
-        // A search that is too long for the loop should end before it has used its time there.
-        reader.evaluation.context.meter.expect(DOCUMENT_WORK * tail.keys_from(manifest.unread))?;
+        if tail.keys_from(manifest.unread) >= BUSY_KEYS {
+            reader.evaluation.context.meter.expect(BUSY_WORK)?;
+        }
         tail.read(reader.evaluation.view, section, manifest.unread, &manifest.filled, |key| {
             let bytes = KEY_BYTES + key.len();
             if rights.may_read(&key) && keys.insert(key) {

@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use dstore_kv::{Meter, ViewError};
 use dstore_raft::Time;
+use dstore_resp::CommandId;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused};
@@ -29,7 +30,8 @@ use super::Executor;
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
 use crate::eval::view::OverlayView;
 use crate::eval::{CancelOnDrop, Evaluator, LongWork, conclude_calls, freeze_for};
-use crate::job::{Answer, Read, Token};
+use crate::job::{Answer, JobPurpose, Read, Reading, Token};
+use crate::output::Output;
 use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
@@ -219,7 +221,11 @@ impl Running {
         }
         let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
         let mut cursors = executor.cursors.branch(&work.cursors());
-        scheduler.spawn(range, self.read.token, move || {
+        let searches = work
+            .commands()
+            .iter()
+            .any(|command| matches!(command.spec.id, CommandId::FtSearch | CommandId::FtAggregate));
+        let job = Reading::new(range, self.read.token, move || {
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let (item, mut events) = (&batch.items[0], Vec::new());
             let evaluate = |meter: &Meter<'_>| {
@@ -242,5 +248,6 @@ impl Running {
                 Err(error) => Err(error.into()),
             }
         });
+        scheduler.push(Output::Read(if searches { job.with_purpose(JobPurpose::Search) } else { job }));
     }
 }
