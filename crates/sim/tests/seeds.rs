@@ -138,9 +138,9 @@ fn batches_serve_waiting_workers_and_each_job_is_delivered_once() {
 #[cfg(feature = "marks")]
 fn searches_are_exact_while_their_indexes_are_built_divided_and_moved() {
     let mut reached = std::collections::BTreeSet::new();
-    let narrow = Narrow { searchers: Some(true), moves: Some(true), clients_max: 1, ..Narrow::default() };
+    let narrow = Narrow { searchers: Some(true), moves: Some(true), ..Narrow::default() };
     let options = Options { narrow, ..options(4, epoch()) };
-    fleet::run(&options, 8, 2, |seed, outcome| {
+    fleet::run(&options, 12, 2, |seed, outcome| {
         assert_good(seed, options.narrow.arguments().trim(), &outcome);
         reached.extend(outcome.marks);
         true

@@ -165,8 +165,8 @@ pub struct Search {
     /// Number of replies that are still due.
     owed: usize,
     asked: Asked,
-    /// Whether each index existed at the last look.
-    has_index: [bool; 2],
+    /// Whether each index was missing at the last look.
+    lacks_index: [bool; 2],
     is_recovering: bool,
     is_done: bool,
 }
@@ -200,7 +200,7 @@ impl Search {
     fn block(&self, query: Query, pair: u64, random: &mut Random) -> Vec<String> {
         let (index, path) = INDEXES[query.parity];
         let work = match random.below(24) {
-            _ if !self.has_index[query.parity] => {
+            _ if self.lacks_index[query.parity] => {
                 let schema = FIELDS.map(|(name, kind)| format!("{path}{name} AS {name} {kind}")).join(" ");
                 vec![format!("FT.CREATE {index} ON {index} PREFIX 1 {PREFIX} SCHEMA {schema}")]
             }
@@ -216,8 +216,8 @@ impl Search {
         let [Reply::Array(states_before), before, .., Reply::Array(states_after), after] = replies else {
             return Err("a searcher got an invalid reply");
         };
-        self.is_done = self.is_recovering;
-        let has_created = !std::mem::replace(&mut self.has_index[query.parity], !is_missing_index(after));
+        self.is_done = self.is_recovering && !is_missing_index(after);
+        let has_created = std::mem::replace(&mut self.lacks_index[query.parity], is_missing_index(after));
         if has_created && is_missing_index(after) {
             return Err("a search misses the index that its MULTI has created");
         }
@@ -246,6 +246,7 @@ impl Errand for Search {
         let (pair, filter, ticks) = (random.below(PAIRS), Filter::draw(random), recorder.ticks.unwrap_or(0));
         let parity = pair as usize % 2;
         self.asked = match if self.is_recovering { 0 } else { random.below(12) } {
+            1.. if ticks > 0 && matches!(self.asked, Asked::Increment) => Asked::Counter,
             0..6 => Asked::Block(Query { parity, filter, nearest: *random.pick(&[None, None, Some(1), Some(2)]) }),
             6..10 => Asked::Colors,
             10 if ticks > 0 => Asked::Counter,

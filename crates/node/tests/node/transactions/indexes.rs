@@ -158,6 +158,7 @@ fn an_index_moves_with_its_range_and_counts_in_its_size() {
     cluster.pass(400);
     assert_eq!((stored(cluster, 1), stored(cluster, 4)), (Vec::new(), stored(cluster, 2)));
     assert_eq!((search(cluster, 4), figures(cluster, 1).documents), ([40, 0], 40));
+    assert_eq!(search(cluster, 1), [40, 0], "a node without a replica uses the index too");
     let bytes = status(cluster, 4, RangeId(3)).share.unwrap().bytes.unwrap() + figures(cluster, 1).bytes;
     let placement = run(cluster, 1, "INFO placement");
     assert!(placement.contains(&format!(",bytes={bytes},")), "{bytes}: {placement}");
