@@ -108,7 +108,6 @@ impl Sources {
         all.iter_mut()
             .filter(|it| !it.is_local() && it.range().is_some_and(|range| cache.route(range).is_down))
             .for_each(Source::set_unreachable);
-
         let date_ms = request.date_ms.unwrap_or(library.date_ms).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
         let mut settings = library.settings.clone();
