@@ -68,7 +68,7 @@ pub(crate) struct Census {
     failures: Failures,
     #[prost(message, repeated, tag = 3)]
     field_failures: Vec<Failures>,
-    /// The size of its segments.
+    /// These documents' share of the size of its segments.
     #[prost(uint64, tag = 4)]
     bytes: u64,
     /// See [`Backlog`].
@@ -83,8 +83,9 @@ impl Census {
         let mut census =
             Census { field_failures: vec![Failures::default(); index.schema.fields.len()], ..Census::default() };
         for segment in documents.segments()? {
-            census.count += segment.listed(documents)?.len() as i64;
-            census.bytes += segment.stored().files().map(|file| file.bytes).sum::<u64>();
+            let (listed, stored) = (segment.listed(documents)?.len(), segment.stored());
+            census.count += listed as i64;
+            census.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
             for field in 0..index.schema.fields.len() {
                 let failed = segment.marked(TermKind::Failed, field, documents)?;
                 if let Some(last) = failed.max() {

@@ -134,7 +134,7 @@ enum Command {
     #[command(
         long_about = "Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load.\n\n\
             The file has every key as it was at one moment. Needs up to twice the size of the data beside the file.",
-        after_help = "Exit codes:\n  0  every key is in the file\n  1  some are not, or nothing was written: the last lines say why\n\n\
+        after_help = "Exit codes:\n  0  every key and index is in the file\n  1  some are not, or nothing was written: the last lines say why\n\n\
             Examples:\n  dstore export dump.rdb --connect 10.0.0.1:6379\n  \
             dstore export /backup dump.rdb --to '2026-12-23 16:29:04' --for valkey"
     )]

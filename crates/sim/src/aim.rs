@@ -27,10 +27,6 @@ impl Bug {
         if matches!(self, Bug::Core(CoreBug::StaleSearch | CoreBug::SkipSearchedKeys)) {
             habits.searchers = 3;
         }
-        if matches!(self, Bug::Core(CoreBug::JoinFrozenMoment | CoreBug::SearchPastMoment)) {
-            // Several searches must meet at one node.
-            (habits.searchers, habits.clear_permille) = (12, 0);
-        }
         if self.is_about_sections() {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
@@ -140,7 +136,6 @@ impl Bug {
             Bug::Core(CoreBug::RetryCommitted) => &[Kind::Pause, Kind::Partition],
             Bug::Core(CoreBug::SkipFences | CoreBug::ReadPastPrepared | CoreBug::EvictLocked) => &[],
             Bug::Core(CoreBug::CursorPassesSlowRange) => &[Kind::Slow, Kind::HandOver],
-            Bug::Core(CoreBug::JoinFrozenMoment | CoreBug::SearchPastMoment) => &[Kind::Slow],
             // A harmless fault, so that messages of transactions are lost too.
             Bug::Core(
                 CoreBug::PrepareBehindFence

@@ -6,7 +6,9 @@ use dstore_driver::Planted as DriverBug;
 use dstore_node::Planted as CoreBug;
 
 /// Seeds seldom meet the order of events that these need. The scenarios in `node/tests/node/` catch them instead.
-const SCRIPTED: [CoreBug; 26] = [
+const SCRIPTED: [CoreBug; 28] = [
+    CoreBug::JoinFrozenMoment,
+    CoreBug::SearchPastMoment,
     CoreBug::CommitUnconfirmed,
     CoreBug::RevokeConfirmed,
     CoreBug::NotLeaderCountsAsNo,

@@ -283,11 +283,11 @@ impl Dispatcher {
         while let Some(output) = self.evaluations.poll_output() {
             match output {
                 EvaluationOutput::Fetch(to, fetch) if to == self.me.node => {
-                    self.unsent.extend(self.pages.handle_fetch(now.mono, fetch));
+                    self.unsent.extend(self.pages.handle_fetch(now.mono, *fetch));
                     self.pages.wake(now.mono);
                 }
                 EvaluationOutput::Fetch(to, fetch) => {
-                    self.links.envelope(to, fetch.encoded_len(), out).fetches.push(fetch)
+                    self.links.envelope(to, fetch.encoded_len(), out).fetches.push(*fetch)
                 }
                 EvaluationOutput::Pin(to, pin) if to == self.me.node => self.pages.handle_pin(now.mono, pin),
                 EvaluationOutput::Pin(to, pin) => self.links.envelope(to, pin.encoded_len(), out).pins.push(pin),

@@ -45,7 +45,7 @@ type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 #[derive(Debug)]
 pub(crate) enum EvaluationOutput {
     /// Pass this fetch to a node, which may be this one. It may be lost.
-    Fetch(NodeId, Fetch),
+    Fetch(NodeId, Box<Fetch>),
     /// Pass the renewal or release of a pin to a node, which may be this one. It may be lost.
     Pin(NodeId, Pin),
     /// Run this job on another thread.
@@ -256,8 +256,9 @@ impl Fetches {
             self.ended.push_back((name, if fits { RoundEnd::Done } else { RoundEnd::TooMuch }));
         } else {
             for fetcher in fetching.ranges.values_mut() {
-                self.outputs
-                    .extend(fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch)));
+                self.outputs.extend(
+                    fetcher.poll(page_bytes).map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())),
+                );
             }
         }
     }
@@ -292,7 +293,7 @@ impl Fetches {
         self.ticks_at = now + self.limits.election_timeout / SILENT_TICKS_MAX;
         for (range, fetcher) in self.all.values_mut().flat_map(|fetching| &mut fetching.ranges) {
             let again = fetcher.tick(cache.leader(*range), page_bytes(&self.limits));
-            self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch)));
+            self.outputs.extend(again.map(|fetch| EvaluationOutput::Fetch(fetcher.node(), fetch.into())));
             self.outputs.extend(fetcher.pin(true).map(|pin| EvaluationOutput::Pin(fetcher.node(), pin)));
         }
         Vec::from_iter(self.all.keys().copied()).into_iter().for_each(|name| self.advance(name));
