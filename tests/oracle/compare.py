@@ -1,6 +1,7 @@
 """Sends the same generated requests to the oracle of JSON and search and to DSTORE, and compares the replies.
 
 Each seed is one episode. It starts with FLUSHALL, and uses RESP2 if the seed is even, or else RESP3.
+In half of the episodes, the first search waits until DSTORE has put the documents into segments.
 A generator is a module in generators/ with these functions, of which only the first is required:
 
     episode(random) -> Iterable[Request]
@@ -19,6 +20,7 @@ import re
 import shlex
 import signal
 import sys
+import time
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import ExitStack, closing
@@ -75,7 +77,11 @@ class Comparison:
             connection.call(["HELLO", protocol])
             connection.call(["FLUSHALL"])
         recording = [f"#RESP{protocol} seed {seed}\n"]
+        needs_segments = seed % 4 >= 2
         for request in self._generator.episode(Random(seed)):
+            if needs_segments and request[0] in ("FT.SEARCH", "FT.AGGREGATE"):
+                needs_segments = False
+                self._await_segments(request[1:2])
             try:
                 actual = self._ours.call(request)
             except OSError as error:
@@ -100,6 +106,14 @@ class Comparison:
                 recording.append(line(">", map(to_bytes, request)))
                 recording.append(line("=" if verdict == EXACT else "~", self._ours.received[:-2].split(b"\r\n")))
         return recording
+
+    def _await_segments(self, index: Request) -> None:
+        for _ in range(1000):
+            info = self._ours.call(["FT.INFO", *index])
+            if info.kind == "-" or info.pairs()["pending_keys"].text == "0":
+                return
+            time.sleep(0.03)
+        sys.exit("the documents are not indexed")
 
     def _judge(self, request: Request, expected: Reply, actual: Reply) -> str:
         if expected == actual:

@@ -152,7 +152,8 @@ def comparable(request: Request, reply: Reply) -> object:
     if reply.kind == "-" or not reply.items:
         return reply
     if request[0] == "FT.INFO":
-        return [(name, value if name in INFO_ENTRIES else value.kind) for name, value in reply.pairs().items()]
+        entries = [entry for entry in reply.pairs().items() if entry[0] != "pending_keys"]
+        return [(name, value if name in INFO_ENTRIES else value.kind) for name, value in entries]
     if request[0] == "FT.SYNDUMP":
         return reply.pairs()
     if request[0] == "FT.TAGVALS":

@@ -44,6 +44,12 @@ fn answer(store: &mut Store, args: &[Bytes], protocol: ProtocolVersion) -> Reply
     outcome.reply
 }
 
+/// The entries of a reply to FT.INFO, without the two that depend on how far the indexer had come.
+fn lasting_info(reply: &[u8]) -> Option<[&str; 2]> {
+    let (first, rest) = str::from_utf8(reply).ok()?.split_once("+index_name")?.1.split_once("+inverted_sz_mb")?;
+    Some([first, rest.split_once("+vector_index_sz_mb")?.1.split("+pending_keys").next()?])
+}
+
 /// Describes each reply that differs.
 fn differences(recording: &str) -> Vec<String> {
     let mut store = Store::new(NOW_MS);
@@ -63,7 +69,8 @@ fn differences(recording: &str) -> Vec<String> {
                 let expected: Vec<u8> = words.flat_map(|line| [&line[..], b"\r\n"].concat()).collect();
                 let mut actual = Vec::new();
                 encode(&answer(&mut store, &request, protocol), protocol, &mut actual);
-                if actual != expected {
+                if actual != expected && lasting_info(&actual).is_none_or(|info| Some(info) != lasting_info(&expected))
+                {
                     let (expected, actual) = (expected.escape_ascii(), actual.escape_ascii());
                     found.push(format!("{number}: {request:?}\n  recorded: {expected}\n  now:      {actual}"));
                 }
