@@ -615,7 +615,10 @@ impl Transaction {
             &Phase::Locking(Awaits::Replica(range)) if self.locking.has_lagged_too_long(range, &mut context.outbox) => {
                 self.emit(Event::Lagged)
             }
-            Phase::Evaluating { is_long: false } if self.is_evaluation_stuck(context) => {
+            // A change of the library has locked the keys of all clients.
+            &Phase::Evaluating { is_long }
+                if (!is_long || self.changes_library) && self.is_evaluation_stuck(context) =>
+            {
                 self.stuck_evaluations += 1;
                 self.locking.release(&[], &mut context.outbox);
             }

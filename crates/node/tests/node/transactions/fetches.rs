@@ -279,6 +279,28 @@ fn work_that_waits_for_a_stalled_disk_gives_up_its_keys() {
 }
 
 #[test]
+fn a_long_change_of_the_library_does_not_keep_all_keys_while_its_thread_stalls() {
+    let cluster = &mut with_small_pages();
+    run(cluster, 1, &format!("MSET {}", many("z# v", 3000)));
+    cluster.machine(1).reads_stand_still = true;
+    begin(cluster, 1, "MULTI; FT.CREATE i PREFIX 1 z SCHEMA t TAG; EVAL return(#redis.call('keys','z*')) 0; EXEC");
+    cluster.pass(3);
+    // The first evaluation shows that it must lock all keys. The second one does not end.
+    let (now, machine) = (cluster.now, cluster.machine(1));
+    for reading in std::mem::take(&mut machine.readings) {
+        machine.node.handle_read(now, reading.run()).unwrap();
+    }
+    cluster.pass(5);
+    begin(cluster, 3, "SET a 1");
+    cluster.pass(3);
+    assert!(cluster.take_replies(3).is_empty());
+    cluster.pass(2 * ELECTION_TIMEOUT);
+    assert_eq!(cluster.take_replies(3), ["+OK"]);
+    cluster.read(1);
+    assert_eq!(replies(cluster, 1, 4)[3], "*2 +OK :3000");
+}
+
+#[test]
 fn a_range_that_only_a_wrong_guess_needs_may_be_down() {
     let cluster = &mut cut_cluster();
     run(cluster, 1, "SET a 1");
