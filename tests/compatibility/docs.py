@@ -12,8 +12,8 @@ FOREIGN |= {"idle_timeout", "reconnect_attempts", "redis_exporter", "s_down", "s
 # Keys of ~/.aws/config.
 FOREIGN |= {"ca_bundle", "credential_process", "credential_source", "endpoint_url", "role_arn", "source_profile"}
 FOREIGN |= {"web_identity_token_file"}
-# Fields of FT.INFO, which Redis has named.
-FOREIGN |= {"max_doc_id", "num_docs"}
+# Fields of FT.INFO, which `interface` does not list.
+FOREIGN |= {"inverted_sz_mb", "max_doc_id", "num_docs", "pending_keys", "percent_indexed"}
 # What a flag, a metric or a setting looks like among the names of code.
 OURS = re.compile(r"^--|^dstore_|_(max|ms|bytes|file|listen)$")
 
