@@ -134,13 +134,14 @@ fn a_library_whose_strings_change_is_exported_with_a_warning() {
 }
 
 #[test]
-fn documents_come_back_from_an_export_that_names_their_indexes() {
+fn documents_come_back_from_an_export_with_their_indexes() {
     let pair = Pair::new("documents", &[], &[]);
     let large = format!("[{}1]", "1.5,".repeat(10_000));
     pair.node(&format!("JSON.SET large $ {large}; JSON.SET small $ 12; EXPIREAT small 9000000000"));
     export(&pair, "whole", &[], 0);
     pair.node("FT.CREATE numbers ON JSON SCHEMA $[0] AS first NUMERIC; FT.ALIASADD latest numbers");
-    let output = export(&pair, "out", &[], 1);
+    export(&pair, "out", &[], 0);
+    let output = export(&pair, "bare", &["--no-search"], 1);
     for line in ["2 keys are JSON documents", "FT.CREATE numbers", "FT.ALIASADD latest numbers"] {
         assert_has(&output, line);
     }
@@ -148,4 +149,5 @@ fn documents_come_back_from_an_export_that_names_their_indexes() {
     let file = pair.scratch.path().join("out/dump.rdb");
     pair.import(&[file.to_str().unwrap()]).ends_with(Some(0));
     assert_eq!(pair.node("JSON.MGET large small .; EXPIRETIME small"), format!("{large} 12 9000000000"));
+    assert_eq!(pair.node("FT.SEARCH latest @first>1 NOCONTENT DIALECT 2"), "1 large");
 }
