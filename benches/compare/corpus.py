@@ -12,7 +12,7 @@ import sys
 import tempfile
 from collections.abc import Iterator
 
-SOURCE = "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main\n"
+KEYRING = "/usr/share/keyrings/debian-archive-keyring.gpg"
 MODEL = "Xenova/all-MiniLM-L6-v2"
 BATCH_TEXTS = 32
 
@@ -24,12 +24,21 @@ def stanzas(path: pathlib.Path) -> Iterator[dict[str, str]]:
         yield dict(line.partition(": ")[::2] for line in stanza.split("\n"))
 
 
+def mirror() -> str:
+    """The address from which this machine gets Debian's packages."""
+    sites = subprocess.check_output(["apt-get", "indextargets", "--no-release-info", "--format", "$(SITE)"], text=True)
+    for site in sites.split():
+        if site.endswith("/debian"):
+            return site
+    sys.exit("APT has no Debian mirror on this machine, and the benchmark needs Debian's descriptions.")
+
+
 def download_packages() -> list[list[str]]:
     """Lets APT fetch the lists into a scratch directory, so that the system's own stay as they are."""
     with tempfile.TemporaryDirectory() as scratch:
         lists = pathlib.Path(scratch, "lists")
         (lists / "partial").mkdir(parents=True)
-        pathlib.Path(scratch, "sources.list").write_text(SOURCE)
+        pathlib.Path(scratch, "sources.list").write_text(f"deb [signed-by={KEYRING}] {mirror()} bookworm main\n")
         options = [
             f"Dir::State::Lists={lists}",
             f"Dir::Cache={scratch}",
