@@ -129,6 +129,8 @@ pub struct Features {
     pub has_documents: bool,
     /// The stored sections of indexes, suggestions and dictionaries.
     pub has_sections: bool,
+    /// Vector sets, lists of vectors in segments, and FT.HYBRID.
+    pub has_vector_sets: bool,
 }
 
 impl Features {
@@ -141,6 +143,7 @@ impl Features {
             9 => self.has_quotas,
             12 => self.has_documents,
             13 => self.has_sections,
+            14 => self.has_vector_sets,
             // A group of commands with another level needs its arm here.
             _ => false,
         }
@@ -160,6 +163,7 @@ impl Default for Features {
             has_default_order: true,
             has_documents: true,
             has_sections: true,
+            has_vector_sets: true,
         }
     }
 }

@@ -14,6 +14,7 @@
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
+//! level 14   vector sets; lists of vectors in segments; FT.HYBRID
 //! ```
 
 use bytes::Bytes;
@@ -22,7 +23,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 13;
+pub const LEVEL: u32 = 14;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;
@@ -66,6 +67,9 @@ pub const DOCUMENTS: u32 = 12;
 /// The level that adds the stored sections of indexes, suggestions and dictionaries.
 pub(crate) const SECTIONS: u32 = 13;
 
+/// The level that adds vector sets, lists of vectors in segments, and FT.HYBRID.
+pub(crate) const VECTOR_SETS: u32 = 14;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -79,6 +83,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_default_order: level >= HOMES,
         has_documents: level >= DOCUMENTS,
         has_sections: level >= SECTIONS,
+        has_vector_sets: level >= VECTOR_SETS,
     }
 }
 
