@@ -65,6 +65,8 @@ impl ModuleName {
     pub const DICTIONARIES: ModuleName = ModuleName(*b"scdtype00");
     /// The values of FT.SUGADD.
     pub const SUGGESTIONS: ModuleName = ModuleName(*b"trietype0");
+    /// The values of VADD.
+    pub const VECTOR_SET: ModuleName = ModuleName(*b"vectorset");
     /// Stands for the arrays of Redis 8.8, which are passed over like the values of modules.
     pub(crate) const ARRAY: ModuleName = ModuleName(*b"array    ");
 

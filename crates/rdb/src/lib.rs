@@ -35,6 +35,7 @@ mod payload;
 mod score;
 mod stream_payload;
 mod value;
+mod vector_set;
 
 pub use error::{ModuleName, RdbError};
 pub use file::{Event, FileReader, FileWriter};
@@ -52,4 +53,7 @@ pub use stream_payload::without_stream_extras;
 pub use value::{
     Dialect, Element, Fields, Kind, Packing, Shape, StreamEntry, StreamExtras, StreamId, StreamNode, StreamNodeBuf,
     StreamPart, StreamProducer, ValueWriter,
+};
+pub use vector_set::{
+    VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetLink, VectorSetReader, VectorSetWriter,
 };

@@ -29,6 +29,16 @@ impl<'a> ModuleParts<'a> {
         Ok(ModuleParts { id: input.length().map_err(at_end)?, input })
     }
 
+    /// Continues with the [`ModuleParts::rest`] of another reader. It knows no name or version.
+    pub(crate) fn resume(bytes: &'a [u8], string_bytes_max: usize) -> ModuleParts<'a> {
+        ModuleParts { id: 0, input: Input { bytes, string_bytes_max } }
+    }
+
+    /// The bytes that were not read yet.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.input.bytes
+    }
+
     /// The name of the data's type.
     pub fn name(&self) -> ModuleName {
         ModuleName::from_id(self.id)
