@@ -1,0 +1,170 @@
+//! The inner loops. Each is inlined into a `dispatch!`, which compiles it for SSE, AVX2 and AVX-512, or for NEON.
+//!
+//! They use plain loops: an adapter such as `fold` may be left as a call, and would then have only the basic instructions.
+
+use std::ops::Add;
+
+use fearless_simd::prelude::*;
+use fearless_simd::{f32x16, i8x16, i8x32, i16x16, i16x32, i32x16, u8x16, u8x32, u8x64, u16x8, u16x32, u32x16};
+
+/// A rotated vector has a multiple of so many elements.
+pub(crate) const STRIDE: usize = 32;
+/// The largest value in a table of [`look_up`]. Two of them fit into a byte.
+pub(crate) const TABLE_MAX: u8 = 127;
+
+/// The sum of a term for each pair of elements. Term `i` goes to lane `i % 16`, and the lanes are added last.
+#[inline(always)]
+pub(crate) fn sum<A: Copy, B: Copy, T>(left: &[A], right: &[B], term: impl Fn(A, B) -> T) -> T
+where
+    T: Copy + Default + Add<Output = T>,
+{
+    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<16>(), right.as_chunks::<16>());
+    let mut lanes = [T::default(); 16];
+    for (left, right) in left.iter().zip(right) {
+        for lane in 0..16 {
+            lanes[lane] = lanes[lane] + term(left[lane], right[lane]);
+        }
+    }
+    let rest = left_rest.iter().zip(right_rest).map(|(&left, &right)| term(left, right));
+    // Otherwise the compiler arranges the lanes for this last sum, and not for the loop.
+    std::hint::black_box(lanes).into_iter().chain(rest).fold(T::default(), T::add)
+}
+
+/// The inner product with the signed elements of a code.
+#[inline(always)]
+pub(crate) fn dot<S: Simd>(simd: S, wide: &[i16], code: &[u8]) -> i32 {
+    let ((wide, mut wide_rest), (code, mut code_rest)) = (wide.as_chunks(), code.as_chunks());
+    let mut sums = i32x16::splat(simd, 0);
+    for (wide, code) in wide.iter().zip(code) {
+        let (low, high) = u8x32::load_array_ref(simd, code).bitcast::<i8x32<S>>().widen();
+        sums += low.combine(high).pairwise_dot_product(i16x32::load_array_ref(simd, wide));
+    }
+    let (mut sums, more) = sums.split();
+    if let Some((wide, code)) = wide_rest.split_off(..16).zip(code_rest.split_off(..16)) {
+        let (low, high) = u8x16::from_slice(simd, code).bitcast::<i8x16<S>>().widen();
+        sums += low.combine(high).pairwise_dot_product(i16x16::from_slice(simd, wide));
+    }
+    let mut sum = (sums + more).reduce_sum();
+    for (&wide, &element) in wide_rest.iter().zip(code_rest) {
+        sum = sum.wrapping_add(i32::from(wide) * i32::from(element as i8));
+    }
+    sum
+}
+
+/// The signs of [`rotate`]. They are part of the stored format.
+static SIGNS: [[f32; 16]; 61] = {
+    let (mut signs, mut at, mut state) = ([[1.0; 16]; 61], 0, 1u64);
+    while at < 16 * signs.len() {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        if state >> 63 == 1 {
+            signs[at / 16][at % 16] = -1.0;
+        }
+        at += 1;
+    }
+    signs
+};
+
+/// A fixed pseudo-random rotation, which spreads each element over all. The length is a multiple of [`STRIDE`].
+///
+/// A round interleaves the sums and differences of the two halves. That is the Hadamard transform's butterfly, for any even length.
+#[inline(always)]
+pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, spare: &mut Vec<f32>) {
+    spare.resize(vector.len(), 0.0);
+    let mut signs = SIGNS.iter().cycle();
+    for _ in 0..vector.len().ilog2() + 5 {
+        let (first, second) = vector.split_at(vector.len() / 2);
+        let halves = first.as_chunks().0.iter().zip(second.as_chunks().0);
+        for (((a, b), out), signs) in halves.zip(spare.as_chunks_mut::<STRIDE>().0).zip(&mut signs) {
+            let signs = f32x16::load_array_ref(simd, signs) * std::f32::consts::FRAC_1_SQRT_2;
+            let a = f32x16::load_array_ref(simd, a) * signs;
+            let b = f32x16::load_array_ref(simd, b) * std::f32::consts::FRAC_1_SQRT_2;
+            let (low, high) = (a + b).interleave(a - b);
+            low.store_slice(&mut out[..16]);
+            high.store_slice(&mut out[16..]);
+        }
+        std::mem::swap(vector, spare);
+    }
+}
+
+/// For 16 entries at once: the sum of the table's values for all their half bytes.
+///
+/// Each 16 bytes of `bits` have one byte of each entry. At the same place, a pair of `tables` has the 16 values for its low and its high half.
+/// See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
+#[inline(always)]
+pub(crate) fn look_up<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
+    /// The sums of so many strides fit into 16 bits.
+    const STRIDES_MAX: usize = u16::MAX as usize / (8 * TABLE_MAX as usize);
+    let mut sums = u32x16::splat(simd, 0);
+    for (tables, bits) in tables.chunks(STRIDES_MAX).zip(bits.chunks(STRIDES_MAX)) {
+        // Two neighbouring entries share a lane, and the odd one is taken out afterwards.
+        let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
+        for ([low, high], bits) in tables.iter().zip(bits) {
+            let bits = u8x64::load_array_ref(simd, bits);
+            let shifted: u8x64<S> = (bits.bitcast::<u16x32<S>>() >> 4).bitcast();
+            let values = u8x64::load_array_ref(simd, low).swizzle_dyn_within_blocks(bits & 15)
+                + u8x64::load_array_ref(simd, high).swizzle_dyn_within_blocks(shifted & 15);
+            both += values.bitcast::<u16x32<S>>();
+            odd += values.bitcast::<u16x32<S>>() >> 8;
+        }
+        let odd = add_quarters(odd);
+        let (first, second) = (add_quarters(both) - (odd << 8)).interleave(odd);
+        let (first, second) = first.combine(second).widen();
+        sums += first.combine(second);
+    }
+    sums
+}
+
+#[inline(always)]
+fn add_quarters<S: Simd>(lanes: u16x32<S>) -> u16x8<S> {
+    let (low, high) = lanes.split();
+    let (low, high) = (low + high).split();
+    low + high
+}
+
+#[cfg(test)]
+mod tests {
+    use fearless_simd::{Level, dispatch};
+
+    use super::*;
+
+    fn bytes(len: usize, seed: u32) -> Vec<u8> {
+        (seed..).take(len).map(|at| (at.wrapping_mul(at).wrapping_mul(2_654_435_761) >> 24) as u8).collect()
+    }
+
+    #[test]
+    fn products_and_look_ups_equal_plain_loops() {
+        for level in [Level::baseline(), Level::new()] {
+            for len in 0..100 {
+                let (wide, code) =
+                    (Vec::from_iter(bytes(len, 1).iter().map(|&it| i16::from(it as i8) * 255)), bytes(len, 500));
+                let plain: i32 = wide.iter().zip(&code).map(|(&a, &b)| i32::from(a) * i32::from(b as i8)).sum();
+                assert_eq!(dispatch!(level, simd => dot(simd, &wide, &code)), plain);
+            }
+            for (strides, least) in [(1, 0), (12, 0), (65, 0), (1024, TABLE_MAX)] {
+                let values = Vec::from_iter(bytes(128 * strides, 7).iter().map(|value| least.max(value / 2)));
+                let (tables, bits, mut plain) = (values.as_chunks().0.as_chunks().0, bytes(64 * strides, 9), [0; 16]);
+                for (at, byte) in bits.iter().map(|&byte| usize::from(byte)).enumerate() {
+                    let ([low, high], start) = (tables[at / 64], at % 64 / 16 * 16);
+                    plain[at % 16] += u32::from(low[start + byte % 16] + high[start + byte / 16]);
+                }
+                assert_eq!(dispatch!(level, simd => look_up(simd, tables, bits.as_chunks().0).to_array()), plain);
+            }
+        }
+    }
+
+    #[test]
+    fn a_rotation_keeps_the_norm_and_spreads_each_element() {
+        for len in [32, 96, 384, 800, 992, 1952] {
+            for at in 0..len {
+                let [basic, rotated] = [Level::baseline(), Level::new()].map(|level| {
+                    let mut vector = Vec::from_iter((0..len).map(|other| f32::from(other == at)));
+                    dispatch!(level, simd => rotate(simd, &mut vector, &mut Vec::new()));
+                    vector
+                });
+                assert_eq!(basic, rotated);
+                assert!((sum(&rotated, &rotated, |a, b| a * b) - 1.0).abs() < 1e-4);
+                assert!(sum(&rotated, &rotated, |a, _| a.abs()) > 0.55 * (len as f32).sqrt(), "{at} of {len}");
+            }
+        }
+    }
+}

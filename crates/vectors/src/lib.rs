@@ -1,0 +1,48 @@
+//! The parts of a search for neighbours, for indexes and for vector sets. The crate is pure: its callers store the bytes.
+//!
+//! ```text
+//!  vector ──encode──> code, 8 bits an element ──cluster──> centres ──ListWriter──> lists, 1 bit an element
+//!
+//!  query ──Scan──> the nearest lists ──> candidates ──Estimator, or their true vectors──> neighbours
+//! ```
+//!
+//! The vector instructions are chosen at run time. All processors compute the same bits, since each sum of floats has a fixed order.
+//!
+//! ```
+//! use dstore_vectors::{Goal, ListWriter, Metric, Scan, cluster, code_bytes, encode};
+//!
+//! let mut codes = Vec::new();
+//! for number in 0..100 {
+//!     encode(&[f64::from(number), 1.0], Metric::L2, &mut codes);
+//! }
+//! let codes = Vec::from_iter(codes.chunks(code_bytes(2)));
+//! let (mut centres, mut lists) = (Vec::new(), Vec::new());
+//! for part in cluster(&codes, 10) {
+//!     let (mut writer, mut list) = (ListWriter::new(&part.centre, Metric::L2), Vec::new());
+//!     for member in part.members {
+//!         writer.push(member, codes[member as usize], &mut list);
+//!     }
+//!     centres.extend(part.centre);
+//!     lists.push(list);
+//! }
+//!
+//! let mut scan = Scan::new(&[42.1, 1.0], Metric::L2, Goal::Nearest { count: 1, effort: 10 });
+//! scan.add_centres(0, &centres);
+//! while let Some(list) = scan.next_list() {
+//!     scan.read(&lists[list.number as usize], &mut |_| true);
+//! }
+//! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
+//! ```
+
+mod cluster;
+mod codes;
+mod kernels;
+mod list;
+mod metric;
+mod scan;
+
+pub use cluster::{Cluster, cluster, nearest_centre};
+pub use codes::{Bounds, Estimator, code_bytes, encode, error_of};
+pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
+pub use metric::Metric;
+pub use scan::{Candidate, Goal, ListId, Scan};

@@ -1,0 +1,178 @@
+//! A *list* has the vectors around one centre, with one bit for each element.
+//!
+//! ```text
+//!  list  = block ...
+//!  block = id:u32 × 16 | base:f32 × 16 | factor:f32 × 16 | byte 0 of the bits × 16 | byte 1 × 16 | ...      little-endian
+//! ```
+//!
+//! The bits are the signs of the vector's offset from its centre, after a random rotation. With the signs as ±1, and the query rotated too,
+//!
+//! ```text
+//!  distance ≈ distance to the centre + base - factor × <query, signs>
+//! ```
+//!
+//! This estimate has no bias and a known deviation: Gao and Long, "RaBitQ", SIGMOD 2024. An unused entry has all bits of its id, base and
+//! factor set. Blocks are independent, so a list may be stored in pieces.
+
+use fearless_simd::prelude::*;
+use fearless_simd::{Level, dispatch, f32x16, u8x64};
+
+use crate::codes::{Code, Rounded};
+use crate::kernels::{STRIDE, TABLE_MAX, look_up, rotate, sum};
+use crate::metric::Metric;
+
+/// The entries of a block.
+pub const BLOCK_ENTRIES: usize = 16;
+const COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
+const HEAD_BYTES: usize = 3 * COLUMN_BYTES;
+const UNUSED: [u8; 4] = [u8::MAX; 4];
+/// The variance of `<query, signs>` for a query of length 1: one minus two over pi.
+const VARIANCE: f32 = 1.0 - std::f32::consts::FRAC_2_PI;
+
+/// The size of a block.
+pub const fn block_bytes(dimensions: usize) -> usize {
+    HEAD_BYTES + dimensions.next_multiple_of(STRIDE) / 8 * BLOCK_ENTRIES
+}
+
+/// The id of an entry, if that is used.
+#[inline(always)]
+pub(crate) fn id_at(block: &[u8], entry: usize) -> Option<u32> {
+    Some(block.as_chunks().0[entry]).filter(|id| *id != UNUSED).map(u32::from_le_bytes)
+}
+
+/// The ids in a list.
+pub fn list_ids(list: &[u8], dimensions: usize) -> impl Iterator<Item = u32> {
+    list.chunks_exact(block_bytes(dimensions)).flat_map(|block| (0..BLOCK_ENTRIES).filter_map(|at| id_at(block, at)))
+}
+
+/// Removes the first entry with this id. The last entry takes its place. False if there is none.
+pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool {
+    let Some(place) = list_ids(list, dimensions).position(|other| other == id) else { return false };
+    let (bytes, last) = (block_bytes(dimensions), list_ids(list, dimensions).count() - 1);
+    let bytes_of = |entry: usize| {
+        let (start, at) = (entry / BLOCK_ENTRIES * bytes, entry % BLOCK_ENTRIES);
+        let head = (4 * at..HEAD_BYTES).step_by(COLUMN_BYTES).flat_map(|first| first..first + 4);
+        head.chain((HEAD_BYTES + at..bytes).step_by(BLOCK_ENTRIES)).map(move |byte| start + byte)
+    };
+    for (to, from) in bytes_of(place).zip(bytes_of(last)) {
+        list[to] = list[from];
+        list[from] = u8::MAX;
+    }
+    list.truncate(last.div_ceil(BLOCK_ENTRIES) * bytes);
+    true
+}
+
+/// Makes the entries for one centre.
+#[derive(Debug)]
+pub struct ListWriter {
+    metric: Metric,
+    negated_centre: Vec<f32>,
+    rotated_centre: Vec<f32>,
+    offset: Vec<f32>,
+    spare: Vec<f32>,
+}
+
+impl ListWriter {
+    /// Any code with a finite error can be a centre.
+    pub fn new(centre: &[u8], metric: Metric) -> ListWriter {
+        let (centre, mut spare) = (Code::new(centre), Vec::new());
+        let [negated_centre, mut rotated_centre] = [-1.0, 1.0].map(|multiple| {
+            let mut numbers = vec![0.0; centre.elements.len().next_multiple_of(STRIDE)];
+            centre.add_to(&mut numbers, multiple);
+            numbers
+        });
+        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centre, &mut spare));
+        ListWriter { metric, negated_centre, rotated_centre, offset: Vec::new(), spare }
+    }
+
+    /// Appends the entry for a code to a list, or to its last piece. The id is below `u32::MAX`.
+    pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
+        let bytes = block_bytes(self.rotated_centre.len());
+        let last = list.rchunks_exact(bytes).next();
+        let free = last.and_then(|block| (0..BLOCK_ENTRIES).find(|&entry| id_at(block, entry).is_none()));
+        if free.is_none() {
+            list.resize(list.len() + bytes, u8::MAX);
+        }
+        let start = list.len() - bytes;
+        dispatch!(Level::new(), simd => self.write(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
+    }
+
+    #[inline(always)]
+    fn write<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
+        let ListWriter { metric, negated_centre, rotated_centre, offset, spare } = self;
+        offset.clone_from(negated_centre);
+        code.add_to(offset, 1.0);
+        rotate(simd, offset, spare);
+        let squares = sum(offset, offset, |a, b| a * b);
+        let factor = squares / sum(offset, offset, |a, _| a.abs()).max(f32::MIN_POSITIVE);
+        // With this term, the error grows with the query's distance from the centre, and not with its length.
+        let base = squares / 2.0 + factor * sum(offset, rotated_centre, |a, b| if a > 0.0 { b } else { -b });
+        let (base, factor) = match metric {
+            Metric::L2 => (2.0 * base, 2.0 * factor),
+            Metric::Cosine => (base, factor),
+            Metric::InnerProduct => (0.0, factor),
+        };
+        let (head, bits) = block.split_at_mut(HEAD_BYTES);
+        for (column, word) in head.chunks_mut(COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
+            column.as_chunks_mut().0[entry] = word.to_le_bytes();
+        }
+        for (numbers, rows) in offset.as_chunks().0.iter().zip(bits.chunks_exact_mut(2 * BLOCK_ENTRIES)) {
+            let signs = f32x16::load_array_ref(simd, numbers).simd_gt(0.0).to_bitmask();
+            rows[entry] = signs as u8;
+            rows[BLOCK_ENTRIES + entry] = (signs >> 8) as u8;
+        }
+    }
+}
+
+/// A query as lists need it: for each four elements, its product with each of the 16 patterns of signs, rounded to 7 bits.
+#[derive(Debug)]
+pub(crate) struct Tables {
+    values: Vec<[[u8; 64]; 2]>,
+    /// What a value of 1 stands for.
+    step: f32,
+}
+
+impl Tables {
+    /// The value for a product of 0.
+    const ZERO: f32 = (TABLE_MAX / 2) as f32;
+
+    #[inline(always)]
+    pub(crate) fn new<S: Simd>(simd: S, query: &Rounded) -> Tables {
+        let mut rotated = Vec::from_iter(query.elements.iter().map(|&element| f32::from(element)));
+        rotated.resize(rotated.len().next_multiple_of(STRIDE), 0.0);
+        rotate(simd, &mut rotated, &mut Vec::new());
+        let fours = rotated.as_chunks::<4>().0;
+        let largest = fours.iter().map(|four| four.iter().map(|number| number.abs()).sum()).fold(1.0, f32::max);
+        let (mut values, factor) = (vec![[[0; 64]; 2]; rotated.len() / STRIDE], Tables::ZERO / largest);
+        let signs: [[f32; 16]; 4] =
+            [1, 2, 4, 8].map(|bit| std::array::from_fn(|pattern| if pattern & bit == 0 { -factor } else { factor }));
+        for (at, four) in fours.iter().enumerate() {
+            let mut products = f32x16::splat(simd, Tables::ZERO + 0.5);
+            for (signs, &number) in signs.iter().zip(four) {
+                products += f32x16::load_array_ref(simd, signs) * number;
+            }
+            let products = products.to_int::<fearless_simd::i32x16<S>>().to_array();
+            for (value, product) in values[at / 8][at % 2][at % 8 / 2 * 16..].iter_mut().zip(products) {
+                *value = product as u8;
+            }
+        }
+        Tables { values, step: query.step as f32 / factor }
+    }
+
+    /// The standard deviation of an estimate over its factor. `squares` is the query's squared distance from the centre; for IP, from zero.
+    pub(crate) fn deviation(&self, squares: f32) -> f32 {
+        let rounding = self.step * self.step / 12.0 * (8 * self.values.len()) as f32;
+        (VARIANCE * squares + rounding).sqrt()
+    }
+
+    /// For each entry of a block: how much farther than the centre it seems to be, and its factor. Both are NaN for an unused entry.
+    #[inline(always)]
+    pub(crate) fn estimate<S: Simd>(&self, simd: S, block: &[u8]) -> (f32x16<S>, f32x16<S>) {
+        let (head, bits) = block.as_chunks().0.split_at(HEAD_BYTES / COLUMN_BYTES);
+        let bases: f32x16<S> = u8x64::load_array_ref(simd, &head[1]).bitcast();
+        let factors: f32x16<S> = u8x64::load_array_ref(simd, &head[2]).bitcast();
+        let sums: f32x16<S> = look_up(simd, &self.values, bits).cast_signed().to_float();
+        let products = (sums - Tables::ZERO * (8 * self.values.len()) as f32) * self.step;
+        (bases - factors * products, factors)
+    }
+}
