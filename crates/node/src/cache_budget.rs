@@ -1,6 +1,6 @@
 //! [`CacheBudget`]: divides one budget between the cache of records and the cache of segments.
 //!
-//! Segments get what they use, up to a half, and records get the rest. Other threads load segments, so the records give way a little later.
+//! Segments get what they use, up to three quarters, and records get the rest. Other threads load segments, so the records give way a little later.
 
 use dstore_storage::Engine;
 
@@ -56,7 +56,7 @@ impl CacheBudget {
         let segments = &ranges.resources().pool.segments;
         let step = (self.bytes_max / STEPS).max(1);
         // Decoded parts of a segment are cached beside its pages.
-        let useful = self.index_bytes.saturating_mul(2).div_ceil(step).clamp(1, STEPS / 2);
+        let useful = self.index_bytes.saturating_mul(2).div_ceil(step).clamp(1, STEPS * 3 / 4);
         let used = (segments.bytes().saturating_sub(1) / step).min(useful);
         let sizes = CacheSizes {
             records: self.bytes_max.saturating_sub(used * step),

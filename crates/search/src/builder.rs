@@ -1,7 +1,7 @@
 //! [`Builder`]: makes a segment from documents. It reads them as the matcher does, so both agree on every term.
 
 use crate::budget::{Budget, Scope};
-use crate::codes;
+
 use crate::documents::Document;
 use crate::error::{Error, refuse};
 use crate::index::Index;
@@ -11,7 +11,7 @@ use crate::segment::format::{
     self, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
 };
 use crate::segment::postings::Block;
-use crate::segment::{Page, Segment, SegmentWriter};
+use crate::segment::{GroupWriter, ListedField, Page, Segment, SegmentWriter};
 use crate::summary::{Admission, Item, Summary};
 use crate::values::{Loaded, sort_value};
 
@@ -34,6 +34,8 @@ pub struct Builder<'a> {
     others: Vec<(Term, u32)>,
     /// The strings of the next row, by table.
     strings: Vec<Vec<u8>>,
+    /// One for each field with lists.
+    groups: Vec<GroupWriter>,
     writer: SegmentWriter,
     rows: u32,
     length: u64,
@@ -55,6 +57,7 @@ impl<'a> Builder<'a> {
             words: Vec::new(),
             others: Vec::new(),
             strings: vec![Vec::new(); tables],
+            groups: ListedField::all(index).map(|listed| GroupWriter::new(listed, 0)).collect(),
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
@@ -109,6 +112,9 @@ impl<'a> Builder<'a> {
 
     fn end_row(&mut self, key: &[u8]) {
         self.writer.push(KEYS, key);
+        for group in &mut self.groups {
+            group.push(self.rows, &self.strings[item_table(group.listed.field)]);
+        }
         for (table, string) in self.strings.iter_mut().enumerate().skip(NORMS) {
             self.writer.push(table, string);
             string.clear();
@@ -169,7 +175,7 @@ impl<'a> Builder<'a> {
                     self.others.push((term, self.rows));
                 }
                 (&Item::Vector(vector), Kind::Vector(options)) => {
-                    codes::encode(options.element, options.metric, vector, items)
+                    dstore_vectors::encode(&options.element.numbers(vector), options.metric, items)
                 }
                 _ => {}
             }
@@ -180,8 +186,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// The segment, unless it has no rows. Its pages are added to `written`.
-    pub fn finish(mut self, written: &mut Vec<Page>) -> Option<Segment> {
+    /// The segment, unless it has no rows. Its pages are added to `written`. It gets lists unless it is far smaller than `step_bytes`.
+    pub fn finish(mut self, step_bytes: usize, written: &mut Vec<Page>) -> Option<Segment> {
         self.others.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
         self.others.dedup();
         for postings in self.others.chunk_by(|a, b| a.0 == b.0) {
@@ -193,6 +199,11 @@ impl<'a> Builder<'a> {
         for (text, postings) in words {
             postings.iter().for_each(|(row, details)| self.writer.post(row, details));
             self.writer.end_term(&TermKind::Word.term(0, text));
+        }
+        for group in self.groups {
+            if group.listed.group_bytes(group.bytes(), step_bytes).is_some() {
+                self.writer.add_group(group);
+            }
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dstore_json::Value;
 
 use crate::error::Error;
-use crate::findings::{Counts, Findings};
+use crate::findings::{Counts, Findings, VectorWork};
 use crate::segment::{Pages, Segment};
 
 /// The value of a key.
@@ -53,6 +53,8 @@ pub trait Documents: Pages {
     fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
         Ok(None)
     }
+    /// Learns of work that FT.PROFILE shows.
+    fn note(&self, _work: VectorWork) {}
     /// What is still to be indexed, as far as the last visit has shown it.
     fn backlog(&self) -> Backlog {
         Backlog::default()

@@ -44,6 +44,54 @@ pub struct Findings {
     /// Whether the shortlist is missing, because it depends on the counts of the whole index.
     #[prost(bool, tag = 5)]
     pub needs_sums: bool,
+    /// For FT.PROFILE.
+    #[prost(message, optional, tag = 9)]
+    pub vectors: Option<VectorWork>,
+}
+
+/// The kinds of search for vectors.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
+pub(crate) enum VectorSearch {
+    Range = 0,
+    Knn = 1,
+    FilteredKnn = 2,
+}
+
+/// What a search for vectors has read.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct VectorWork {
+    /// A query with several kinds has the last of them.
+    #[prost(int32, tag = 1)]
+    search: i32,
+    #[prost(uint64, tag = 2)]
+    pub(crate) lists: u64,
+    /// The rows whose 8-bit codes were compared.
+    #[prost(uint64, tag = 3)]
+    pub(crate) codes: u64,
+}
+
+impl VectorWork {
+    pub(crate) fn of(search: VectorSearch, codes: u64) -> VectorWork {
+        VectorWork { search: search as i32, lists: 0, codes }
+    }
+
+    pub(crate) fn plus(self, other: VectorWork) -> VectorWork {
+        VectorWork {
+            search: self.search.max(other.search),
+            lists: self.lists.saturating_add(other.lists),
+            codes: self.codes.saturating_add(other.codes),
+        }
+    }
+
+    /// Redis's name for the plan.
+    pub(crate) fn mode(self) -> &'static str {
+        match VectorSearch::try_from(self.search) {
+            Ok(VectorSearch::Range) | Err(_) => "RANGE_QUERY",
+            Ok(VectorSearch::Knn) => "STANDARD_KNN",
+            Ok(VectorSearch::FilteredKnn) if self.lists > 0 => "HYBRID_BATCHES",
+            Ok(VectorSearch::FilteredKnn) => "HYBRID_ADHOC_BF",
+        }
+    }
 }
 
 impl Counts {
@@ -75,5 +123,6 @@ impl Findings {
         self.unlisted = self.unlisted.saturating_add(later.unlisted);
         self.segments = self.segments.saturating_add(later.segments);
         self.needs_sums |= later.needs_sums;
+        self.vectors = self.vectors.into_iter().chain(later.vectors).reduce(VectorWork::plus);
     }
 }

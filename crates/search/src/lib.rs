@@ -2,7 +2,7 @@
 //!
 //! The crate is pure. An [`Index`] is only a definition. A [`Builder`] turns documents into a [`Segment`], whose pages the caller stores. A
 //! command such as [`search()`] reads the segments, and the [`Documents`] that are in none. Both go through the same *matcher*, so an answer
-//! does not depend on which documents have segments.
+//! does not depend on which documents have segments. Only an approximate search for vectors does.
 //!
 //! All work and all growing memory are reported to a [`Budget`], which may stop the command. Arguments are those after the index's name.
 //!
@@ -24,7 +24,7 @@ mod arguments;
 mod best;
 mod budget;
 mod builder;
-mod codes;
+
 mod dictionary;
 mod documents;
 mod error;
@@ -63,7 +63,7 @@ pub use documents::{Backlog, Content, Document, Documents, Visitor};
 pub use error::Error;
 pub use explain::{explain, explain_cli};
 pub use expression::{EXPRESSION_BYTES_MAX, EXPRESSION_DEPTH_MAX};
-pub use findings::{Counts, Findings};
+pub use findings::{Counts, Findings, VectorWork};
 pub use index::{DEFINITION_BYTES_MAX, Index};
 pub use info::{info, tag_values};
 pub use legacy::{Addition, indexed_fields};

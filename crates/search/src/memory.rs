@@ -59,7 +59,7 @@ impl MemoryDocuments {
                 }
                 Ok(())
             })?;
-            Ok(builder.finish(&mut result.pages))
+            Ok(builder.finish(0, &mut result.pages))
         });
         result.segments.extend(built.expect("the budget is unlimited"));
         result

@@ -6,6 +6,7 @@
 use std::ops::{Add, Mul, Sub};
 
 use dstore_json::Value;
+use dstore_vectors::{Estimator, Metric};
 use half::{bf16, f16};
 
 /// Changing it changes the last digits of distances.
@@ -141,28 +142,6 @@ where
     lanes.into_iter().fold(T::default(), T::add).into()
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Metric {
-    /// The square of the Euclidean distance.
-    L2,
-    /// One minus the inner product.
-    InnerProduct,
-    /// One minus the cosine. NaN if a vector is zero.
-    Cosine,
-}
-
-impl Metric {
-    pub(crate) const ALL: [Metric; 3] = [Metric::L2, Metric::InnerProduct, Metric::Cosine];
-
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Metric::L2 => "L2",
-            Metric::InnerProduct => "IP",
-            Metric::Cosine => "COSINE",
-        }
-    }
-}
-
 /// A vector in a document.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Vector<'a> {
@@ -192,9 +171,22 @@ impl Origin {
         self.element.numbers(Vector::Blob(&self.blob))
     }
 
+    pub(crate) fn estimator(&self) -> Estimator {
+        Estimator::new(&self.numbers(), self.metric)
+    }
+
+    pub(crate) fn dimensions(&self) -> usize {
+        self.blob.len() / self.element.bytes_len()
+    }
+
+    /// Whether no element is NaN or infinite.
+    pub(crate) fn is_finite(&self) -> bool {
+        self.norm.is_finite() || self.numbers().iter().all(|number| number.is_finite())
+    }
+
     /// The work of one distance.
     pub(crate) fn work(&self) -> usize {
-        30 + self.blob.len() / self.element.bytes_len()
+        30 + self.dimensions()
     }
 
     /// Whether a distance is within a radius, at the precision of distances.
@@ -222,6 +214,12 @@ impl Origin {
 
 #[cfg(test)]
 mod tests {
+    use dstore_vectors::Bounds;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+    use proptest::test_runner::RngSeed;
+
     use super::*;
 
     #[test]
@@ -259,5 +257,35 @@ mod tests {
         let lane = |lane| numbers.iter().skip(lane).step_by(16).map(|number| number * number).sum::<f32>();
         let blob = Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
         assert_eq!(Element::Float32.sum::<false>(&blob, &blob), f64::from((0..16).map(lane).sum::<f32>()));
+    }
+
+    fn bounds_and_distance(element: Element, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (Bounds, f64) {
+        let (origin, mut code) = (Origin::new(element, metric, a.into()), Vec::new());
+        dstore_vectors::encode(&element.numbers(Vector::Blob(&b)), metric, &mut code);
+        (origin.estimator().bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_bounds_of_a_code_hold_for_any_bytes(element in select(&Element::ALL), metric in select(&Metric::ALL), blobs: [[u8; 8]; 2]) {
+            let (Bounds { low, high }, distance) = bounds_and_distance(element, metric, blobs.map(Vec::from));
+            let is_open = low.is_infinite() && high.is_infinite();
+            prop_assert!((low..=high).contains(&distance) || is_open || (low.is_nan() && distance.is_nan()));
+        }
+
+        #[test]
+        fn the_bounds_of_usual_vectors_are_close(
+            metric in select(&Metric::ALL),
+            pairs in vec((-1.0..1.0f32, -1.0..1.0f32), 1..80),
+            scale in select(&[1e-6, 1.0, 1e9f32]),
+            apart in select(&[0.0, 1e-6, 1.0f32]),
+        ) {
+            let blob = |apart: f32| pairs.iter().flat_map(|(a, b)| ((a + apart * b) * scale).to_le_bytes()).collect();
+            let (Bounds { low, high }, distance) = bounds_and_distance(Element::Float32, metric, [blob(0.0), blob(apart)]);
+            prop_assert!((low..=high).contains(&distance));
+            prop_assert!(metric != Metric::Cosine || high - low < 0.03);
+        }
     }
 }

@@ -2,14 +2,17 @@
 
 use std::ops::Range;
 
+use dstore_vectors::Goal;
 use roaring::{MultiOps, RoaringBitmap};
 
+use super::lists::take_candidates;
 use crate::budget::{Budget, Scope};
-use crate::codes::Estimator;
+use crate::documents::Documents;
 use crate::error::Error;
+use crate::findings::{VectorSearch, VectorWork};
 use crate::index::Index;
 use crate::matcher::{Limit, TermId, Terms, limit_of};
-use crate::query::{Condition, Interval, Node, Query};
+use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
 use crate::segment::format::{Details, POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
 use crate::segment::postings::{Cursor, add_rows};
@@ -70,7 +73,7 @@ pub(super) fn find_terms(
     Ok(found)
 }
 
-/// All rows that match, and perhaps others.
+/// All rows that match, and perhaps others. Only an approximate VECTOR_RANGE may leave out a match.
 pub(super) struct Candidates {
     pub(super) rows: RoaringBitmap,
     /// Whether all of them match.
@@ -88,7 +91,7 @@ pub(super) struct Sieve<'a> {
     pub(super) index: &'a Index,
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
-    pub(super) pages: &'a dyn Pages,
+    pub(super) pages: &'a dyn Documents,
     /// The terms of each probe.
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
@@ -119,13 +122,7 @@ impl Sieve<'_> {
                 Candidates::exact(self.with_value(*field, terms, among, in_term, test)?)
             }
             Condition::Near { clause, radius } => {
-                let estimator = Estimator::new(&clause.origin);
-                let may_be_near =
-                    |codes: &[u8]| estimator.bounds(codes).is_some_and(|it| clause.origin.is_within(it.low, *radius));
-                Candidates {
-                    rows: self.with_items(clause.field, among, estimator.work(), may_be_near)?,
-                    are_exact: false,
-                }
+                Candidates { rows: self.near(clause, *radius, among)?, are_exact: false }
             }
             Condition::Shape { field, .. } => {
                 Candidates { rows: self.with_items(*field, among, 10, |_| true)?, are_exact: false }
@@ -215,6 +212,18 @@ impl Sieve<'_> {
             limit.admits_positions(&lists, self.pages)
         });
         near.map(Candidates::exact)
+    }
+
+    /// The rows that may be within a radius. With lists, a few that are may be missing.
+    fn near(&self, clause: &VectorClause, radius: f64, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
+        let (estimator, scope, mut rows) = (clause.origin.estimator(), Scope::new(self.pages), among.clone());
+        let goal = Goal::Within { radius, epsilon: clause.epsilon };
+        let listed = take_candidates(&mut [(self.segment, &mut rows)], (clause, &estimator), goal, self.pages, &scope)?;
+        rows.extend(listed.iter().map(|candidate| candidate.id));
+        self.pages.note(VectorWork::of(VectorSearch::Range, rows.len()));
+        let may_be_near =
+            |codes: &[u8]| estimator.bounds(codes).is_some_and(|it| clause.origin.is_within(it.low, radius));
+        self.with_items(clause.field, &rows, estimator.work(), may_be_near)
     }
 
     fn in_interval(&self, field: usize, interval: &Interval, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {

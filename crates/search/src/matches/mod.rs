@@ -12,6 +12,7 @@
 
 mod candidates;
 mod judge;
+mod lists;
 mod nearest;
 mod rows;
 mod top;

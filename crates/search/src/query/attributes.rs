@@ -4,26 +4,22 @@ use bytes::Bytes;
 
 use super::lexer::{Atom, Token, unescaped};
 use super::parser::{Parsed, Parser};
-use super::{Condition, Nearest, Node, Proximity, VectorClause};
+use super::{Condition, Nearest, Node, Plan, Proximity, VectorClause};
 use crate::arguments::keyword;
 use crate::error::{Error, excerpt, refuse};
+use crate::findings::VectorSearch;
 use crate::numbers::{parse_float, parse_integer};
 use crate::schema::{Algorithm, Kind};
 
 /// Each match carries all named distances.
 const DISTANCES_MAX: usize = 64;
+/// Redis's limit for K. The memory of a search limits the neighbours that it really keeps.
+const NEIGHBOURS_MAX: usize = 1 << 58;
 
 #[derive(Clone, Copy)]
 struct Attribute<'a> {
     name: &'a [u8],
     value: &'a [u8],
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum VectorSearch {
-    Range,
-    Knn,
-    FilteredKnn,
 }
 
 impl<'a> Parser<'a> {
@@ -87,6 +83,11 @@ impl<'a> Parser<'a> {
         }
         self.lexer.advance();
         let count = self.number_by(|text| usize::try_from(parse_integer(text)?).ok())?;
+        if count > NEIGHBOURS_MAX {
+            return refuse(format!(
+                "Error parsing vector similarity query: query KNN K parameter is too large, must not exceed {NEIGHBOURS_MAX}"
+            ));
+        }
         let field = self.field_name()?;
         let mut clause = self.vector_clause(field)?;
         let mut attributes = Vec::new();
@@ -103,7 +104,7 @@ impl<'a> Parser<'a> {
         Ok(Nearest { count, clause })
     }
 
-    /// Searches are exact, so the attributes that tune an algorithm are only checked.
+    /// Attributes that only a graph or a shard needs are just checked.
     fn vector_attribute(
         &mut self,
         clause: &mut VectorClause,
@@ -114,23 +115,31 @@ impl<'a> Parser<'a> {
         let kind = &self.index.schema.fields[clause.field].kind;
         let uses = |algorithm| matches!(kind, Kind::Vector(options) if options.algorithm == algorithm);
         let fail = |reason| refuse(format!("Error parsing vector similarity parameters: {reason}"));
+        let positive = parse_integer(value).filter(|&number| number > 0).map(|number| number as usize);
         let is_valid = match keyword(name).as_str() {
             "AS" | "YIELD_DISTANCE_AS" => return self.yield_distance(clause, value),
-            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => parse_integer(value) > Some(0),
-            "SEARCH_WINDOW_SIZE" | "SEARCH_BUFFER_CAPACITY" if uses(Algorithm::Vamana) => {
-                parse_integer(value) > Some(0)
-            }
+            "EF_RUNTIME" if uses(Algorithm::Hnsw) && search != VectorSearch::Range => set(&mut clause.effort, positive),
+            "SEARCH_WINDOW_SIZE" if uses(Algorithm::Vamana) => set(&mut clause.effort, positive),
+            "SEARCH_BUFFER_CAPACITY" if uses(Algorithm::Vamana) => positive.is_some(),
             "USE_SEARCH_HISTORY" if uses(Algorithm::Vamana) => matches!(keyword(value).as_str(), "ON" | "OFF" | "AUTO"),
             "SHARD_K_RATIO" => parse_float(value).is_some_and(|ratio| ratio > 0.0 && ratio <= 1.0),
             "EPSILON" if uses(Algorithm::Flat) => return fail("Invalid option"),
-            "EPSILON" if search == VectorSearch::Range => parse_float(value) > Some(0.0),
+            "EPSILON" if search == VectorSearch::Range => {
+                set(&mut clause.epsilon, parse_float(value).filter(|&epsilon| epsilon > 0.0))
+            }
             "EPSILON" => return fail("range query attributes were sent for a non-range query"),
             "BATCH_SIZE" | "HYBRID_POLICY" if search != VectorSearch::FilteredKnn => {
                 return fail("hybrid query attributes were sent for a non-hybrid query");
             }
-            "BATCH_SIZE" => parse_integer(value) > Some(0),
-            "HYBRID_POLICY" if matches!(keyword(value).as_str(), "BATCHES" | "ADHOC_BF") => true,
-            "HYBRID_POLICY" => return fail("invalid hybrid policy was given"),
+            "BATCH_SIZE" => positive.is_some(),
+            "HYBRID_POLICY" => {
+                clause.plan = match keyword(value).as_str() {
+                    "BATCHES" => Some(Plan::ListsFirst),
+                    "ADHOC_BF" => Some(Plan::FilterFirst),
+                    _ => return fail("invalid hybrid policy was given"),
+                };
+                true
+            }
             _ => return fail("Invalid option"),
         };
         if is_valid { Ok(()) } else { fail("Invalid value was given") }
@@ -155,4 +164,9 @@ impl<'a> Parser<'a> {
         self.distance_names.push(name);
         Ok(())
     }
+}
+
+/// Stores a value, and returns whether there is one.
+fn set<T>(place: &mut T, value: Option<T>) -> bool {
+    value.map(|value| *place = value).is_some()
 }

@@ -216,7 +216,18 @@ impl<'a> Parser<'a> {
             ));
         }
         let origin = Origin::new(options.element, options.metric, Bytes::copy_from_slice(blob));
-        Ok(VectorClause { field, origin, parameter: Bytes::copy_from_slice(parameter), yields: None })
+        if !origin.is_finite() {
+            return refuse("Error parsing vector similarity query: the query vector contains NaN or infinity");
+        }
+        Ok(VectorClause {
+            field,
+            origin,
+            parameter: Bytes::copy_from_slice(parameter),
+            yields: None,
+            effort: options.effort,
+            epsilon: options.epsilon,
+            plan: None,
+        })
     }
 
     /// Adds the options FILTER and GEOFILTER.

@@ -12,7 +12,7 @@ mod tree;
 use bytes::Bytes;
 
 pub(crate) use options::{QueryOptions, Scorer};
-pub(crate) use tree::{Condition, Interval, Nearest, Node, Probe, Proximity, VectorClause};
+pub(crate) use tree::{Condition, Interval, Nearest, Node, Plan, Probe, Proximity, VectorClause};
 
 use crate::budget::Budget;
 use crate::error::{Error, refuse};

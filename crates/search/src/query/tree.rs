@@ -146,6 +146,19 @@ pub(crate) struct VectorClause {
     pub(crate) parameter: Bytes,
     /// A position in the query's names of distances.
     pub(crate) yields: Option<usize>,
+    /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for KNN.
+    pub(crate) effort: usize,
+    /// For VECTOR_RANGE.
+    pub(crate) epsilon: f64,
+    /// What HYBRID_POLICY demands.
+    pub(crate) plan: Option<Plan>,
+}
+
+/// How a search combines a filter with an approximate index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Plan {
+    FilterFirst,
+    ListsFirst,
 }
 
 #[derive(Debug)]

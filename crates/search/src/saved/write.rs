@@ -213,7 +213,7 @@ impl Writer {
             Algorithm::Hnsw => {
                 self.integers(numbers::HNSW);
                 self.integers(common);
-                self.integers([tuned("M")?, tuned("ef_construction")?, vector.ef_runtime.unwrap_or(EF_RUNTIME)]);
+                self.integers([tuned("M")?, tuned("ef_construction")?, vector.effort as u64]);
             }
             Algorithm::Vamana => return lacking(vector.algorithm.name()),
         }

@@ -1,13 +1,18 @@
-//! The options of a VECTOR field. Searches are exact, so those that tune an algorithm are only checked, and shown by FT.INFO.
+//! The options of a VECTOR field. There is no graph, so those that shape one are only checked, and shown by FT.INFO.
 
 use dstore_resp::Reply;
+use dstore_vectors::Metric;
 
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
-use crate::vector::{Element, Metric};
+use crate::vector::Element;
 
 /// The most elements of a vector: eight times those of large embeddings.
 pub const DIMENSIONS_MAX: usize = 32_768;
+
+/// Redis's defaults.
+const EFFORT: usize = 10;
+const EPSILON: f64 = 0.01;
 
 const COMPRESSIONS: [&str; 7] = ["NO_COMPRESSION", "LVQ8", "LVQ4", "LVQ4x4", "LVQ4x8", "LeanVec4x8", "LeanVec8x8"];
 
@@ -63,8 +68,10 @@ pub(crate) struct VectorOptions {
     pub(crate) metric: Metric,
     /// The options of the algorithm that FT.INFO shows.
     pub(crate) tuning: Vec<(&'static str, Reply)>,
-    /// Only an export uses it.
-    pub(crate) ef_runtime: Option<u64>,
+    /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for a query that has none.
+    pub(crate) effort: usize,
+    /// The same for EPSILON.
+    pub(crate) epsilon: f64,
 }
 
 impl VectorOptions {
@@ -86,7 +93,7 @@ impl VectorOptions {
         }
         let (mut element, mut dimensions, mut metric) = (None, None, None);
         let mut tuning = algorithm.default_tuning();
-        let mut ef_runtime = None;
+        let (mut effort, mut epsilon) = (EFFORT, EPSILON);
         for read in (0..count).step_by(2) {
             let Some(word) = args.next() else { return refuse(format!("Expected {count} parameters but got {read}")) };
             let option = keyword(word);
@@ -104,8 +111,10 @@ impl VectorOptions {
                     let Some(value) = algorithm.tuning(&option, args).transpose().map_err(invalid)? else {
                         return refuse(format!("Bad arguments for algorithm {name}: {}", excerpt(word)));
                     };
-                    if let ("EF_RUNTIME", Reply::Integer(value)) = (option.as_str(), &value) {
-                        ef_runtime = Some(value.cast_unsigned());
+                    match (option.as_str(), &value) {
+                        ("EF_RUNTIME" | "SEARCH_WINDOW_SIZE", &Reply::Integer(value)) => effort = value as usize,
+                        ("EPSILON", &Reply::Double(value)) if value > 0.0 => epsilon = value,
+                        _ => {}
                     }
                     if let Some((_, shown)) = tuning.iter_mut().find(|(name, _)| name.eq_ignore_ascii_case(&option)) {
                         *shown = value;
@@ -127,7 +136,8 @@ impl VectorOptions {
             dimensions: dimensions.ok_or_else(|| missing("DIM"))?,
             metric: metric.ok_or_else(|| missing("DISTANCE_METRIC"))?,
             tuning,
-            ef_runtime,
+            effort,
+            epsilon,
         })
     }
 }

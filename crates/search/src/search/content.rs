@@ -70,6 +70,11 @@ impl<'a> Projection<'a> {
         Ok(Projection { index, dialect: query.options.dialect, budget, columns, is_whole, highlighter })
     }
 
+    /// False if it shows only keys and distances.
+    pub(super) fn reads_documents(&self) -> bool {
+        self.is_whole || self.columns.iter().any(|(_, column)| matches!(column, Column::Field(_) | Column::Other(_)))
+    }
+
     pub(super) fn content(
         &mut self,
         document: Document<'_>,

@@ -15,7 +15,7 @@ pub use request::RESULTS_MAX;
 pub(crate) use request::Request;
 
 use crate::best::{Best, rank_of};
-use crate::documents::Documents;
+use crate::documents::{Content, Document, Documents};
 use crate::error::{Error, excerpt, refuse};
 use crate::findings::Findings;
 use crate::index::Index;
@@ -226,7 +226,7 @@ fn parts(
 ) -> Result<[Part; 5], Error> {
     let (mut payload, mut content) = (Reply::Null, Vec::new());
     let payload_field = index.options.payload_field.as_ref().filter(|_| request.with_payloads);
-    if !request.no_content || payload_field.is_some() {
+    if (!request.no_content && projection.reads_documents()) || payload_field.is_some() {
         documents.load(&row.key, &mut |document| {
             if let Some(field) = payload_field
                 && let Some(text) = field.text(document, documents)?
@@ -239,6 +239,9 @@ fn parts(
             }
             Ok(())
         })?;
+    } else if !request.no_content {
+        content =
+            projection.content(Document { key: &row.key, version: 0, content: Content::Hash(&[]) }, &row.distances)?;
     }
     let sort_key = || match row.sort_value {
         Some(Loaded::Number(number)) => Reply::Bulk(format!("#{}", general(number, 17)).into()),

@@ -21,6 +21,8 @@ pub(super) type Digest = [u8; 16];
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Part {
     Page(u32),
+    /// The pages of the divided chunk that begins in this one.
+    Pages(u32),
     Root,
     /// The rows that the rights with this digest do not allow.
     Forbidden(Digest),

@@ -12,8 +12,8 @@ use super::cache::{Digest, Part, SegmentCache};
 use crate::budget::Budget;
 use crate::error::{Error, damaged};
 
-/// A page takes no further chunk once it has this size.
-const PAGE_BYTES: usize = 16 << 10;
+/// A page takes no further chunk once it has this size. A full chunk of a table exceeds it, so tables rarely share a page.
+const PAGE_BYTES: usize = 6 << 10;
 const PAGE_BYTES_MAX: usize = 128 << 10;
 /// The work to find a page in the cache.
 const PAGE_WORK: usize = 150;
@@ -134,7 +134,7 @@ impl FileWriter {
 
 /// The bytes of a chunk. They keep their page in memory.
 #[derive(Default)]
-pub(super) struct Chunk {
+pub(crate) struct Chunk {
     page: Option<Arc<Vec<u8>>>,
     span: Range<usize>,
 }
@@ -156,20 +156,18 @@ pub(super) struct FileReader<'a> {
 }
 
 impl FileReader<'_> {
-    pub(super) fn read(self, Extent { mut page, start, len }: Extent) -> Result<Chunk, Error> {
-        let (mut bytes, span) = (self.page(page)?, start as usize..start as usize + len as usize);
-        while bytes.len() < span.end {
-            page += 1;
-            Arc::make_mut(&mut bytes).extend_from_slice(&self.page(page)?);
-        }
-        Ok(Chunk { page: Some(bytes), span })
-    }
-
-    fn page(self, number: u32) -> Result<Arc<Vec<u8>>, Error> {
-        self.cached(Part::Page(number), || {
-            let page = self.pages.page(self.section, self.file.number, number)?.ok_or_else(damaged)?;
-            Ok((page.to_vec(), page.len()))
-        })
+    pub(super) fn read(self, Extent { page, start, len }: Extent) -> Result<Chunk, Error> {
+        let span = start as usize..start as usize + len as usize;
+        let is_divided = span.end > PAGE_BYTES_MAX;
+        let bytes = self.cached(if is_divided { Part::Pages(page) } else { Part::Page(page) }, || {
+            let numbers = (page..=u32::MAX).take(span.end.div_ceil(PAGE_BYTES_MAX).max(1));
+            let pages =
+                numbers.map(|number| self.pages.page(self.section, self.file.number, number)?.ok_or_else(damaged));
+            let bytes = pages.collect::<Result<Vec<_>, _>>()?.concat();
+            let size = bytes.len();
+            Ok((bytes, size))
+        })?;
+        if bytes.len() < span.end { Err(damaged()) } else { Ok(Chunk { page: Some(bytes), span }) }
     }
 
     /// A part of the file from the cache, or else from `load`, which also returns its size.

@@ -15,6 +15,7 @@
 use smallvec::SmallVec;
 
 use super::file::File;
+use super::lists::StoredGroup;
 use super::postings::{put_varint, take_varint};
 use super::table::Table;
 use crate::best::rank_of;
@@ -22,7 +23,7 @@ use crate::error::{Error, damaged};
 use crate::geo::Point;
 
 /// Changes with this format, and with any rule by which documents become terms. Indexes are then built again.
-pub(crate) const SEGMENT_FORMAT: u8 = 1;
+pub(crate) const SEGMENT_FORMAT: u8 = 2;
 
 pub(crate) const TERMS: usize = 0;
 pub(crate) const POSTINGS: usize = 1;
@@ -75,6 +76,8 @@ pub(super) struct Root {
     /// A bit for each kind that has terms.
     #[prost(uint32, tag = 2)]
     pub(super) kinds: u32,
+    #[prost(message, repeated, tag = 3)]
+    pub(super) groups: Vec<StoredGroup>,
 }
 
 pub(crate) type Term = SmallVec<[u8; 32]>;

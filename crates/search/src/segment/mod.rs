@@ -12,6 +12,7 @@
 //! | `file`, `cache` | files that consist of pages, and the cache of those |
 //! | `table` | lists of byte strings within a file |
 //! | `postings` | the rows that have one term |
+//! | `lists` | the vectors of a field, around centres |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
 //! | `merge` | one segment from several |
@@ -19,6 +20,7 @@
 mod cache;
 mod file;
 pub(crate) mod format;
+mod lists;
 mod merge;
 pub(crate) mod postings;
 mod reader;
@@ -29,6 +31,7 @@ pub use cache::SegmentCache;
 pub(crate) use file::digest_of;
 pub use file::{File, Page, Pages};
 pub use format::StoredSegment;
+pub(crate) use lists::{Group, GroupWriter, ListedField};
 pub use merge::Merge;
 pub use reader::Segment;
 pub(crate) use table::Column;

@@ -12,7 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::cache::Part;
 use super::file::{FileReader, FileWriter, Page, Pages, digest_of};
-use super::format::{KEYS, NORMS, Norms, POSTINGS, Root, StoredSegment, TERMS, TermKind, value_of};
+use super::format::{KEYS, NORMS, Norms, POSTINGS, Root, StoredSegment, TERMS, TermKind, item_table, value_of};
+use super::lists::Group;
 use super::postings::{Cursor, add_rows, encode_bitmap, read_bitmap};
 use super::table::Column;
 use crate::error::{Error, damaged};
@@ -85,6 +86,28 @@ impl Segment {
 
     pub(crate) fn column<'a>(&'a self, table: usize, pages: &'a dyn Pages) -> Result<Column<'a>, Error> {
         Ok(Column::new(self.file(pages), self.root.tables.get(table).ok_or_else(damaged)?))
+    }
+
+    /// The groups of a field's vectors; none if the segment has no lists for it.
+    pub(crate) fn groups<'a>(&'a self, field: usize, pages: &'a dyn Pages) -> impl Iterator<Item = Group<'a>> {
+        let groups = self.root.groups.iter().filter(move |stored| stored.field as usize == field);
+        groups.map(|stored| Group { file: self.file(pages), stored })
+    }
+
+    /// Fails if the groups of a field leave out a visible row that has a vector.
+    fn check_groups(&self, pages: &dyn Pages) -> Result<(), Error> {
+        for field in self.root.groups.chunk_by(|a, b| a.field == b.field).map(|groups| groups[0].field as usize) {
+            let (mut others, mut items) = (RoaringBitmap::clone(&self.visible), self.column(item_table(field), pages)?);
+            for group in self.groups(field, pages) {
+                others -= group.rows()?;
+            }
+            for row in others {
+                if items.get(row)?.len() > 1 {
+                    return Err(damaged());
+                }
+            }
+        }
+        Ok(())
     }
 
     /// The visible rows whose documents are in the index.
@@ -231,6 +254,7 @@ impl Segment {
     /// A hash of all that the segment says about its visible rows. However documents are divided among segments, the wrapping sum of
     /// their fingerprints is the same. It may differ between builds.
     pub fn fingerprint(&self, pages: &dyn Pages) -> Result<u64, Error> {
+        self.check_groups(pages)?;
         let (hasher, mut sum) = (FixedState::default(), self.length);
         let (mut keys, mut names) = (self.column(KEYS, pages)?, vec![None; self.stored.rows as usize]);
         for row in &*self.visible {

@@ -1,9 +1,10 @@
-//! [`SegmentWriter`]: takes the rows and then the terms of a segment, both in their order.
+//! [`SegmentWriter`]: takes the rows and then the terms of a segment, both in their order; and last its lists.
 
 use prost::Message as _;
 
 use super::file::{FileWriter, Page};
 use super::format::{KEYS, POSTINGS, Root, StoredSegment, TERMS};
+use super::lists::{GroupWriter, StoredGroup};
 use super::postings::PostingsWriter;
 use super::reader::Segment;
 use super::table::TableWriter;
@@ -14,12 +15,19 @@ pub(crate) struct SegmentWriter {
     tables: Vec<TableWriter>,
     postings: PostingsWriter,
     kinds: u32,
+    groups: Vec<StoredGroup>,
 }
 
 impl SegmentWriter {
     pub(crate) fn new(file: u64, tables: usize) -> SegmentWriter {
         let tables = (0..tables).map(|table| TableWriter::new(matches!(table, TERMS | KEYS))).collect();
-        SegmentWriter { file: FileWriter::new(file), tables, postings: PostingsWriter::default(), kinds: 0 }
+        SegmentWriter {
+            file: FileWriter::new(file),
+            tables,
+            postings: PostingsWriter::default(),
+            kinds: 0,
+            groups: Vec::new(),
+        }
     }
 
     /// The size of what it has written.
@@ -47,10 +55,15 @@ impl SegmentWriter {
         }
     }
 
+    /// Clusters the vectors of a group, and adds their lists.
+    pub(crate) fn add_group(&mut self, group: GroupWriter) {
+        self.groups.push(group.finish(&mut self.file));
+    }
+
     /// `length` is the sum of the lengths of the documents.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
-        let (rows, root) = (tables[KEYS].rows(), Root { tables, kinds: self.kinds });
+        let (rows, root) = (tables[KEYS].rows(), Root { tables, kinds: self.kinds, groups: self.groups });
         let tables = self.file.finish(&root.encode_to_vec(), pages);
         Segment::whole(StoredSegment { tables, mask: None, rows, visible_rows: rows, length }, 0, root.into())
     }

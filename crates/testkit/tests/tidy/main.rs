@@ -24,7 +24,7 @@ const LONG_FUNCTIONS: &[Ratchet] = &[];
 /// Crates that are handed time, seeds and bytes, and reach for nothing themselves.
 const PURE_CRATES: &[&str] = &[
     "cache", "call", "dispatch", "driver", "gateway", "json", "kv", "node", "raft", "range", "rdb", "resp", "rpc",
-    "script", "search", "wire",
+    "script", "search", "vectors", "wire",
 ];
 
 /// A file of the repository; the path is relative to its root and uses `/`. The text of a binary file is empty.

@@ -56,13 +56,14 @@ enum Entry {
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
     entries: BTreeMap<Vec<u8>, Entry>,
+    bytes: u64,
     bytes_left: u64,
 }
 
 impl<'a, 'e> Batch<'a, 'e> {
     /// An empty batch that is full after about so many bytes were read, or are to be indexed.
     pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
-        Batch { reader, entries: BTreeMap::new(), bytes_left: bytes }
+        Batch { reader, entries: BTreeMap::new(), bytes, bytes_left: bytes }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -129,6 +130,6 @@ impl<'a, 'e> Batch<'a, 'e> {
                 builder.add_oversized(&key);
             }
         }
-        Ok(builder.finish(written))
+        Ok(builder.finish(self.bytes as usize, written))
     }
 }

@@ -118,6 +118,8 @@ impl IndexStep {
         let IndexStep { epoch, section, manifest: before, index, task, busy } = self;
         let tail = Tail::get(view, &section)?;
         let mut draft = Draft { section, manifest: before.clone(), tail, busy, pages: Vec::new(), bytes };
+        // A merge reads pages that are about to be deleted. They must not push out those that searches need.
+        let cache = if let Task::Merge(_) = task { SegmentCache::new(bytes as usize) } else { cache };
         let result = index.map_or(Ok(None), |index| {
             with_reader(view, &index, limits, cache, |reader| match task {
                 Task::Flush => draft.flush(reader).map(|()| None),
@@ -201,7 +203,7 @@ impl Draft {
         let inputs = reader.conclude(reader.open(&self.section, inputs, self.manifest.hidden_from()))?;
         let (file, mut merge) = merging.running.take().unwrap_or_else(|| {
             let file = self.manifest.next_file();
-            (file, Merge::new(inputs.clone(), file).into())
+            (file, Merge::new(reader.index, inputs.clone(), file).into())
         });
         if !reader.conclude(merge.step(self.bytes as usize, reader, &mut self.pages))? {
             self.busy.push(file);

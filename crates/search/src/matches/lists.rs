@@ -1,0 +1,101 @@
+//! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the lists.
+//!
+//! Either way the filter has become a bitmap before. *Filter first* compares the codes of all its rows, and is exact. *Lists first* reads
+//! the lists around the nearest centres, and tests their near entries against the bitmap.
+
+use dstore_vectors::{Candidate, Estimator, Goal, Scan, block_bytes, code_bytes};
+use roaring::RoaringBitmap;
+
+use crate::budget::{Budget, Scope};
+use crate::documents::Documents;
+use crate::error::Error;
+use crate::findings::VectorWork;
+use crate::query::{Plan, VectorClause};
+use crate::segment::{Group, Segment};
+
+/// Lists save no time for so few matches, and for so many more with each neighbour or unit of effort.
+const EXACT_ROWS: u64 = 2_000;
+const EXACT_ROWS_FOR_EACH: u64 = 8;
+
+/// If lists are the better plan, takes the rows that they have out of the bitmaps, and returns those that may meet the goal. The source of
+/// a candidate is the place of its segment. `scope` holds their memory.
+pub(super) fn take_candidates(
+    segments: &mut [(&Segment, &mut RoaringBitmap)],
+    (clause, estimator): (&VectorClause, &Estimator),
+    goal: Goal,
+    documents: &dyn Documents,
+    scope: &dyn Budget,
+) -> Result<Vec<Candidate>, Error> {
+    let (mut groups, mut matches) = (Vec::new(), 0);
+    for (at, (segment, rows)) in segments.iter().enumerate() {
+        let before = groups.len();
+        groups.extend(Segment::groups(*segment, clause.field, documents).map(|group| (at, group)));
+        matches += if groups.len() > before { rows.len() } else { 0 };
+    }
+    let wanted = match goal {
+        Goal::Nearest { count, effort } => count.max(effort) as u64,
+        Goal::Within { .. } => 0,
+    };
+    let are_few = matches.saturating_sub(EXACT_ROWS) / EXACT_ROWS_FOR_EACH <= wanted;
+    let plan = clause.plan.unwrap_or(if are_few { Plan::FilterFirst } else { Plan::ListsFirst });
+    if plan == Plan::FilterFirst || groups.is_empty() || !estimator.is_useful() {
+        return Ok(Vec::new());
+    }
+    let mut strays = vec![None; segments.len()];
+    for (at, group) in &groups {
+        let found = group.strays()? & &*segments[*at].1;
+        *segments[*at].1 -= &found;
+        *strays[*at].get_or_insert_with(RoaringBitmap::new) |= found;
+    }
+    let mut candidates =
+        scan(&Vec::from_iter(groups.iter().map(|&(at, group)| (group, &*segments[at].1))), clause, goal, documents)?;
+    scope.hold(size_of_val(&candidates[..]))?;
+    for candidate in &mut candidates {
+        candidate.source = groups[candidate.source as usize].0 as u32;
+    }
+    for ((_, rows), strays) in segments.iter_mut().zip(strays) {
+        if let Some(strays) = strays {
+            **rows = strays;
+        }
+    }
+    Ok(candidates)
+}
+
+/// Scans the lists of all groups in one order. Each group comes with the rows that match.
+fn scan(
+    groups: &[(Group<'_>, &RoaringBitmap)],
+    clause: &VectorClause,
+    mut goal: Goal,
+    documents: &dyn Documents,
+) -> Result<Vec<Candidate>, Error> {
+    let (numbers, sizes) = (clause.origin.numbers(), groups.iter().map(|(group, _)| group.lists()));
+    let (lists, mut blocks) = (sizes.clone().sum::<usize>(), 0);
+    if let Goal::Nearest { count, effort } = &mut goal {
+        // Groups cover the same space, so each has wider lists than one large group would have.
+        let overlap = lists as f64 / sizes.max().unwrap_or(0).max(1) as f64;
+        *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
+        blocks = effort.saturating_mul(2 * lists.isqrt()).saturating_add(*count).min(8 * lists);
+    }
+    // A search that is too long for the loop should end before it has used its time there.
+    let mut prepaid = Scan::work(blocks * block_bytes(numbers.len()));
+    documents.spend(prepaid + Scan::work(lists * code_bytes(numbers.len())) + 10 * numbers.len())?;
+    let (mut scan, scope, mut held_bytes) =
+        (Scan::new(&numbers, clause.origin.metric(), goal), Scope::new(documents), 0);
+    for (source, (group, _)) in (0..).zip(groups) {
+        scan.add_centres(source, &group.centres()?);
+    }
+    let mut work = VectorWork::default();
+    while let Some(next) = scan.next_list() {
+        let (group, rows) = groups[next.source as usize];
+        let list = group.list(next.number)?;
+        scan.read(&list, &mut |row| rows.contains(row));
+        let (cost, grown) = (Scan::work(list.len()), scan.bytes_len() - held_bytes);
+        documents.spend(cost.saturating_sub(prepaid) + grown)?;
+        scope.hold(grown)?;
+        prepaid = prepaid.saturating_sub(cost);
+        held_bytes += grown;
+        work.lists += 1;
+    }
+    documents.note(work);
+    Ok(scan.into_candidates())
+}

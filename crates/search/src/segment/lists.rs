@@ -1,0 +1,165 @@
+//! The lists of a field with an approximate index. They belong to its segment, and never change either.
+//!
+//! Clustering needs its codes in memory. So the vectors of a large segment are divided into *groups*, each with centres of its own.
+
+use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids};
+use roaring::RoaringBitmap;
+
+use super::file::{Chunk, Extent, FileReader, FileWriter};
+use super::postings::{encode_bitmap, read_bitmap};
+use crate::error::{Error, damaged};
+use crate::index::Index;
+use crate::schema::{Algorithm, Kind};
+
+/// The usual length of a list. Shorter lists fit their vectors better, but a search compares the query with every centre.
+const LIST_ENTRIES: usize = 128;
+/// A small group still gets so many lists.
+const LISTS_MIN: usize = 4;
+/// The limits of a group: its vectors, and its codes as a multiple of the size of a step.
+const GROUP_VECTORS_MAX: usize = 1 << 17;
+const GROUP_STEPS_MAX: usize = 8;
+/// A segment gets no lists if the codes of the field are smaller than a step by this factor.
+const SMALL_FACTOR: usize = 32;
+
+/// A field whose vectors get lists.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ListedField {
+    pub(crate) field: usize,
+    pub(crate) dimensions: usize,
+    pub(crate) metric: Metric,
+}
+
+impl ListedField {
+    /// The fields of an index that ask for HNSW or SVS-VAMANA.
+    pub(crate) fn all(index: &Index) -> impl Iterator<Item = ListedField> {
+        index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
+            Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
+                Some(ListedField { field, dimensions: options.dimensions, metric: options.metric })
+            }
+            _ => None,
+        })
+    }
+
+    /// The size that divides so many bytes of codes into equal groups; none if they are too few for lists.
+    pub(crate) fn group_bytes(self, codes_bytes: usize, step_bytes: usize) -> Option<usize> {
+        let bytes_max =
+            step_bytes.saturating_mul(GROUP_STEPS_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions));
+        (codes_bytes > step_bytes / SMALL_FACTOR).then(|| codes_bytes.div_ceil(codes_bytes.div_ceil(bytes_max)))
+    }
+}
+
+/// The directory of a group. If a field has any groups, each row with a vector is in exactly one.
+#[derive(Clone, prost::Message)]
+pub(super) struct StoredGroup {
+    #[prost(uint32, tag = 1)]
+    pub(super) field: u32,
+    #[prost(uint32, tag = 2)]
+    dimensions: u32,
+    /// The centres of all lists, in one chunk.
+    #[prost(message, optional, tag = 3)]
+    centres: Option<Extent>,
+    /// The id of an entry is its row.
+    #[prost(message, repeated, tag = 4)]
+    lists: Vec<Extent>,
+    /// A bitmap of the *strays*: rows with a vector that is in no list, since its code says too little.
+    #[prost(message, optional, tag = 5)]
+    strays: Option<Extent>,
+}
+
+/// Collects the codes of one group.
+#[derive(Debug)]
+pub(crate) struct GroupWriter {
+    pub(crate) listed: ListedField,
+    codes: Vec<u8>,
+    /// The row of each code.
+    rows: Vec<u32>,
+}
+
+impl GroupWriter {
+    pub(crate) fn new(listed: ListedField, bytes: usize) -> GroupWriter {
+        GroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.codes.len()
+    }
+
+    /// Adds a row, with its string in the table of items.
+    pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
+        for code in items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.listed.dimensions)) {
+            self.codes.extend_from_slice(code);
+            self.rows.push(row);
+        }
+    }
+
+    pub(super) fn finish(self, file: &mut FileWriter) -> StoredGroup {
+        let ListedField { field, dimensions, metric } = self.listed;
+        let (mut codes, mut rows, mut strays) = (Vec::new(), Vec::new(), RoaringBitmap::new());
+        for (code, row) in self.codes.chunks(code_bytes(dimensions)).zip(self.rows) {
+            if error_of(code).is_finite() {
+                codes.push(code);
+                rows.push(row);
+            } else {
+                strays.insert(row);
+            }
+        }
+        let mut clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
+        if are_too_coarse(&codes, &clusters) {
+            clusters.clear();
+            strays.extend(&rows);
+        }
+        let (mut centres, mut lists) = (Vec::new(), Vec::new());
+        for Cluster { centre, members } in clusters {
+            let (mut writer, mut list) = (ListWriter::new(&centre, metric), Vec::new());
+            for member in members {
+                writer.push(rows[member as usize], codes[member as usize], &mut list);
+            }
+            lists.push(file.append(&list));
+            centres.extend(centre);
+        }
+        let centres = (!centres.is_empty()).then(|| file.append(&centres));
+        let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
+        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays }
+    }
+}
+
+/// Whether codes differ from their vectors by more than a tenth of the lists' radius, as for points close together and far from zero.
+fn are_too_coarse(codes: &[&[u8]], clusters: &[Cluster]) -> bool {
+    let errors: f64 = codes.iter().map(|code| error_of(code)).sum();
+    10.0 * errors > clusters.iter().map(|it| error_of(&it.centre) * it.members.len() as f64).sum()
+}
+
+/// A group of an open segment.
+#[derive(Clone, Copy)]
+pub(crate) struct Group<'a> {
+    pub(super) file: FileReader<'a>,
+    pub(super) stored: &'a StoredGroup,
+}
+
+impl Group<'_> {
+    /// The number of its lists.
+    pub(crate) fn lists(self) -> usize {
+        self.stored.lists.len()
+    }
+
+    pub(crate) fn centres(self) -> Result<Chunk, Error> {
+        self.stored.centres.map_or_else(|| Ok(Chunk::default()), |centres| self.file.read(centres))
+    }
+
+    pub(crate) fn list(self, number: u32) -> Result<Chunk, Error> {
+        self.file.read(*self.stored.lists.get(number as usize).ok_or_else(damaged)?)
+    }
+
+    pub(crate) fn strays(self) -> Result<RoaringBitmap, Error> {
+        self.stored.strays.map_or_else(|| Ok(RoaringBitmap::new()), |strays| read_bitmap(self.file, strays))
+    }
+
+    /// Reads all its parts, and returns its rows.
+    pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
+        let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
+        for number in 0..self.centres()?.len() / code_bytes(dimensions) {
+            rows.extend(list_ids(&self.list(number as u32)?, dimensions));
+        }
+        Ok(rows)
+    }
+}
