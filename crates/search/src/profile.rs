@@ -9,7 +9,7 @@ use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
-use crate::findings::{Counts, Findings};
+use crate::findings::{Counts, Findings, VectorWork};
 use crate::index::Index;
 use crate::segment::{Pages, Segment, SegmentCache};
 
@@ -26,13 +26,24 @@ pub fn profile(
 ) -> Result<Reply, Error> {
     let (id, args) = profiled(args)?;
     let command = if id == CommandId::FtSearch { crate::search::search } else { crate::aggregate::without_cursor };
-    let counted = Counted { documents, visited: Cell::new(0), loaded: Cell::new(0), other_segments: Cell::new(0) };
+    let counted = Counted::new(documents);
     let results = command(index, args, protocol, &counted)?;
     let entry = |name, value| (Reply::Simple(name), value);
     let step =
         |name, count| Reply::Map(vec![entry("Type", Reply::Simple(name)), entry("Counter", Reply::Integer(count))]);
+    let scanned = step("SCAN", counted.visited.get());
+    let iterators = match counted.vectors() {
+        None => scanned,
+        Some(work) => Reply::Map(vec![
+            entry("Type", Reply::Simple("VECTOR")),
+            entry("Counter", Reply::Integer(work.codes as i64)),
+            entry("Vector search mode", Reply::Simple(work.mode())),
+            entry("Lists scanned", Reply::Integer(work.lists as i64)),
+            entry("Child iterator", scanned),
+        ]),
+    };
     let shard = Reply::Map(vec![
-        entry("Iterators profile", step("SCAN", counted.visited.get())),
+        entry("Iterators profile", iterators),
         entry("Result processors profile", Reply::Array(vec![step("Loader", counted.loaded.get())])),
         entry("Segments", Reply::Integer(documents.segments()?.len() as i64 + counted.other_segments.get())),
     ]);
@@ -59,12 +70,26 @@ pub(crate) fn profiled(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
 }
 
 /// Counts the documents that a command reads.
-struct Counted<'a> {
+pub(crate) struct Counted<'a> {
     documents: &'a dyn Documents,
     visited: Cell<i64>,
     loaded: Cell<i64>,
     /// The segments that other nodes have read.
     other_segments: Cell<i64>,
+    vectors: Cell<Option<VectorWork>>,
+    other_vectors: Cell<Option<VectorWork>>,
+}
+
+impl<'a> Counted<'a> {
+    pub(crate) fn new(documents: &'a dyn Documents) -> Counted<'a> {
+        let (visited, loaded, other_segments, vectors, other_vectors) = Default::default();
+        Counted { documents, visited, loaded, other_segments, vectors, other_vectors }
+    }
+
+    /// The work of all nodes on vectors.
+    pub(crate) fn vectors(&self) -> Option<VectorWork> {
+        self.vectors.get().into_iter().chain(self.other_vectors.get()).reduce(VectorWork::plus)
+    }
 }
 
 impl Budget for Counted<'_> {
@@ -109,6 +134,13 @@ impl Documents for Counted<'_> {
     }
 
     fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
-        Ok(self.documents.exchange(own)?.inspect(|findings| self.other_segments.set(findings.segments.into())))
+        Ok(self.documents.exchange(own)?.inspect(|findings| {
+            self.other_segments.set(findings.segments.into());
+            self.other_vectors.set(findings.vectors);
+        }))
+    }
+
+    fn note(&self, work: VectorWork) {
+        self.vectors.set(Some(self.vectors.get().unwrap_or_default().plus(work)));
     }
 }

@@ -23,7 +23,11 @@ pub fn survey(
     has_sums: bool,
     documents: &dyn Documents,
 ) -> Result<Findings, Error> {
-    let (command, args) = if command == CommandId::FtProfile { profile::profiled(args)? } else { (command, args) };
+    if command == CommandId::FtProfile {
+        let ((command, args), counted) = (profile::profiled(args)?, profile::Counted::new(documents));
+        let findings = survey(command, index, args, has_sums, &counted)?;
+        return Ok(Findings { vectors: counted.vectors(), ..findings });
+    }
     let findings = match command {
         CommandId::FtSearch => search::shortlist(index, args, has_sums, documents)?,
         CommandId::FtAggregate => {

@@ -16,9 +16,8 @@ use crate::text::StopWords;
 const NO_LIFETIME: u64 = (-1000i64).cast_unsigned();
 const NO_SORT_POSITION: u64 = u64::MAX;
 const NO_TEXT_NUMBER: u64 = 0xFFFF;
-/// Redis's defaults.
+/// Redis's default.
 const VECTOR_CAPACITY: u64 = 1024;
-const EF_RUNTIME: u64 = 10;
 /// With more TEXT fields, Redis sets MAXTEXTFIELDS itself.
 const FEW_TEXT_FIELDS: u32 = 32;
 

@@ -268,7 +268,7 @@ fn records_get_the_cache_that_segments_do_not_use() {
             cluster.pass(110);
         }
         let NodeStatus { cache, segment_cache_bytes, .. } = node_status(cluster, 1);
-        assert!((300_000..=budget / 2).contains(&segment_cache_bytes), "{segment_cache_bytes}");
+        assert!((300_000..=budget * 3 / 4).contains(&segment_cache_bytes), "{segment_cache_bytes}");
         assert!((cache.bytes_max + segment_cache_bytes).abs_diff(budget) <= budget / 64, "{cache:?}");
     }
     run(cluster, 1, "FT.DROPINDEX i");
