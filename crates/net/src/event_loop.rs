@@ -115,6 +115,8 @@ impl<A: Application> EventLoop<A> {
         result
     }
 
+    // With PGO, the whole application would otherwise become one function, which the compiler cannot finish.
+    #[inline(never)]
     fn turn_inner(&mut self, wait: Option<Duration>) -> Result<bool, LoopError> {
         if !std::mem::replace(&mut self.started, true) {
             self.driver.guard_app(|app, net| app.on_start(net));

@@ -226,6 +226,7 @@ impl<P: Platform> Driver<P> {
     }
 
     /// Carries out the core's outputs.
+    #[inline(never)]
     fn carry_out(&mut self, net: &mut Net<Self>) {
         let has_threads = self.io.are_used();
         if has_threads {
@@ -427,6 +428,7 @@ impl<P: Platform> Application for Driver<P> {
         self.arm_timer(net);
     }
 
+    #[inline(never)]
     fn on_mail(&mut self, net: &mut Net<Self>, mail: Mail) {
         let now = self.platform.now();
         let durable = |node: &mut Node<_>, tickets: Vec<_>| {

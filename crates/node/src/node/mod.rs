@@ -182,6 +182,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// Ends a turn of the loop: runs or forwards the new commands, proposes their effects as one entry, applies and answers commits.
+    #[inline(never)]
     pub fn end_turn(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
         self.maybe_end_probation(now);
@@ -272,6 +273,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// Carries out a range's outputs and passes its outcomes to the gateways.
+    #[inline(never)]
     fn drain_range(&mut self, now: Now, range: RangeId) {
         use dstore_range::Output as FromRange;
         let mut applied = 0;
@@ -337,6 +339,7 @@ impl<E: Engine> Node<E> {
         if self.gateway.dispatcher.is_idle() { Ok(()) } else { self.poll_dispatcher(now) }
     }
 
+    #[inline(never)]
     fn poll_dispatcher(&mut self, now: Now) -> Result<(), NodeError> {
         let mut notes = Notes::default();
         while let Some(event) = self.gateway.dispatcher.poll(now, &mut self.ranges, &mut self.outputs)? {
@@ -438,6 +441,7 @@ impl<E: Engine> Node<E> {
     }
 
     /// Runs everything that is due. The caller then calls [`Node::end_turn`].
+    #[inline(never)]
     pub fn handle_timeout(&mut self, now: Now) -> Result<(), NodeError> {
         self.now = now;
         let holds_sweeps = self.are_leaders_congested() || self.gateway.are_writes_paused(now);

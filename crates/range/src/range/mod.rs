@@ -141,6 +141,7 @@ impl<E: Engine> Range<E> {
     /// # Errors
     ///
     /// The engine failed: the node must stop.
+    #[inline(never)]
     pub fn end_turn(&mut self, now: Now, seals: bool) -> Result<bool, NodeError> {
         self.resume_writes(now)?;
         if let Range { replica, leader: Some(leader), executor, scheduler, .. } = self {

@@ -67,6 +67,7 @@ fn deliver<A: Host>(app: &mut A, net: &mut Net<A>, key: u64, event: Event) {
     }
 }
 
+#[inline(never)]
 fn incoming<A: Host>(
     app: &mut A,
     net: &mut Net<A>,
