@@ -176,3 +176,48 @@ impl Tables {
         (bases - factors * products, factors)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codes::encode;
+
+    const DIMENSIONS: usize = 70;
+
+    fn list_of(ids: &[u32]) -> Vec<u8> {
+        let code = |id: u32| {
+            let mut code = Vec::new();
+            encode(
+                &Vec::from_iter((1..=DIMENSIONS as u32).map(|at| f64::from(at * at * (id + 1) % 101))),
+                Metric::L2,
+                &mut code,
+            );
+            code
+        };
+        let (mut writer, mut list) = (ListWriter::new(&code(50), Metric::L2), Vec::new());
+        for &id in ids {
+            writer.push(id, &code(id), &mut list);
+        }
+        list
+    }
+
+    #[test]
+    fn a_removal_leaves_the_list_of_the_other_entries() {
+        let mut ids = Vec::from_iter(0..35);
+        let mut list = list_of(&ids);
+        while !ids.is_empty() {
+            let id = ids.swap_remove(100 % ids.len());
+            assert!(remove_from_list(&mut list, DIMENSIONS, id));
+            assert!(!remove_from_list(&mut list, DIMENSIONS, id));
+            assert_eq!(list, list_of(&ids));
+        }
+    }
+
+    /// With another rotation, stored lists would lose their recall without any error.
+    #[test]
+    fn the_stored_bytes_stay_the_same() {
+        let hash =
+            list_of(&[1, 2, 3]).iter().fold(0u64, |hash, &byte| hash.wrapping_mul(257).wrapping_add(byte.into()));
+        assert_eq!(hash, 7_002_215_939_468_801_741);
+    }
+}

@@ -318,3 +318,60 @@ fn each_of_the_most_prefixes_gets_its_section() {
     world.rest();
     assert_eq!(world.leaders[0].indexer.status().filter(|section| !section.is_filling).count(), 2 + 256);
 }
+
+impl World {
+    /// A vector of 16 printable bytes, near a plane of six dimensions. Each `region` has another plane.
+    fn vector(&mut self, region: usize) -> String {
+        let axes = [(); 6].map(|()| self.random.below(24) as u8);
+        (0..16)
+            .map(|at| char::from(b'0' + axes[at % 6] + axes[(at / 2 + region) % 6] + 24 * u8::from(at % 3 == region)))
+            .collect()
+    }
+
+    /// How many of 300 true neighbours the lists find.
+    fn recall(&mut self, region: usize) -> usize {
+        let mut found = 0;
+        for _ in 0..30 {
+            let vector = self.vector(region);
+            let [listed, exact] = ["BATCHES", "ADHOC_BF"].map(|policy| {
+                let query = format!("@g:{{all}}=>[KNN\t10\t@v\t$v\tHYBRID_POLICY\t{policy}]");
+                let line = format!("FT.PROFILE near SEARCH QUERY {query} NOCONTENT DIALECT 2 PARAMS 2 v {vector}");
+                let Reply::Array(parts) = self.store.run(&words(&line)) else { panic!("{line}") };
+                assert!(format!("{:?}", parts[1]).contains(policy), "{parts:?}");
+                let Reply::Array(keys) = &parts[0] else { panic!("{parts:?}") };
+                keys[1..].to_vec()
+            });
+            assert_eq!(listed.len(), 10);
+            found += exact.iter().filter(|key| listed.contains(key)).count();
+        }
+        found
+    }
+}
+
+#[test]
+fn recall_holds_through_merges_deletions_drift_and_splits() {
+    // With such small steps, a merged segment has several groups.
+    let mut world = World::new(1, 6_000);
+    world.write(
+        "FT.CREATE near PREFIX 1 v SCHEMA g TAG v VECTOR HNSW 8 TYPE UINT8 DIM 16 DISTANCE_METRIC L2 EF_RUNTIME 20",
+    );
+    let mut recalls = Vec::new();
+    for (region, step) in [(0, 1), (1, 2)] {
+        for number in (0..5_000).step_by(step) {
+            let vector = world.vector(region);
+            world.write(&format!("HSET v{number} g all v {vector}"));
+        }
+        world.rest();
+        recalls.extend([world.recall(0), world.recall(1)]);
+    }
+    for number in (0..5_000).step_by(3) {
+        world.write(&format!("DEL v{number}"));
+    }
+    world.split(key::encode_prefix(0, b"v3").into(), u64::MAX);
+    recalls.push(world.recall(1));
+    world.merge(0, 2);
+    world.rest();
+    recalls.push(world.recall(0));
+    assert!(recalls.iter().all(|found| *found >= 291), "{recalls:?}");
+    assert_eq!(world.disagreements(), 0);
+}

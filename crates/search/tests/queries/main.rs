@@ -5,6 +5,7 @@
 mod behaviour;
 mod chinese;
 mod limits;
+mod neighbours;
 mod properties;
 mod saved;
 mod shapes;

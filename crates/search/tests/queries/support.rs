@@ -85,7 +85,7 @@ impl Fixture {
     }
 }
 
-fn show(reply: &Reply) -> String {
+pub(crate) fn show(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => (*text).into(),
         Reply::Bulk(text) | Reply::Status(text) => String::from_utf8_lossy(text).into(),

@@ -1,0 +1,195 @@
+//! Approximate searches for vectors, against the exact plan.
+
+use bytes::Bytes;
+use dstore_resp::ProtocolVersion;
+use dstore_search::{profile, search};
+use half::{bf16, f16};
+
+use crate::support::{Fixture, show, words};
+
+const DIMENSIONS: usize = 40;
+const DOCUMENTS: u64 = 4_000;
+const QUERIES: std::ops::Range<u64> = 10_000..10_020;
+
+fn noise(seed: u64) -> f32 {
+    let mixed = (0..3).fold(seed + 1, |bits, _| (bits ^ bits >> 29).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+    (mixed >> 40) as f32 / (1 << 23) as f32 - 1.0
+}
+
+/// A point on a plane of twelve dimensions, with elements of about ±50.
+fn point(number: u64) -> Vec<f32> {
+    let element = |at| (0..12).map(|axis| 40.0 * noise(at * 12 + axis) * noise(1_000 + number * 12 + axis)).sum();
+    (0..DIMENSIONS as u64).map(element).collect()
+}
+
+fn blob(element: &str, numbers: &[f32]) -> Bytes {
+    Bytes::from_iter(numbers.iter().flat_map(|&number| match element {
+        "FLOAT32" => number.to_le_bytes().to_vec(),
+        "FLOAT64" => f64::from(number).to_le_bytes().to_vec(),
+        "FLOAT16" => f16::from_f32(number).to_le_bytes().to_vec(),
+        "BFLOAT16" => bf16::from_f32(number).to_le_bytes().to_vec(),
+        "INT8" => vec![number as i8 as u8],
+        _ => vec![(number + 128.0) as u8],
+    }))
+}
+
+struct Space {
+    fixture: Fixture,
+    element: &'static str,
+}
+
+impl Space {
+    /// The documents are in two segments. `n` is their number, and `x` their first element.
+    fn new(algorithm: &str, element: &'static str, metric: &str, vector: impl Fn(u64) -> Vec<f32>) -> Space {
+        let options = format!("{algorithm} TYPE {element} DIM {DIMENSIONS} DISTANCE_METRIC {metric}");
+        let mut fixture = Fixture::new(&format!("SCHEMA n NUMERIC x NUMERIC v VECTOR {options}"));
+        for number in 0..DOCUMENTS {
+            let (name, vector) = (number.to_string(), vector(number));
+            let values = [name.clone().into(), (vector[0] as i64).to_string().into(), blob(element, &vector)];
+            fixture.documents.set_hash(name.as_bytes(), words("n x v").into_iter().zip(values).collect());
+        }
+        let some = fixture.documents.with_segment(&fixture.index, |key| key.ends_with(b"7"));
+        fixture.documents = some.with_segment(&fixture.index, |_| true);
+        Space { fixture, element }
+    }
+
+    fn usual() -> Space {
+        Space::new("HNSW 6", "FLOAT32", "COSINE", point)
+    }
+
+    fn ask(&self, is_profiled: bool, query: &str, origin: &[f32]) -> String {
+        let mut args = words(if is_profiled { "SEARCH QUERY" } else { "" });
+        args.push(query.to_owned().into());
+        args.extend(words("DIALECT 2 NOCONTENT LIMIT 0 9000 PARAMS 2 v"));
+        args.push(blob(self.element, origin));
+        let (Fixture { index, documents, .. }, command) = (&self.fixture, if is_profiled { profile } else { search });
+        command(index, &args, ProtocolVersion::Resp2, &documents.of(index))
+            .map_or_else(|error| error.to_string(), |it| show(&it))
+    }
+
+    fn keys(&self, query: &str, origin: &[f32]) -> Vec<u64> {
+        self.ask(false, query, origin).split(' ').skip(1).map(|key| key.parse().unwrap()).collect()
+    }
+
+    fn lists(&self, query: &str) -> u64 {
+        let profile = self.ask(true, query, &point(QUERIES.start));
+        profile.split_once("Lists scanned=").unwrap().1.split(' ').next().unwrap().parse().unwrap()
+    }
+
+    /// Of the ten nearest, by lists. There must be as many results as the exact plan has.
+    fn recall(&self, filter: &str, options: &str) -> f64 {
+        let (mut found, mut all) = (0, 0);
+        for origin in QUERIES.map(point) {
+            let [listed, exact] = ["BATCHES", "ADHOC_BF"].map(|policy| {
+                self.keys(&format!("({filter})=>[KNN 10 @v $v HYBRID_POLICY {policy} {options}]"), &origin)
+            });
+            assert_eq!(listed.len(), exact.len(), "{filter}");
+            found += exact.iter().filter(|key| listed.contains(key)).count();
+            all += exact.len();
+        }
+        found as f64 / all as f64
+    }
+}
+
+#[test]
+fn each_type_and_metric_finds_nearly_all_neighbours() {
+    for (at, element) in ["FLOAT32", "FLOAT64", "FLOAT16", "BFLOAT16", "INT8", "UINT8"].into_iter().enumerate() {
+        let metric = ["IP", "COSINE", "L2"][at % 3];
+        let space = Space::new(["HNSW 6", "SVS-VAMANA 6"][at % 2], element, metric, point);
+        assert!(space.lists("*=>[KNN 10 @v $v]") > 0);
+        let recall = space.recall("@n:[0 inf]", "");
+        assert!(recall >= 0.93, "{element} {metric}: {recall}");
+    }
+}
+
+#[test]
+fn more_effort_reads_more_lists_and_finds_more() {
+    let space = Space::usual();
+    let recalls = [1, 10, 200].map(|effort| space.recall("@n:[0 inf]", &format!("EF_RUNTIME {effort}")));
+    assert!(recalls[0] < recalls[1] && recalls[2] == 1.0, "{recalls:?}");
+    let lists = [1, 10, 200].map(|effort| space.lists(&format!("*=>[KNN 10 @v $v EF_RUNTIME {effort}]")));
+    assert!(lists[0] < lists[1] && lists[1] < lists[2], "{lists:?}");
+    for algorithm in ["HNSW 8 EF_RUNTIME 1", "SVS-VAMANA 8 SEARCH_WINDOW_SIZE 1"] {
+        assert_eq!(Space::new(algorithm, "FLOAT32", "COSINE", point).lists("*=>[KNN 10 @v $v]"), lists[0]);
+    }
+    assert_eq!(Space::new("FLAT 6", "FLOAT32", "COSINE", point).lists("*=>[KNN 10 @v $v]"), 0);
+}
+
+#[test]
+fn any_filter_gets_its_neighbours_and_the_profile_names_the_plan() {
+    let space = Space::usual();
+    // The matches of the last one are all in one region.
+    for filter in ["@n:[0 1999]", "@n:[0 199]", "@n:[0 9]", "@n:[7 7]", "@x:[50 inf]"] {
+        let recall = space.recall(filter, "");
+        assert!(recall >= 0.93, "{filter}: {recall}");
+    }
+    for (filter, mode) in [("*", "STANDARD_KNN"), ("@n:[0 2999]", "HYBRID_BATCHES"), ("@n:[0 1999]", "HYBRID_ADHOC_BF")]
+    {
+        assert!(space.ask(true, &format!("{filter}=>[KNN 10 @v $v]"), &point(0)).contains(mode), "{filter}");
+    }
+}
+
+#[test]
+fn a_range_has_no_document_beyond_it_and_its_negation_none_within() {
+    let (space, flat) = (Space::usual(), Space::new("FLAT 6", "FLOAT32", "COSINE", point));
+    let range = "@v:[VECTOR_RANGE 0.25 $v]";
+    let recalls = ["0.0001", "0.01", "0.2"].map(|epsilon| {
+        let (mut found, mut all) = (0, 0);
+        for origin in QUERIES.map(point) {
+            let (listed, exact) =
+                (space.keys(&format!("{range}=>{{$epsilon: {epsilon}}}"), &origin), flat.keys(range, &origin));
+            assert!(listed.iter().all(|key| exact.contains(key)));
+            found += listed.len();
+            all += exact.len();
+        }
+        found as f64 / all as f64
+    });
+    assert!(recalls[0] < recalls[1] && recalls[1] >= 0.97 && recalls[2] == 1.0, "{recalls:?}");
+    assert_eq!(space.keys(&format!("-{range}"), &point(0)), flat.keys(&format!("-{range}"), &point(0)));
+    for number in 0..100 {
+        assert_eq!(space.keys("@v:[VECTOR_RANGE 0.00001 $v]", &point(number)), [number]);
+    }
+}
+
+#[test]
+fn vectors_that_fit_no_list_are_found_and_equal_ones_are_not_all_read() {
+    let scaled = |number, factor: f32| Vec::from_iter(point(number).iter().map(|element| element * factor));
+    let factor = |number| [1e-16, f32::NAN, 0.0].get(number as usize).copied().unwrap_or(1.0);
+    let space = Space::new("HNSW 6", "FLOAT32", "COSINE", |number| scaled(number, factor(number)));
+    assert_eq!(space.keys("*=>[KNN 1 @v $v]", &point(0)), [0]);
+    assert_eq!(space.keys("@n:[0 3]=>[KNN 2 @v $v HYBRID_POLICY BATCHES]", &point(0)), [0, 3]);
+    assert_eq!(space.keys("@n:[0 3]=>[KNN 9 @v $v HYBRID_POLICY BATCHES]", &point(0)), [0, 1, 2, 3]);
+
+    let far = |number| Vec::from_iter(point(number).iter().map(|element| element + 1e5));
+    let space = Space::new("HNSW 6", "FLOAT32", "L2", far);
+    assert_eq!(space.keys("*=>[KNN 1 @v $v]", &far(3_333)), [3_333]);
+
+    let space = Space::new("HNSW 6", "FLOAT32", "L2", |number| point(number.max(2_000)));
+    assert!(space.ask(true, "*=>[KNN 10 @v $v]", &point(2_000)).contains("Loader Counter=320 "));
+}
+
+#[test]
+fn a_document_with_many_vectors_is_one_neighbour() {
+    let field = format!("$.v[*] AS v VECTOR HNSW 6 TYPE FLOAT32 DIM {DIMENSIONS} DISTANCE_METRIC L2");
+    let mut fixture = Fixture::new(&format!("ON JSON SCHEMA $.n AS n NUMERIC {field}"));
+    for number in 0..150 {
+        fixture.set_json(&number.to_string(), &format!(r#"{{"n":1,"v":{:?}}}"#, vec![point(number); 12]));
+    }
+    fixture.documents = fixture.documents.with_segment(&fixture.index, |_| true);
+    let space = Space { fixture, element: "FLOAT32" };
+    assert!(space.lists("@n:[1 1]=>[KNN 10 @v $v HYBRID_POLICY BATCHES]") > 0);
+    assert!(space.recall("@n:[1 1]", "") >= 0.93);
+}
+
+#[test]
+fn a_bad_vector_or_count_is_refused() {
+    let (space, knn) = (Space::usual(), |count: u64| format!("*=>[KNN {count} @v $v EF_RUNTIME {}]", i64::MAX));
+    assert!(space.ask(false, &knn(1), &[1.0]).contains("blob size (4) does not match index's expected size (160)"));
+    for bad in [f32::NAN, f32::INFINITY] {
+        assert!(space.ask(false, &knn(1), &[bad; DIMENSIONS]).ends_with("contains NaN or infinity"));
+    }
+    assert!(space.ask(false, &knn(1 << 59), &point(0)).contains("K parameter is too large"));
+    for query in [knn(1 << 58), knn(1 << 58).replace(']', " HYBRID_POLICY BATCHES]").replace('*', "@n:[0 inf]")] {
+        assert_eq!(space.keys(&query, &point(0)).len() as u64, DOCUMENTS);
+    }
+}
