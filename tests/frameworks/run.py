@@ -29,6 +29,7 @@ from applications.run import Cluster  # noqa: E402
 SUITES = {
     "redis-py-json": "clients",
     "redis-py-search": "clients",
+    "redis-py-vsets": "clients",
     "fakeredis": "clients",
     "langgraph": "frameworks",
     "examples": "frameworks",

@@ -31,11 +31,13 @@ const WORDS: [&str; 18] = [
     "AND", "x*",
 ];
 
-/// The commands that Redis has too.
+/// The commands that Redis has too, outside its modules.
 fn commands() -> Vec<&'static CommandSpec> {
-    let others =
-        ["kv.", "sentinel", "commandlog", "delifeq", "client|capa", "client|maint", "script|show", "json.", "ft."];
-    CommandSpec::all().iter().filter(|spec| !others.iter().any(|start| spec.full_name.starts_with(start))).collect()
+    let others = ["kv.", "sentinel", "commandlog", "delifeq", "client|capa", "client|maint", "script|show"];
+    CommandSpec::all()
+        .iter()
+        .filter(|spec| spec.module().is_none() && !others.iter().any(|start| spec.full_name.starts_with(start)))
+        .collect()
 }
 
 fn rule(random: &mut Random, commands: &[&CommandSpec]) -> String {

@@ -3,7 +3,7 @@
 use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::eval::evaluation::Handler;
-use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, suggestions, zset};
+use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, suggestions, vector_set, zset};
 use crate::{keyspace, search};
 
 /// The implementation of a command, if it can be evaluated.
@@ -28,6 +28,7 @@ static HANDLERS: [Option<Handler>; COMMAND_COUNT] = {
             stream::handlers::handler(id),
             string::handlers::handler(id),
             suggestions::handlers::handler(id),
+            vector_set::handlers::handler(id),
             zset::handlers::handler(id),
             keyspace::handlers::handler(id),
             search::handlers::handler(id),

@@ -44,6 +44,12 @@ pub fn encode(numbers: &[f64], metric: Metric, out: &mut Vec<u8>) {
     Rounded::of(numbers, metric, i8::MAX.into()).store(out);
 }
 
+/// The rounded vector of a code.
+pub fn decode(code: &[u8]) -> Vec<f64> {
+    let Code { step, elements, .. } = Code::new(code);
+    elements.iter().map(|&element| f64::from(element as i8) * step).collect()
+}
+
 /// How far a code is from its vector, or a centre from its members. A code with an infinite error says nothing, and belongs into no list.
 pub fn error_of(code: &[u8]) -> f64 {
     Code::new(code).error

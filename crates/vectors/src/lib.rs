@@ -42,7 +42,7 @@ mod metric;
 mod scan;
 
 pub use cluster::{Cluster, cluster, nearest_centre};
-pub use codes::{Bounds, Estimator, code_bytes, encode, error_of};
+pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;
 pub use scan::{Candidate, Goal, ListId, Scan};

@@ -23,21 +23,24 @@ pub(crate) fn redis_version(env: Env<'_>) -> &'static str {
     if env.node.lacks_redis_8() { REDIS_7_VERSION } else { REDIS_VERSION }
 }
 
-/// The version that the modules have in Redis 8.8.
+/// The version that JSON and search have in Redis 8.8.
 const MODULE_VERSION: i64 = 80_800;
 
-/// The modules of Redis whose commands work. Libraries look for them before they use JSON or search.
-fn modules(env: Env<'_>) -> impl Iterator<Item = &'static str> {
-    let specs = [CommandId::FtSearch, CommandId::JsonSet].map(CommandSpec::of);
-    specs.into_iter().filter(move |spec| !env.node.lacks_level(spec.level())).filter_map(CommandSpec::module)
+/// The modules of Redis whose commands work, with their versions. Libraries look for them before they use JSON or search.
+fn modules(env: Env<'_>) -> impl Iterator<Item = (&'static str, i64)> {
+    let all = [(CommandId::FtSearch, MODULE_VERSION), (CommandId::JsonSet, MODULE_VERSION), (CommandId::VAdd, 1)];
+    all.into_iter().filter_map(move |(id, version)| {
+        let spec = CommandSpec::of(id);
+        spec.module().filter(|_| !env.node.lacks_level(spec.level())).map(|name| (name, version))
+    })
 }
 
 /// MODULE LIST
 pub(crate) fn module_list(env: Env<'_>) -> Reply {
-    let describe = |name| {
+    let describe = |(name, version)| {
         let fields = [
             ("name", Reply::bulk_static(name)),
-            ("ver", Reply::Integer(MODULE_VERSION)),
+            ("ver", Reply::Integer(version)),
             ("path", Reply::bulk_static("")),
             ("args", Reply::Array(Vec::new())),
         ];
@@ -49,7 +52,9 @@ pub(crate) fn module_list(env: Env<'_>) -> Reply {
 /// The section Modules of INFO.
 pub(crate) fn module_lines(env: Env<'_>) -> Vec<String> {
     modules(env)
-        .map(|name| format!("module:name={name},ver={MODULE_VERSION},api=1,filters=0,usedby=[],using=[],options=[]"))
+        .map(|(name, version)| {
+            format!("module:name={name},ver={version},api=1,filters=0,usedby=[],using=[],options=[]")
+        })
         .collect()
 }
 

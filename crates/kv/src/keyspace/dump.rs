@@ -43,6 +43,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         head::Kind::String => dump_string(&record.into_value(evaluation.view)?),
         head::Kind::Json => dump_json(&json::text(evaluation, &record)?),
         head::Kind::Suggestions => suggestions::dump::dump(evaluation, key)?,
+        head::Kind::VectorSet => return Err(Stop::error("ERR not supported")),
         head::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
             Some(payload) => payload,
             None => return Ok(Reply::Null),

@@ -59,6 +59,12 @@ pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordin
         match verb(command, one) {
             Some((kind, name)) => one.tell(kind, name, &mut happened),
             None if one.record.is_none() => one.tell(b'g', "del", &mut happened),
+            None if !one.was_there && matches!(command.spec.id, CommandId::VAdd | CommandId::KvVRestore) => {
+                if one.had_expired {
+                    one.push(b'x', "expired", &mut happened);
+                }
+                one.push(b'n', "new", &mut happened);
+            }
             None => {}
         }
         if sets_deadline && one.expires() {
@@ -307,6 +313,10 @@ fn verb(command: Command<'_>, changed: &Changed<'_>) -> Option<(u8, &'static str
         CommandId::PfCount
         | CommandId::FtSugAdd
         | CommandId::FtSugDel
+        | CommandId::VAdd
+        | CommandId::VRem
+        | CommandId::VSetAttr
+        | CommandId::KvVRestore
         | CommandId::PfDebug
         | CommandId::XReadGroup
         | CommandId::XAck

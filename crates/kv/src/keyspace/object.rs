@@ -22,6 +22,7 @@ use crate::types::list::List;
 use crate::types::set::Set;
 use crate::types::stream::Stream;
 use crate::types::suggestions::Suggestions;
+use crate::types::vector_set::VectorSet;
 use crate::types::zset::SortedSet;
 
 /// Longest string that Redis allocates together with its header.
@@ -61,7 +62,7 @@ pub(crate) fn encoding(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
 fn collection_encoding(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<&'static str, Stop> {
     let limits = evaluation.context.limits;
     Ok(match kind {
-        Kind::String | Kind::Json | Kind::Suggestions => "raw",
+        Kind::String | Kind::Json | Kind::Suggestions | Kind::VectorSet => "raw",
         Kind::Hash => Hash::open(evaluation, key)?.encoding(),
         Kind::Set => Set::open(evaluation, key)?.encoding(),
         Kind::SortedSet => SortedSet::open(evaluation, key)?.encoding(),
@@ -132,6 +133,7 @@ fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], sample
         Kind::String => return Ok(0),
         Kind::Json => return json::part_bytes(evaluation, record),
         Kind::Suggestions => return Ok(Suggestions::read(evaluation, key)?.map_or(0, |all| all.bytes())),
+        Kind::VectorSet => return Ok(VectorSet::read(evaluation, key)?.map_or(0, |set| set.bytes())),
         Kind::Stream => return Stream::open(evaluation, key)?.bytes(samples),
         Kind::List => return Ok(List::open(evaluation, key)?.bytes() as u64),
         Kind::Hash => (Hash::open(evaluation, key)?.len(), 1),

@@ -291,7 +291,7 @@ fn each_element(
             SortedSet::open(evaluation, key)?
                 .each((&[], END), false, (0, u64::MAX), &mut |member, _| visit(Bytes::copy_from_slice(member)))
         }
-        Kind::String | Kind::Hash | Kind::Stream | Kind::Json | Kind::Suggestions => {
+        Kind::String | Kind::Hash | Kind::Stream | Kind::Json | Kind::Suggestions | Kind::VectorSet => {
             Err(Stop::error(errors::WRONG_TYPE))
         }
     }

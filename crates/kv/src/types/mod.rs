@@ -11,4 +11,5 @@ pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;
 pub(crate) mod suggestions;
+pub(crate) mod vector_set;
 pub(crate) mod zset;

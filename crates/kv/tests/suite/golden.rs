@@ -256,6 +256,7 @@ fn show_reply(reply: &Reply) -> String {
         Reply::Error(text) => format!("(error) {}", text.escape_ascii()).replace("\\'", "'"),
         Reply::Integer(value) => format!("(integer) {value}"),
         Reply::Double(value) => format!("(double) {value}"),
+        Reply::Boolean(is) => format!("({is})"),
         Reply::Decimal(text) => format!("(double) {}", text.escape_ascii()),
         Reply::Bulk(bytes) => quote(bytes),
         Reply::Null | Reply::NullArray => "(nil)".to_owned(),

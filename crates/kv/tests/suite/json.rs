@@ -28,6 +28,7 @@ fn flat(reply: &Reply) -> String {
         Reply::Simple(text) => (*text).to_owned(),
         Reply::Bulk(text) | Reply::Error(text) => String::from_utf8_lossy(text).into_owned(),
         Reply::Integer(number) => number.to_string(),
+        Reply::Boolean(is) => u8::from(*is).to_string(),
         Reply::Array(replies) => replies.iter().map(flat).collect::<Vec<_>>().join(" "),
         Reply::Map(pairs) => {
             pairs.iter().map(|(name, value)| flat(name) + " " + &flat(value)).collect::<Vec<_>>().join(" ")
@@ -353,7 +354,11 @@ fn a_command_ends_wherever_its_meter_runs_out() {
 
 #[test]
 fn the_examples_of_the_manual_work() {
-    let (store, page) = (&mut Store::new(1_000), include_str!("../../../../docs/manual/json.md"));
+    run_examples(include_str!("../../../../docs/manual/json.md"));
+}
+
+pub(crate) fn run_examples(page: &str) {
+    let store = &mut Store::new(1_000);
     let examples: Vec<_> = page.split("\n> ").skip(1).map(|text| text.split("\n```").next().unwrap()).collect();
     assert!(examples.len() > 5);
     for (line, expected) in examples.iter().map(|example| example.split_once('\n').unwrap()) {

@@ -27,3 +27,4 @@ mod scripts;
 mod search_extras;
 mod streams;
 mod support;
+mod vector_sets;

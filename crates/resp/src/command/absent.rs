@@ -43,8 +43,6 @@ pub fn instead(name: &[u8]) -> Option<&'static str> {
         b"arcount" | b"ardel" | b"ardelrange" | b"arget" | b"argetrange" | b"argrep" | b"arinfo" | b"arinsert"
         | b"arlastitems" | b"arlen" | b"armget" | b"armset" | b"arnext" | b"arop" | b"arring" | b"arscan"
         | b"arseek" | b"arset" => "there are no arrays; use a list or a hash",
-        b"vadd" | b"vcard" | b"vdim" | b"vemb" | b"vgetattr" | b"vinfo" | b"vismember" | b"vlinks" | b"vrandmember"
-        | b"vrange" | b"vrem" | b"vsetattr" | b"vsim" => "there are no vector sets",
         _ => return None,
     })
 }

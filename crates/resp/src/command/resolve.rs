@@ -12,7 +12,8 @@ impl CommandSpec {
             CommandId::Exec => "EXECABORT Transaction discarded because of:",
             _ => "ERR",
         };
-        Reply::error(format!("{code} wrong number of arguments for '{}' command", self.full_name))
+        let name = if self.is_of_vector_sets() { &self.full_name.to_ascii_uppercase() } else { self.full_name };
+        Reply::error(format!("{code} wrong number of arguments for '{name}' command"))
     }
 }
 

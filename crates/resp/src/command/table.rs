@@ -75,8 +75,16 @@ impl CommandSpec {
 
     /// The module that has this command in Redis 8, if the server itself does not.
     pub fn module(&self) -> Option<&'static str> {
+        if self.is_of_vector_sets() {
+            return Some("vectorset");
+        }
         let modules = [(Categories::JSON, "ReJSON"), (Categories::SEARCH, "search")];
         modules.into_iter().find(|(category, _)| self.own_categories.has(*category)).map(|(_, name)| name)
+    }
+
+    /// Redis has no category for these commands.
+    pub(super) fn is_of_vector_sets(&self) -> bool {
+        (CommandId::VAdd..=CommandId::VSim).contains(&self.id)
     }
 
     /// Whether it iterates over many keys.

@@ -39,6 +39,8 @@ pub enum Kind {
     Json = 0x07,
     /// Texts that complete a prefix.
     Suggestions = 0x08,
+    /// Named vectors with attributes.
+    VectorSet = 0x09,
 }
 
 impl Kind {
@@ -52,6 +54,7 @@ impl Kind {
         Kind::Stream,
         Kind::Json,
         Kind::Suggestions,
+        Kind::VectorSet,
     ];
 
     /// The name `TYPE` answers.
@@ -65,6 +68,7 @@ impl Kind {
             Kind::Stream => "stream",
             Kind::Json => "ReJSON-RL",
             Kind::Suggestions => "trietype0",
+            Kind::VectorSet => "vectorset",
         }
     }
 }
@@ -240,9 +244,14 @@ impl Head {
     pub fn sub_records(&self) -> Option<Generation> {
         match self.kind {
             Kind::String => self.chunked.and(self.generation).map(chunk::generation),
-            Kind::Hash | Kind::List | Kind::Set | Kind::SortedSet | Kind::Stream | Kind::Json | Kind::Suggestions => {
-                self.generation.map(collection::generation)
-            }
+            Kind::Hash
+            | Kind::List
+            | Kind::Set
+            | Kind::SortedSet
+            | Kind::Stream
+            | Kind::Json
+            | Kind::Suggestions
+            | Kind::VectorSet => self.generation.map(collection::generation),
         }
     }
 
@@ -322,8 +331,8 @@ mod tests {
     #[test]
     fn the_unknown_is_refused() {
         let mut record = Head::string(1, None).encode(b"v").to_vec();
-        record[0] = 0x09;
-        assert_eq!(Head::decode(&record), Err(HeadError::UnknownKind(9)));
+        record[0] = 0x7F;
+        assert_eq!(Head::decode(&record), Err(HeadError::UnknownKind(0x7F)));
         record[0] = 0x01;
         record[1] = 0b1_0000;
         assert_eq!(Head::decode(&record), Err(HeadError::UnknownFlags(0b1_0000)));

@@ -20,6 +20,8 @@ use crate::eval::change::{Change, Changes};
 use crate::eval::error::ViewError;
 use crate::eval::layer::{Bounds, Layer, scan_through};
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
+use crate::eval::stop::Stop;
+use crate::eval::value::Record;
 use crate::eval::view::{View, Visitor};
 
 /// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
@@ -71,6 +73,22 @@ pub(crate) enum Table {
     Suggestions = 25,
     /// The suggestions for each short prefix, best first.
     Rankings = 26,
+    /// The ids of a vector set's elements, by name.
+    ElementIds = 27,
+    /// The vectors and names of these elements, by id.
+    Vectors = 28,
+    /// The attributes of these elements, by id.
+    Attributes = 29,
+    /// The list that has each element of a vector set.
+    Places = 30,
+    /// The pages of these lists.
+    Lists = 31,
+    /// The nodes of a vector set's tree, with the centres of their children.
+    Centres = 32,
+    /// The parent of each list and node in that tree.
+    Parents = 33,
+    /// The rows of a vector set's matrix.
+    Projection = 34,
 }
 
 /// See the [module](self).
@@ -160,6 +178,27 @@ impl<'a> Records<'a> {
             return self.get_at(&[&self.at(table, &[]), rest].concat());
         }
         self.get_at(&self.at(table, rest))
+    }
+
+    /// As [`Records::get`], for a record that takes much less than a nanosecond for each byte. The caller counts its work.
+    pub(crate) fn get_unread(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let key = self.at(table, rest);
+        self.changed.0.get(&key[..]).map_or_else(|| self.view.get_unread(&key), |record| Ok(record.clone()))
+    }
+
+    /// The error for a record that is missing or invalid.
+    pub(crate) fn corrupt(&self) -> Stop {
+        Record::corrupt(&self.prefix())
+    }
+
+    /// Counts work as expensive as reading this many bytes.
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), ViewError> {
+        self.view.meter().map_or(Ok(()), |meter| meter.spend(bytes as u64))
+    }
+
+    /// Fails if the added records and so many other bytes take more memory than the meter allows.
+    pub(crate) fn hold(&self, bytes: usize) -> Result<(), ViewError> {
+        self.view.meter().map_or(Ok(()), |meter| meter.hold(self.added_bytes + bytes))
     }
 
     fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {

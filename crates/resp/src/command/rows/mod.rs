@@ -32,4 +32,5 @@ groups! {
     json,
     search,
     search_extras,
+    vector_sets,
 }

@@ -1,0 +1,97 @@
+//! [`Elements`]: the sub-records of a vector set, most of which have a number as their key.
+//!
+//! ```text
+//! table ElementIds    name          id (u32)
+//! table Vectors       id (u32)      norm (f32) | range (f32) | rounded numbers | name
+//! table Attributes    id (u32)      text, never empty
+//! ```
+
+use bytes::{Buf, Bytes};
+
+use super::{Embedding, Settings};
+use crate::eval::stop::Stop;
+use crate::types::collection::records::{Records, Table};
+
+/// See the [module](self).
+pub(super) struct Elements<'a> {
+    pub(super) records: Records<'a>,
+    pub(super) settings: Settings,
+}
+
+/// A record of the table of vectors.
+pub(super) struct Element {
+    norm: f32,
+    range: f32,
+    /// The rounded numbers, and the name.
+    rest: Bytes,
+    name_at: usize,
+}
+
+impl Element {
+    pub(super) fn name(&self) -> &[u8] {
+        &self.rest[self.name_at..]
+    }
+
+    pub(super) fn embedding(&self) -> Embedding<'_> {
+        Embedding { raw: self.rest[..self.name_at].into(), norm: self.norm, range: self.range }
+    }
+}
+
+impl Elements<'_> {
+    pub(super) fn corrupt(&self) -> Stop {
+        self.records.corrupt()
+    }
+
+    /// Counts work on records that were read. It makes a command leave the event loop, but does not count as data.
+    pub(super) fn spend(&self, work: usize) -> Result<(), Stop> {
+        Ok(self.records.count_unread(work)?)
+    }
+
+    pub(super) fn find(&self, table: Table, id: u32) -> Result<Option<Bytes>, Stop> {
+        Ok(self.records.get(table, &id.to_be_bytes())?)
+    }
+
+    /// A record that must exist.
+    pub(super) fn get(&self, table: Table, id: u32) -> Result<Bytes, Stop> {
+        self.find(table, id)?.ok_or_else(|| self.corrupt())
+    }
+
+    /// The same for a record that holds an id.
+    pub(super) fn get_id(&self, table: Table, id: u32) -> Result<u32, Stop> {
+        self.get(table, id)?.try_get_u32().map_err(|_| self.corrupt())
+    }
+
+    pub(super) fn put(&mut self, table: Table, id: u32, parts: &[&[u8]]) {
+        self.records.put_parts(table, &id.to_be_bytes(), parts);
+    }
+
+    pub(super) fn remove(&mut self, table: Table, id: u32) {
+        self.records.remove(table, &id.to_be_bytes());
+    }
+
+    pub(super) fn id_of(&self, name: &[u8]) -> Result<Option<u32>, Stop> {
+        self.records
+            .get(Table::ElementIds, name)?
+            .map(|mut id| id.try_get_u32().map_err(|_| self.corrupt()))
+            .transpose()
+    }
+
+    pub(super) fn element(&self, id: u32) -> Result<Element, Stop> {
+        let (mut rest, name_at) = (self.get(Table::Vectors, id)?, self.settings.raw_bytes());
+        match (rest.try_get_f32(), rest.try_get_f32()) {
+            (Ok(norm), Ok(range)) if rest.len() >= name_at => Ok(Element { norm, range, rest, name_at }),
+            _ => Err(self.corrupt()),
+        }
+    }
+
+    /// Empty if the element has no attributes.
+    pub(super) fn attributes(&self, id: u32) -> Result<Bytes, Stop> {
+        Ok(self.find(Table::Attributes, id)?.unwrap_or_default())
+    }
+
+    pub(super) fn put_element(&mut self, id: u32, name: &[u8], embedding: &Embedding<'_>) {
+        let scales = [embedding.norm, embedding.range].map(f32::to_be_bytes);
+        self.put(Table::Vectors, id, &[scales.as_flattened(), &embedding.raw, name]);
+        self.records.put_parts(Table::ElementIds, name, &[&id.to_be_bytes()]);
+    }
+}

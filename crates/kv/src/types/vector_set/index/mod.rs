@@ -1,0 +1,129 @@
+//! [`Index`]: finds the elements that may be near a vector, without reading the others.
+//!
+//! A small set has no index. Otherwise each element is in exactly one [`list`], usually that of the nearest centre, and the centres are in
+//! a [`tree`]. A command leaves every list with [`LEN_MIN`] to [`LEN_MAX`] elements.
+
+mod codes;
+mod division;
+mod list;
+mod tree;
+
+use std::ops::ControlFlow;
+
+use dstore_vectors::{Candidate, Goal, Scan, decode, nearest_centre};
+
+use self::codes::{METRIC, code_of, point};
+use self::division::divide;
+use self::list::{LEN_MAX, LEN_MIN, List};
+use self::tree::{Node, Tree};
+use super::Embedding;
+use super::elements::Elements;
+use crate::eval::stop::Stop;
+use crate::types::collection::records::Table;
+
+/// An insertion compares the centres of so many lists. A search begins with as many.
+const COMPARED_LISTS: usize = 512;
+/// A search compares so many more centres for each list that it reads. A centre takes about a fiftieth of a list's time.
+const COMPARED_EACH: usize = 16;
+
+/// Says whether an element may be a candidate, or ends the search.
+pub(super) type Admission<'f> = dyn FnMut(u32) -> Result<ControlFlow<(), bool>, Stop> + 'f;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct Index {
+    tree: Tree,
+}
+
+impl Index {
+    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+        self.tree.encode(out);
+    }
+
+    pub(super) fn decode(fields: &mut &[u8]) -> Option<Index> {
+        Tree::decode(fields).map(|tree| Index { tree })
+    }
+
+    /// The levels of centres; 0 if the set has no index.
+    pub(super) fn height(&self) -> u8 {
+        self.tree.height()
+    }
+
+    /// Adds a stored element.
+    pub(super) fn insert(&mut self, elements: &mut Elements<'_>, id: u32) -> Result<(), Stop> {
+        if self.height() == 0 {
+            // Ids have no gaps, so this id shows that the set has just become too long for one list.
+            return if id as usize >= LEN_MAX {
+                divide(&mut self.tree, elements, &Vec::from_iter(0..=id))
+            } else {
+                Ok(())
+            };
+        }
+        let code = code_of(elements, id)?;
+        let leaves = self.tree.walk(&decode(&code)).next_leaves(elements, COMPARED_LISTS)?;
+        let (lists, centres): (Vec<_>, Vec<_>) = leaves.iter().flat_map(Node::entries).unzip();
+        let nearest = nearest_centre(&code, &centres);
+        let mut list = List::read(elements, lists[nearest])?;
+        list.push(elements, centres[nearest], id, &code);
+        if list.len() <= LEN_MAX {
+            list.store(elements);
+            return Ok(());
+        }
+        self.tree.detach(elements, list.id())?;
+        let members = list.delete(elements);
+        divide(&mut self.tree, elements, &members)
+    }
+
+    /// Removes an element. The members of a list that becomes too short go to other lists.
+    pub(super) fn remove(&mut self, elements: &mut Elements<'_>, id: u32) -> Result<(), Stop> {
+        if self.height() == 0 {
+            return Ok(());
+        }
+        let mut list = List::read(elements, elements.get_id(Table::Places, id)?)?;
+        list.remove(elements, id)?;
+        if list.len() >= LEN_MIN {
+            list.store(elements);
+            return Ok(());
+        }
+        self.tree.detach(elements, list.id())?;
+        for member in list.delete(elements) {
+            elements.remove(Table::Places, member);
+            self.insert(elements, member)?;
+        }
+        Ok(())
+    }
+
+    /// The elements that may meet the goal, the most promising first. Their bounds are cosine distances.
+    pub(super) fn candidates(
+        &self,
+        elements: &Elements<'_>,
+        origin: &Embedding<'_>,
+        goal: Goal,
+        admits: &mut Admission<'_>,
+    ) -> Result<Vec<Candidate>, Stop> {
+        let point = point(origin, elements.settings);
+        let (mut scan, mut walk) = (Scan::new(&point, METRIC, goal), self.tree.walk(&point));
+        // The source of a leaf's centres is the place of its first list here.
+        let (mut lists, mut wanted) = (Vec::new(), COMPARED_LISTS);
+        let mut verdict = Ok(ControlFlow::Continue(true));
+        while matches!(verdict, Ok(ControlFlow::Continue(_))) {
+            for leaf in walk.next_leaves(elements, wanted.saturating_sub(lists.len()))? {
+                scan.add_centres(lists.len() as u32, &leaf.centres);
+                lists.extend(leaf.entries().map(|(id, _)| id));
+            }
+            wanted += COMPARED_EACH;
+            let Some(next) = scan.next_list() else { break };
+            for page in list::pages(elements, lists[(next.source + next.number) as usize])? {
+                scan.read(&page, &mut |id| {
+                    if matches!(verdict, Ok(ControlFlow::Continue(_))) {
+                        verdict = admits(id);
+                    }
+                    matches!(verdict, Ok(ControlFlow::Continue(true)))
+                });
+            }
+            elements.records.hold(scan.bytes_len())?;
+        }
+        let halved = |candidate: Candidate| Candidate { low: candidate.low / 2.0, ..candidate };
+        verdict.map(|_| scan.into_candidates().into_iter().map(halved).collect())
+    }
+}

@@ -1,0 +1,21 @@
+//! Vector sets: named vectors with attributes, found by their cosine similarity. See `docs/internals/vector-sets.md`.
+//!
+//! - [`set`]: the head record, and the changes of one command. Read it first;
+//! - [`elements`]: the records of the elements; [`embedding`]: a vector as Redis keeps it;
+//! - [`settings`] and [`projection`]: what the first VADD fixes;
+//! - [`index`]: lists of similar elements around centres; [`search`]: the nearest elements; [`filter`]: conditions on attributes.
+
+mod commands;
+mod elements;
+mod embedding;
+mod filter;
+pub(crate) mod handlers;
+mod index;
+mod projection;
+mod search;
+mod set;
+mod settings;
+
+use self::embedding::Embedding;
+pub(crate) use self::set::VectorSet;
+use self::settings::{Quantization, Settings};
