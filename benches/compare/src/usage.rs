@@ -43,7 +43,7 @@ pub fn cores() -> usize {
 ///
 /// When it has ended.
 pub fn memory_mib(pid: u32) -> f64 {
-    status_mib(pid, "VmRSS:")
+    field_mib(pid, "status", "VmRSS:")
 }
 
 /// The most resident memory that a process has had.
@@ -52,12 +52,21 @@ pub fn memory_mib(pid: u32) -> f64 {
 ///
 /// When it has ended.
 pub fn peak_memory_mib(pid: u32) -> f64 {
-    status_mib(pid, "VmHWM:")
+    field_mib(pid, "status", "VmHWM:")
 }
 
-fn status_mib(pid: u32, field: &str) -> f64 {
-    let status = read(pid, "status");
-    let line = status.lines().find_map(|line| line.strip_prefix(field));
+/// Resident memory of all these processes together. A page that they share counts once.
+///
+/// # Panics
+///
+/// When one of them has ended.
+pub fn proportional_memory_mib(pids: &[u32]) -> f64 {
+    pids.iter().map(|pid| field_mib(*pid, "smaps_rollup", "Pss:")).sum()
+}
+
+fn field_mib(pid: u32, file: &str, field: &str) -> f64 {
+    let text = read(pid, file);
+    let line = text.lines().find_map(|line| line.strip_prefix(field));
     let kib: f64 =
         line.and_then(|rest| rest.trim().strip_suffix("kB")?.trim().parse().ok()).expect("Linux has the field");
     kib / 1024.0

@@ -1,4 +1,4 @@
-"""Installs a package of conda-forge, the second argument, into a directory, the first one."""
+"""Installs packages of conda-forge. The first argument is the directory, and the others name the packages."""
 
 import asyncio
 import os
@@ -10,7 +10,7 @@ from rattler import Platform, VirtualPackage, install, solve
 async def main():
     packages = await solve(
         ["conda-forge"],
-        [sys.argv[2]],
+        sys.argv[2:],
         platforms=[Platform.current(), Platform("noarch")],
         virtual_packages=[found.into_generic() for found in VirtualPackage.detect()],
     )

@@ -24,10 +24,11 @@ mod split;
 mod spread;
 mod steady;
 mod stock;
+mod vectors;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 16] = [
+const BENCHMARKS: [(&str, Benchmark); 17] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
@@ -37,6 +38,7 @@ const BENCHMARKS: [(&str, Benchmark); 16] = [
     ("steady", steady::run),
     ("cache", cache::run),
     ("search", search::run),
+    ("vectors", vectors::run),
     ("cluster", cluster::run),
     ("spread", spread::run),
     ("capacity", capacity::run),

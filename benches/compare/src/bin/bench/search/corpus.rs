@@ -55,12 +55,12 @@ pub(super) enum Form {
     Vector,
 }
 
-pub(super) fn key(number: usize) -> String {
+pub(crate) fn key(number: usize) -> String {
     format!("package:{number:08}")
 }
 
 /// Appends an FT.SEARCH. Spaces separate the options.
-pub(super) fn search(output: &mut Vec<u8>, query: &str, options: &str, last: Option<&[u8]>) {
+pub(crate) fn search(output: &mut Vec<u8>, query: &str, options: &str, last: Option<&[u8]>) {
     let words = ["FT.SEARCH", INDEX, query, "DIALECT", "2"].into_iter().chain(options.split_whitespace());
     pack(output, &Vec::from_iter(words.map(str::as_bytes).chain(last)));
 }

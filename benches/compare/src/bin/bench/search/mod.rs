@@ -1,10 +1,10 @@
 //! JSON and search on the descriptions of Debian's packages: [rates] beside Redis, a [million] documents, and [busy] indexes.
 
 mod busy;
-mod corpus;
+pub(crate) mod corpus;
 mod million;
 mod rates;
-mod side;
+pub(crate) mod side;
 
 use std::path::Path;
 use std::process::Command;
@@ -27,13 +27,13 @@ struct Settings {
 }
 
 #[derive(Default)]
-struct Results {
-    ratios: Vec<(String, f64)>,
+pub(crate) struct Results {
+    pub(crate) ratios: Vec<(String, f64)>,
     /// These fail the benchmark, after all figures are printed.
-    faults: Vec<String>,
+    pub(crate) faults: Vec<String>,
 }
 
-fn script(name: &str) -> Command {
+pub(crate) fn script(name: &str) -> Command {
     Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts").join(name))
 }
 

@@ -14,14 +14,14 @@ use dstore_bench::servers::start_dstore;
 use dstore_bench::{Run, usage};
 use dstore_testkit::client::{Reply, pack, read_reply};
 use dstore_testkit::cluster::Cluster;
-use dstore_testkit::process::Server;
+use dstore_testkit::process::{PATIENCE, Server};
 use dstore_testkit::scratch::Scratch;
 use tempfile::TempDir;
 
 use super::corpus::INDEX;
 use crate::contender::UNPRIVILEGED;
 
-pub(super) const CLIENTS: Clients = Clients { connections: 50, pipeline: 1, greeting: None };
+pub(crate) const CLIENTS: Clients = Clients { connections: 50, pipeline: 1, greeting: None };
 
 /// Writes count as indexed when at most so many keys are pending.
 const PENDING_KEYS_MAX: i64 = 99;
@@ -31,7 +31,12 @@ const INDEXING_PATIENCE: Duration = Duration::from_secs(300);
 const LOOK: Duration = Duration::from_millis(100);
 const LOOKS_MAX: usize = 300;
 
-pub(super) struct Side {
+/// A Unix or TCP socket.
+pub(crate) trait Socket: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Socket for T {}
+
+pub(crate) struct Side {
     /// `host:port` or `unix:path`.
     addresses: Vec<String>,
     pids: Vec<u32>,
@@ -39,7 +44,7 @@ pub(super) struct Side {
 }
 
 /// Makes a directory for Redis, which runs as another user, on the filesystem that dstore uses.
-pub(super) fn shared_directory(beside: &Scratch) -> anyhow::Result<TempDir> {
+pub(crate) fn shared_directory(beside: &Scratch) -> anyhow::Result<TempDir> {
     let directory = tempfile::Builder::new().prefix("oracle-bench").tempdir()?;
     std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o755))?;
     let is_same_disk = directory.path().metadata()?.dev() == beside.path().metadata()?.dev();
@@ -49,7 +54,7 @@ pub(super) fn shared_directory(beside: &Scratch) -> anyhow::Result<TempDir> {
 
 impl Side {
     /// Starts one node.
-    pub(super) fn dstore(scratch: &Scratch, flags: &[&str]) -> anyhow::Result<(Side, Server)> {
+    pub(crate) fn dstore(scratch: &Scratch, flags: &[&str]) -> anyhow::Result<(Side, Server)> {
         let socket = scratch.path().join("socket");
         let listen = ["--listen", "127.0.0.1:0", "--unixsocket", &socket.to_string_lossy()];
         let server = start_dstore(scratch, None, &[&listen[..], &UNPRIVILEGED, flags].concat())?;
@@ -57,7 +62,7 @@ impl Side {
     }
 
     /// Starts Redis with its modules, below a [`shared_directory`].
-    pub(super) fn redis(scratch: &Scratch, shared: &Path) -> anyhow::Result<(Side, Server)> {
+    pub(crate) fn redis(scratch: &Scratch, shared: &Path) -> anyhow::Result<(Side, Server)> {
         let mut command = super::script("oracle");
         command.arg(shared.join("redis")).args(["--appendonly", "yes", "--appendfsync", "always"]);
         let ready = |line: &str| line.contains("Ready to accept").then(|| SocketAddr::from(([0; 4], 0)));
@@ -66,41 +71,50 @@ impl Side {
         Ok((Side::at(&shared.join("redis/data/socket"), &server), server))
     }
 
-    fn at(socket: &Path, server: &Server) -> Side {
+    pub(crate) fn at(socket: &Path, server: &Server) -> Side {
         Side { addresses: vec![format!("unix:{}", socket.display())], pids: vec![server.pid()], has_index: false }
     }
 
-    pub(super) fn of_cluster(cluster: &Cluster) -> Side {
+    pub(crate) fn of_cluster(cluster: &Cluster) -> Side {
         let addresses = cluster.nodes().map(|node| cluster.address(node).to_string()).collect();
         Side { addresses, pids: cluster.nodes().map(|node| cluster.pid(node)).collect(), has_index: false }
     }
 
+    /// Connects to a node. Behind the last node, they repeat.
+    pub(crate) fn connect(&self, node: usize) -> io::Result<Box<dyn Socket>> {
+        let address = &self.addresses[node % self.addresses.len()];
+        if let Some(path) = address.strip_prefix("unix:") {
+            let socket = UnixStream::connect(path)?;
+            socket.set_read_timeout(Some(PATIENCE))?;
+            return Ok(Box::new(socket));
+        }
+        let socket = TcpStream::connect(address)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_nodelay(true)?;
+        Ok(Box::new(socket))
+    }
+
     /// The reply to a packed request, unless it is an error.
     pub(super) fn ask(&self, request: &[u8]) -> anyhow::Result<Reply> {
-        fn exchange(mut socket: impl Read + Write, request: &[u8]) -> io::Result<Reply> {
-            socket.write_all(request)?;
-            read_reply(&mut BufReader::new(socket))
-        }
-        let reply = match self.addresses[0].strip_prefix("unix:") {
-            Some(path) => exchange(UnixStream::connect(path)?, request)?,
-            None => exchange(TcpStream::connect(&self.addresses[0])?, request)?,
-        };
+        let mut socket = self.connect(0)?;
+        socket.write_all(request)?;
+        let reply = read_reply(&mut BufReader::new(socket))?;
         if let Reply::Error(error) = reply { bail!("{} answered: {error}", self.addresses[0]) } else { Ok(reply) }
     }
 
-    fn call(&self, line: &str) -> anyhow::Result<Reply> {
+    pub(crate) fn call(&self, line: &str) -> anyhow::Result<Reply> {
         let mut request = Vec::new();
         pack(&mut request, &Vec::from_iter(line.split(' ').map(str::as_bytes)));
         self.ask(&request)
     }
 
-    pub(super) fn create_index(&mut self, schema: &str) -> anyhow::Result<()> {
+    pub(crate) fn create_index(&mut self, schema: &str) -> anyhow::Result<()> {
         self.call(&format!("FT.CREATE {INDEX} PREFIX 1 package: SCHEMA {schema}"))?;
         self.has_index = true;
         self.wait_for_index(0)
     }
 
-    fn wait_for_index(&self, pending_keys_max: i64) -> anyhow::Result<()> {
+    pub(crate) fn wait_for_index(&self, pending_keys_max: i64) -> anyhow::Result<()> {
         if !self.has_index {
             return Ok(());
         }
@@ -125,7 +139,7 @@ impl Side {
     }
 
     /// Waits for a complete index, and for the compactions and rewrites of the log that follow a load.
-    pub(super) fn rest(&self) -> anyhow::Result<()> {
+    pub(crate) fn rest(&self) -> anyhow::Result<()> {
         self.wait_for_index(0)?;
         for _ in 0..LOOKS_MAX {
             let rewrites = text(&self.call("INFO persistence")?).contains("aof_rewrite_in_progress:1");
@@ -139,7 +153,7 @@ impl Side {
     }
 
     /// Sends requests until `request` returns false. With `writes`, the time runs until these are indexed.
-    pub(super) fn load(
+    pub(crate) fn load(
         &self,
         clients: Clients,
         writes: bool,
@@ -179,7 +193,7 @@ pub(super) fn lasting(during: Duration, mut request: impl FnMut(&mut Vec<u8>)) -
 }
 
 /// A string or a number as text. Other replies are empty.
-pub(super) fn text(reply: &Reply) -> String {
+pub(crate) fn text(reply: &Reply) -> String {
     match reply {
         Reply::Simple(text) => text.clone(),
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
