@@ -1,4 +1,4 @@
-"""Runs other projects' tests of JSON and search, and first examples of frameworks, on one node or on six with --churn.
+"""Runs other projects' tests of JSON, search and vector sets, and examples of frameworks, on one or six nodes.
 
     python3 tests/frameworks/run.py --dstore target/release/dstore --cache target/frameworks
 

@@ -1,16 +1,18 @@
 //! Vector sets: their records and their recall under changes, their cost, their limits, and what they share with all types.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::{Buf, Bytes};
-use dstore_kv::{Events, Meter, Mode, NO_REDIS_8, ViewError, sweep};
+use dstore_kv::{Context, Direction, Events, Meter, Mode, NO_REDIS_8, View, ViewError, Visitor, evaluate, sweep};
 use dstore_resp::{ProtocolVersion, Reply, resolve};
 use dstore_storage::layout::{collection, key};
 use dstore_testkit::requests::Random;
 use dstore_vectors::{code_bytes, list_ids};
 
 use crate::json::{converse, parts, run_examples, said};
-use crate::support::{Store, owner, setting, words};
+use crate::support::{Data, Store, owner, setting, words};
 
 const DIM: usize = 24;
 
@@ -221,6 +223,71 @@ fn a_set_with_an_index_is_a_key_like_any_other() {
         assert_eq!(Vec::from_iter(messages.into_iter().map(|message| message.payload)).join(&b' '), events.as_bytes());
     }
     store.data.check(true);
+}
+
+/// The data as a transaction on another node sees it: a record seems absent until a run has missed it.
+struct Remote<'a> {
+    data: &'a Data,
+    fetched: BTreeSet<Vec<u8>>,
+    missed: RefCell<Vec<Vec<u8>>>,
+}
+
+impl View for Remote<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        if self.fetched.contains(key) {
+            return self.data.get(key);
+        }
+        self.missed.borrow_mut().push(key.to_vec());
+        Ok(None)
+    }
+
+    fn scan(&self, _: Range<&[u8]>, _: Direction, _: &mut Visitor<'_>) -> Result<(), ViewError> {
+        unreachable!("these commands do not scan")
+    }
+
+    fn key_count(&self, _: u8) -> Result<u64, ViewError> {
+        unreachable!("these commands count no keys")
+    }
+}
+
+/// Runs a command, and returns its rounds of fetches.
+fn run_remotely(store: &mut Store, args: &[Bytes]) -> usize {
+    let mut view = Remote { data: &store.data, fetched: BTreeSet::new(), missed: RefCell::default() };
+    let (stamp, mut rounds) = (store.next_stamp(), 0);
+    loop {
+        let context = Context {
+            db: 0,
+            mode: Mode::Write { stamp, ordinal: 0 },
+            now_ms: store.now_ms,
+            limits: &store.limits,
+            state: &store.state,
+            cursors: &mut store.cursors,
+            meter: &Meter::new(u64::MAX),
+            user: None,
+            spare: Vec::new(),
+        };
+        let outcome = evaluate(resolve(args).unwrap(), args, &view, context);
+        assert!(!matches!(&outcome, Ok(outcome) if matches!(outcome.reply, Reply::Error(_))), "{outcome:?}");
+        if view.missed.borrow().is_empty() {
+            store.apply(stamp, &outcome.unwrap());
+            return rounds;
+        }
+        view.fetched.extend(view.missed.take());
+        rounds += 1;
+    }
+}
+
+#[test]
+fn a_transaction_on_another_node_needs_few_rounds_of_fetches() {
+    let (model, mut requests) = (&mut Model::new("Q8"), Vec::new());
+    for name in 0..700 {
+        requests.push(with_vector("VADD k", &model.draw(0), &format!("{name} SETATTR {{\"n\":{name}}}")));
+    }
+    requests
+        .extend(["COUNT 50", "TRUTH", "FILTER .n<50"].map(|options| with_vector("VSIM k", &model.draw(0), options)));
+    requests.extend((0..700).map(|name| words(&format!("VREM k {name}"))));
+    let rounds = requests.iter().map(|request| run_remotely(&mut model.store, request)).max().unwrap();
+    assert!(rounds <= 16 && model.store.data.heads().is_empty(), "{rounds} rounds");
 }
 
 #[test]

@@ -12,6 +12,9 @@ use super::{Embedding, Settings};
 use crate::eval::stop::Stop;
 use crate::types::collection::records::{Records, Table};
 
+/// So many elements are [looked up ahead](Elements::look_ahead).
+const AHEAD_MAX: usize = 512;
+
 /// See the [module](self).
 pub(super) struct Elements<'a> {
     pub(super) records: Records<'a>,
@@ -81,6 +84,16 @@ impl Elements<'_> {
         match (rest.try_get_f32(), rest.try_get_f32()) {
             (Ok(norm), Ok(range)) if rest.len() >= name_at => Ok(Element { norm, range, rest, name_at }),
             _ => Err(self.corrupt()),
+        }
+    }
+
+    /// After a failed read, looks up the elements that would have come next. In a transaction over another node's range, a record seems absent
+    /// until it is fetched, and each run fetches all that it has missed.
+    pub(super) fn look_ahead(&self, ids: impl Iterator<Item = u32>) {
+        for id in ids.take(AHEAD_MAX) {
+            if self.find(Table::Vectors, id).is_err() {
+                break;
+            }
         }
     }
 

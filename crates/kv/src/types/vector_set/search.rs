@@ -93,7 +93,7 @@ impl<'q> Query<'q> {
         } else if is_limited {
             let mut tried = Nearest::new(self.filtered_max);
             for id in 0..len {
-                tried.offer(self.measure(elements, id)?);
+                tried.offer(self.measure(elements, id, id..len)?);
             }
             self.among(elements, tried.found.iter().map(|found| found.id))?
         } else {
@@ -104,8 +104,10 @@ impl<'q> Query<'q> {
         Ok(found)
     }
 
-    fn measure(&self, elements: &Elements<'_>, id: u32) -> Result<Found, Stop> {
-        let distance = self.origin.distance(&elements.element(id)?.embedding(), elements.settings);
+    /// `later` are the elements that the caller measures next.
+    fn measure(&self, elements: &Elements<'_>, id: u32, later: impl Iterator<Item = u32>) -> Result<Found, Stop> {
+        let element = elements.element(id).inspect_err(|_| elements.look_ahead(later))?;
+        let distance = self.origin.distance(&element.embedding(), elements.settings);
         Ok(Found { distance_bits: distance.to_bits(), id })
     }
 
@@ -116,11 +118,11 @@ impl<'q> Query<'q> {
         Ok(filter.matches(&attributes))
     }
 
-    fn among(&self, elements: &Elements<'_>, ids: impl Iterator<Item = u32>) -> Result<Nearest, Stop> {
+    fn among(&self, elements: &Elements<'_>, mut ids: impl Iterator<Item = u32>) -> Result<Nearest, Stop> {
         let mut nearest = Nearest::new(self.count);
-        for id in ids {
+        while let Some(id) = ids.next() {
             if self.admits(elements, id)? {
-                nearest.offer(self.measure(elements, id)?);
+                nearest.offer(self.measure(elements, id, &mut ids)?);
             }
         }
         Ok(nearest)
@@ -134,11 +136,12 @@ impl<'q> Query<'q> {
             None => Ok(ControlFlow::Break(())),
         };
         let mut nearest = Nearest::new(self.count);
-        for candidate in index.candidates(elements, &self.origin, goal, admits)? {
+        let mut candidates = index.candidates(elements, &self.origin, goal, admits)?.into_iter();
+        while let Some(candidate) = candidates.next() {
             if nearest.last().is_some_and(|last| candidate.low > last.distance()) {
                 break;
             }
-            nearest.offer(self.measure(elements, candidate.id)?);
+            nearest.offer(self.measure(elements, candidate.id, candidates.by_ref().map(|next| next.id))?);
         }
         Ok(nearest)
     }

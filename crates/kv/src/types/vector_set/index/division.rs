@@ -36,7 +36,8 @@ impl Cell {
 
 /// Puts more than [`LEN_MAX`] elements, which are in no list, into new lists and their neighbours. All these end with an allowed length.
 pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u32]) -> Result<(), Stop> {
-    let codes = members.iter().map(|&id| code_of(elements, id)).collect::<Result<Vec<_>, _>>()?;
+    let codes = members.iter().map(|&id| code_of(elements, id)).collect::<Result<Vec<_>, _>>();
+    let codes = codes.inspect_err(|_| elements.look_ahead(members.iter().copied()))?;
     let codes = Vec::from_iter(codes.iter().map(Vec::as_slice));
     elements.spend(2 * NEIGHBOURS * Scan::work(codes.len() * elements.settings.dim))?;
     let mut cells = neighbours(tree, elements, &mean(&codes))?;
@@ -101,13 +102,15 @@ fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell])
     while let Some(next) = scan.next_list() {
         scan.read(neighbours[next.source as usize].list.blocks(), &mut |_| true);
     }
-    for candidate in scan.into_candidates().into_iter().take(TESTED) {
+    let mut candidates = scan.into_candidates().into_iter().take(TESTED);
+    while let Some(candidate) = candidates.next() {
         let old = &mut neighbours[candidate.source as usize];
         // A list that begins full would be divided again at once.
         if old.list.len() <= KEPT_MIN || new.list.len() >= LEN_MAX - KEPT_MIN {
             continue;
         }
-        let code = code_of(elements, candidate.id)?;
+        let code = code_of(elements, candidate.id)
+            .inspect_err(|_| elements.look_ahead(candidates.by_ref().map(|next| next.id)))?;
         if prefers(&code, &new.centre, &old.centre) {
             old.list.remove(elements, candidate.id)?;
             new.list.push(elements, &new.centre, candidate.id, &code);

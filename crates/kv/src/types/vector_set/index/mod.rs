@@ -21,10 +21,12 @@ use super::elements::Elements;
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
 
-/// An insertion compares the centres of so many lists. A search begins with as many.
-const COMPARED_LISTS: usize = 512;
+/// An insertion compares the centres of so many lists. A search begins with twice as many.
+const COMPARED_LISTS: usize = 256;
 /// A search compares so many more centres for each list that it reads. A centre takes about a fiftieth of a list's time.
 const COMPARED_EACH: usize = 16;
+/// A search fails if a list is absent, but first [looks ahead](Elements::look_ahead) until so many are.
+const ABSENT_LISTS_MAX: usize = 64;
 
 /// Says whether an element may be a candidate, or ends the search.
 pub(super) type Admission<'f> = dyn FnMut(u32) -> Result<ControlFlow<(), bool>, Stop> + 'f;
@@ -86,9 +88,10 @@ impl Index {
             return Ok(());
         }
         self.tree.detach(elements, list.id())?;
-        for member in list.delete(elements) {
+        let members = list.delete(elements);
+        for &member in &members {
             elements.remove(Table::Places, member);
-            self.insert(elements, member)?;
+            self.insert(elements, member).inspect_err(|_| elements.look_ahead(members.iter().copied()))?;
         }
         Ok(())
     }
@@ -104,16 +107,18 @@ impl Index {
         let point = point(origin, elements.settings);
         let (mut scan, mut walk) = (Scan::new(&point, METRIC, goal), self.tree.walk(&point));
         // The source of a leaf's centres is the place of its first list here.
-        let (mut lists, mut wanted) = (Vec::new(), COMPARED_LISTS);
+        let (mut lists, mut wanted, mut absent) = (Vec::new(), 2 * COMPARED_LISTS, 0);
         let mut verdict = Ok(ControlFlow::Continue(true));
-        while matches!(verdict, Ok(ControlFlow::Continue(_))) {
+        while absent < ABSENT_LISTS_MAX && matches!(verdict, Ok(ControlFlow::Continue(_))) {
             for leaf in walk.next_leaves(elements, wanted.saturating_sub(lists.len()))? {
                 scan.add_centres(lists.len() as u32, &leaf.centres);
                 lists.extend(leaf.entries().map(|(id, _)| id));
             }
             wanted += COMPARED_EACH;
             let Some(next) = scan.next_list() else { break };
-            for page in list::pages(elements, lists[(next.source + next.number) as usize])? {
+            let pages = list::pages(elements, lists[(next.source + next.number) as usize])?;
+            absent += usize::from(pages.is_empty());
+            for page in pages {
                 scan.read(&page, &mut |id| {
                     if matches!(verdict, Ok(ControlFlow::Continue(_))) {
                         verdict = admits(id);
@@ -122,6 +127,9 @@ impl Index {
                 });
             }
             elements.records.hold(scan.bytes_len())?;
+        }
+        if absent > 0 {
+            return Err(elements.corrupt());
         }
         let halved = |candidate: Candidate| Candidate { low: candidate.low / 2.0, ..candidate };
         verdict.map(|_| scan.into_candidates().into_iter().map(halved).collect())
