@@ -48,6 +48,10 @@ pub trait Documents: Pages {
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Shows the document with this key, if there is one.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
+    /// The same for a document that is known to exist. Of a hash, it may leave out the fields that are not named.
+    fn load_fields(&self, key: &[u8], _names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.load(key, each)
+    }
     /// Takes the counts of the segments and the loose documents. Returns the counts of the whole index, with what [surveys](crate::survey())
     /// have found in its other parts; none if it has no other parts. The listed documents can be loaded.
     fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {

@@ -77,4 +77,5 @@ pub use search::{RESULTS_MAX, search};
 pub use segment::{File, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
 pub use shape::SHAPE_POINTS_MAX;
 pub use spelling::spell_check;
+pub use summary::summarized_fields;
 pub use survey::survey;

@@ -129,8 +129,12 @@ impl Documents for Counted<'_> {
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.load_fields(key, None, each)
+    }
+
+    fn load_fields(&self, key: &[u8], names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
-        self.documents.load(key, each)
+        self.documents.load_fields(key, names, each)
     }
 
     fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {

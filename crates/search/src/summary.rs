@@ -3,6 +3,7 @@
 //! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
 //! elements of vectors are extracted later, and only from the fields that a query needs.
 
+use bytes::Bytes;
 use dstore_json::Value;
 use smallvec::SmallVec;
 
@@ -49,6 +50,14 @@ pub(crate) enum Admission<'a> {
         field: usize,
         reason: String,
     },
+}
+
+/// The fields of a hash that a summary reads, if only some positions of the schema are `wanted`. None if it may read any.
+pub fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -> Option<Vec<Bytes>> {
+    let Index { schema, options, .. } = index;
+    let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
+    let all = own.chain([&options.language_field, &options.score_field, &options.payload_field].into_iter().flatten());
+    options.filter.is_none().then(|| all.map(|locator| locator.identifier.clone()).collect())
 }
 
 impl<'a> Summary<'a> {

@@ -87,9 +87,9 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         self.rights.may_read(key) && !matches!(self.role, Role::Answers(share) if share.left_out.contains(key))
     }
 
-    fn show(&self, key: &[u8], slot: Slot, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn show(&self, key: &[u8], slot: Slot, names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
         let has_misses = || self.reader.evaluation.view.remote().is_some_and(|remote| remote.has_misses());
-        match self.reader.load(slot) {
+        match self.reader.load(slot, names) {
             // The search goes on, so that one round fetches the records of all its large documents.
             Err(Stop::View(ViewError::NotHere | ViewError::Corrupt { .. })) if has_misses() => Ok(()),
             loaded => self.reader.or_stop(loaded)?.map_or(Ok(()), |loaded| each(loaded.named(key))),
@@ -101,7 +101,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
             let slots =
                 self.reader.or_stop(self.reader.next_slots(&mut span, SCAN_BYTES, |key| self.is_visible(key)))?;
             self.scanned.update(|scanned| scanned + slots.len());
-            slots.into_iter().try_for_each(|(key, slot)| self.show(&key, slot, each))?;
+            slots.into_iter().try_for_each(|(key, slot)| self.show(&key, slot, None, each))?;
         }
         Ok(())
     }
@@ -145,10 +145,16 @@ impl Documents for StoredDocuments<'_, '_> {
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.load_fields(key, None, each)
+    }
+
+    fn load_fields(&self, key: &[u8], names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
+        // Another node sends a whole document in one round.
+        let names = names.filter(|_| self.reader.evaluation.view.remote().is_none());
         if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
             return Ok(());
         }
-        self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, each)
+        self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, names, each)
     }
 
     fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {

@@ -32,6 +32,9 @@ const WORK_FOR_EACH_READ: u64 = 200;
 /// A row of a segment allows as much work as so many bytes that were read.
 const ROW_BYTES: u64 = 50;
 
+/// So many fields of a large hash cost less than a scan of it, which the record cache cannot answer.
+const LOOKUPS_MAX: usize = 8;
+
 /// The reply to an error of the language.
 pub(super) fn refusal(error: Error) -> Stop {
     match error {
@@ -157,16 +160,33 @@ impl<'a, 'e> Reader<'a, 'e> {
         Ok(slots)
     }
 
-    /// The document in a slot, if there is one.
-    pub(super) fn load(&self, slot: Slot) -> Result<Option<Loaded>, Stop> {
+    /// The document in a slot, if there is one. Of a hash, it may leave out the fields that are not among these `names`.
+    pub(super) fn load(&self, slot: Slot, names: Option<&[Bytes]>) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
         let head = record.head;
         if self.kind == Kind::Json {
             return Ok(Some(Loaded { head, content: Owned::Json(json::load(self.evaluation, record)?) }));
         }
+        if let Some(names) = names.filter(|names| head.generation.is_some() && names.len() <= LOOKUPS_MAX) {
+            return Ok(Some(Loaded { head, content: Owned::Hash(self.look_up(slot, names)?) }));
+        }
         // All fields of the hash may have expired.
         let fields = Some(self.fields(slot)?).filter(|fields| !fields.is_empty());
         Ok(fields.map(|fields| Loaded { head, content: Owned::Hash(fields) }))
+    }
+
+    fn look_up(&self, slot: Slot, names: &[Bytes]) -> Result<Vec<(Bytes, Bytes)>, Stop> {
+        let (hash, mut fields, mut bytes) = (Hash::of(self.evaluation, slot)?, Vec::new(), 0);
+        for (at, name) in names.iter().enumerate() {
+            if !names[..at].contains(name)
+                && let Some(field) = hash.get(self.evaluation, name)?
+            {
+                bytes += field.value.len();
+                self.check_memory(bytes)?;
+                fields.push((name.clone(), field.value));
+            }
+        }
+        Ok(fields)
     }
 
     fn fields(&self, slot: Slot) -> Result<Vec<(Bytes, Bytes)>, Stop> {

@@ -1,5 +1,9 @@
 //! [`Judge`]: tests whole documents, and keeps the counts that scores need.
 
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+
 use super::candidates::{StoredTerm, find_terms};
 use crate::budget::{Budget, Scope};
 use crate::documents::{Document, Documents};
@@ -7,11 +11,12 @@ use crate::error::Error;
 use crate::findings::{Counts, Findings};
 use crate::index::Index;
 use crate::matcher::{Detail, Distances, Hit, Matcher};
-use crate::query::Query;
+use crate::query::{Condition, Query};
+use crate::schema::Kind;
 use crate::score::{self, Evidence, Scoring, Totals};
 use crate::segment::Segment;
 use crate::segment::format::Norms;
-use crate::summary::{Admission, Summary};
+use crate::summary::{Admission, Summary, summarized_fields};
 
 /// What is known of a match before its score.
 pub(super) struct Found {
@@ -38,6 +43,8 @@ pub(super) struct Judge<'a> {
     pub(super) detail: Detail,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: Totals,
+    /// See [`tested_fields`]. They are found at their first use.
+    fields: Option<Option<Vec<Bytes>>>,
 }
 
 impl<'a> Judge<'a> {
@@ -50,7 +57,7 @@ impl<'a> Judge<'a> {
         scope: &'a dyn Budget,
     ) -> Result<Judge<'a>, Error> {
         let matcher = Matcher::new(index, query, detail, scope)?;
-        Ok(Judge { index, query, documents, detail, matcher, totals: Totals::default() })
+        Ok(Judge { index, query, documents, detail, matcher, totals: Totals::default(), fields: None })
     }
 
     /// Finds the query's terms in a segment, and adds the segment to the counts.
@@ -103,10 +110,14 @@ impl<'a> Judge<'a> {
         self.matcher.test(&summary, &scope)?.map(|matched| self.found(matched, norms, summary.payload)).transpose()
     }
 
-    /// Loads and tests a document that is counted already.
+    /// Loads and tests a document that is in the index, and is counted already.
     pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
         let (documents, mut found) = (self.documents, None);
-        documents.load(key, &mut |document| self.test(document, false).map(|tested| found = tested))?;
+        let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.detail));
+        documents.load_fields(key, fields.as_deref(), &mut |document| {
+            self.test(document, false).map(|tested| found = tested)
+        })?;
+        self.fields = Some(fields);
         Ok(found)
     }
 
@@ -123,4 +134,30 @@ impl<'a> Judge<'a> {
         let prior = score::prior(&self.query.options, score, payload);
         Ok(Found { evidence: Evidence { hit, prior, length, frequency_max, spread }, distances })
     }
+}
+
+/// The fields of a hash that decide whether it matches, and its score. None if any may.
+fn tested_fields(index: &Index, query: &Query, detail: Detail) -> Option<Vec<Bytes>> {
+    let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
+    named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
+    query.root.walk(&mut |node| {
+        named.extend(match &node.condition {
+            Condition::Numeric { field, .. }
+            | Condition::Geo { field, .. }
+            | Condition::Shape { field, .. }
+            | Condition::Missing { field } => Some(*field),
+            Condition::Near { clause, .. } => Some(clause.field),
+            Condition::Nothing
+            | Condition::Everything
+            | Condition::Probe(_)
+            | Condition::And(..)
+            | Condition::Or(_)
+            | Condition::Not(_)
+            | Condition::Optional(_) => None,
+        })
+    });
+    let reads_texts = detail > Detail::Verdict || query.probes.iter().any(|probe| probe.tag_field.is_none());
+    summarized_fields(index, |at| {
+        named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
+    })
 }

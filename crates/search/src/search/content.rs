@@ -70,9 +70,13 @@ impl<'a> Projection<'a> {
         Ok(Projection { index, dialect: query.options.dialect, budget, columns, is_whole, highlighter })
     }
 
-    /// False if it shows only keys and distances.
-    pub(super) fn reads_documents(&self) -> bool {
-        self.is_whole || self.columns.iter().any(|(_, column)| matches!(column, Column::Field(_) | Column::Other(_)))
+    /// The fields or paths that it reads; none if it may read any.
+    pub(super) fn fields(&self) -> Option<Vec<Bytes>> {
+        let names = self.columns.iter().filter_map(|(_, column)| match column {
+            Column::Field(Field { locator, .. }) | Column::Other(locator) => Some(locator.identifier.clone()),
+            Column::Key | Column::Distance(_) => None,
+        });
+        (!self.is_whole && self.highlighter.is_none()).then(|| names.collect())
     }
 
     pub(super) fn content(

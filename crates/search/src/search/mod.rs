@@ -226,8 +226,12 @@ fn parts(
 ) -> Result<[Part; 5], Error> {
     let (mut payload, mut content) = (Reply::Null, Vec::new());
     let payload_field = index.options.payload_field.as_ref().filter(|_| request.with_payloads);
-    if (!request.no_content && projection.reads_documents()) || payload_field.is_some() {
-        documents.load(&row.key, &mut |document| {
+    let mut fields = if request.no_content { Some(Vec::new()) } else { projection.fields() };
+    if let Some((fields, payload)) = fields.as_mut().zip(payload_field) {
+        fields.push(payload.identifier.clone());
+    }
+    if fields.as_ref().is_none_or(|fields| !fields.is_empty()) {
+        documents.load_fields(&row.key, fields.as_deref(), &mut |document| {
             if let Some(field) = payload_field
                 && let Some(text) = field.text(document, documents)?
             {

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Builder, Index, Page, Segment, SegmentCache};
+use dstore_search::{Builder, Index, Page, Segment, SegmentCache, summarized_fields};
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -55,6 +55,8 @@ enum Entry {
 /// See the [module](self).
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
+    /// What it reads of a hash.
+    fields: Option<Vec<Bytes>>,
     entries: BTreeMap<Vec<u8>, Entry>,
     bytes: u64,
     bytes_left: u64,
@@ -63,7 +65,13 @@ pub(super) struct Batch<'a, 'e> {
 impl<'a, 'e> Batch<'a, 'e> {
     /// An empty batch that is full after about so many bytes were read, or are to be indexed.
     pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
-        Batch { reader, entries: BTreeMap::new(), bytes, bytes_left: bytes }
+        Batch {
+            reader,
+            fields: summarized_fields(reader.index, |_| true),
+            entries: BTreeMap::new(),
+            bytes,
+            bytes_left: bytes,
+        }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -97,7 +105,7 @@ impl<'a, 'e> Batch<'a, 'e> {
     fn add(&mut self, key: Vec<u8>, open: impl FnOnce(&[u8]) -> Result<Slot, Stop>) -> Result<(), Stop> {
         let meter = self.reader.evaluation.context.meter;
         let before = meter.spent();
-        let entry = match self.reader.load(open(&key)?) {
+        let entry = match self.reader.load(open(&key)?, self.fields.as_deref()) {
             // A Finish that takes several entries leaves a document incomplete until its last one, which journals the key again.
             Err(Stop::Reply(_) | Stop::View(ViewError::Corrupt { .. })) => Entry::Oversized,
             loaded => loaded?.map_or(Entry::Absent, Entry::Document),

@@ -21,6 +21,7 @@ const BOUND_MIB: f64 = 512.0 * 1.25 + 128.0;
 const RESTART_SECONDS_TARGET: f64 = 5.0;
 /// The documents of a section. They are spread over a tenth of the keys.
 const MATCHES: usize = 50;
+const WARMING_SEARCHES: usize = 5_000;
 
 pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<()> {
     if !settings.rows.contains(&NAME) {
@@ -67,6 +68,13 @@ fn in_section(section: &str) -> Vec<u8> {
 fn search_rate(side: &Side, documents: usize, settings: &Settings) -> anyhow::Result<f64> {
     let (mut random, mut runs) = (Seeded::new(0), Vec::new());
     let mut request = || in_section(&format!("s{}", random.choose(documents / MATCHES)));
+    // Both sizes are measured with warm caches.
+    let mut warming = 0..WARMING_SEARCHES;
+    side.measure(|| {
+        side.load(Clients { connections: 1, ..CLIENTS }, false, |output| {
+            warming.next().map(|_| output.extend(request())).is_some()
+        })
+    })?;
     for _ in 0..settings.rounds {
         let found = count(&side.ask(&request())?);
         ensure!(found == Some(MATCHES), "a search finds {found:?} of {MATCHES} documents");

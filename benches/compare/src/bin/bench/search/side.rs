@@ -29,7 +29,7 @@ const INDEXING_LOOK: Duration = Duration::from_millis(10);
 const INDEXING_PATIENCE: Duration = Duration::from_secs(300);
 /// A server rests if it uses at most a tenth of this time. Nobody waits for more than so many looks.
 const LOOK: Duration = Duration::from_millis(100);
-const LOOKS_MAX: usize = 300;
+const LOOKS_MAX: usize = 1200;
 
 /// A Unix or TCP socket.
 pub(crate) trait Socket: Read + Write + Send {}
