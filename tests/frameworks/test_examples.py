@@ -13,6 +13,7 @@ def test_redisvl_index(url: str, storage: str) -> None:
     from redisvl.index import SearchIndex
     from redisvl.query import AggregateHybridQuery, CountQuery, FilterQuery, RangeQuery, TextQuery, VectorQuery
     from redisvl.query.filter import Geo, GeoRadius, Num, Tag, Text
+    from redisvl.query.hybrid import HybridQuery
 
     kinds = {"owner": "tag", "text": "text", "age": "numeric", "home": "geo"}
     fields = [{"name": name, "type": kind} for name, kind in kinds.items()]
@@ -35,6 +36,12 @@ def test_redisvl_index(url: str, storage: str) -> None:
         AggregateHybridQuery("barks", "text", dog, "vector", num_results=1, return_fields=["text"], stopwords=None),
     ]:
         assert [found["text"] for found in index.query(query)] == [TEXTS[1]], str(query)
+    for method in "RRF", "LINEAR":
+        options = {"combination_method": method, "filter_expression": Num("age") > 0, "yield_vsim_score_as": "near"}
+        query = HybridQuery("barks", "text", dog, "vector", return_fields=["text"], stopwords=None, **options)
+        rows = index.query(query)
+        assert [row["text"] for row in rows] == [TEXTS[1], TEXTS[2]]
+        assert float(rows[0]["near"]) > float(rows[1]["near"])
     assert index.query(CountQuery(Tag("owner") != "user-1")) == 2
     assert index.clear() == 3
     index.delete()

@@ -32,8 +32,9 @@ pub(crate) struct IndexCache {
 
 /// The index whose documents a command only reads.
 pub(crate) fn searched_index(command: &Command) -> Option<&Bytes> {
-    use CommandId::{FtAggregate, FtInfo, FtProfile, FtSearch, FtSpellCheck, FtTagVals};
-    let searches = matches!(command.spec.id, FtSearch | FtAggregate | FtProfile | FtInfo | FtTagVals | FtSpellCheck);
+    use CommandId::{FtAggregate, FtHybrid, FtInfo, FtProfile, FtSearch, FtSpellCheck, FtTagVals};
+    let searches =
+        matches!(command.spec.id, FtSearch | FtAggregate | FtHybrid | FtProfile | FtInfo | FtTagVals | FtSpellCheck);
     command.args.get(1).filter(|_| searches && command.db == 0)
 }
 

@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
 use dstore_resp::{CommandId, ProtocolVersion};
-use dstore_search::{Dictionaries, Dictionary, Index, MemoryDocuments, explain, info, search, spell_check, survey};
+use dstore_search::{
+    Dictionaries, Dictionary, Index, MemoryDocuments, explain, hybrid, info, search, spell_check, survey,
+};
 
 const WORK_MAX: usize = 50_000_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -21,10 +23,12 @@ pub(crate) fn run(input: &[u8]) {
     let mut documents = MemoryDocuments::default();
     documents.set_hash(b"hash", document.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect());
     documents.set_json(b"json", Value::parse(&document[0], &Unlimited).unwrap_or_default());
-    for command in [search, explain, info] {
+    for command in [search, hybrid, explain, info] {
         let _ = command(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
-    let _ = survey(CommandId::FtSearch, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
+    for command in [CommandId::FtSearch, CommandId::FtHybrid] {
+        let _ = survey(command, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
+    }
     let dictionaries = Dictionaries::from([(&document[0], Dictionary::default().with(&document).unwrap_or_default())]);
     let _ = spell_check(
         &index,
@@ -41,7 +45,11 @@ pub(crate) fn samples() -> Vec<Vec<u8>> {
     let vectors = "ON JSON SCHEMA $[*] AS v VECTOR HNSW 6 TYPE FLOAT16 DIM 2 DISTANCE_METRIC COSINE\n[[1,2.5],[0,0]]";
     // A form feed is a space in a shape, and does not separate arguments.
     let shapes = "SCHEMA s GEOSHAPE s AS f GEOSHAPE FLAT\ns POLYGON((0\x0c0,9\x0c0,0\x0c9),(1\x0c1,2\x0c1,1\x0c2))";
+    let both = "SCHEMA t TEXT g TAG v VECTOR HNSW 6 TYPE INT8 DIM 2 DISTANCE_METRIC IP\nt dogs g x v ab";
     let searches = [
+        (both, "SEARCH dog|@g:{x} YIELD_SCORE_AS s VSIM @v $v KNN 4 K 2 EF_RUNTIME 9 SORTBY 1 s PARAMS 2 v cd"),
+        (both, "SEARCH * VSIM @v $v FILTER 3 dog POLICY BATCHES COMBINE RRF 2 WINDOW 1 WITHCURSOR PARAMS 2 v cd"),
+        (both, "SEARCH x VSIM @v $v RANGE 2 RADIUS 9 FILTER -y COMBINE LINEAR 4 ALPHA 1 BETA 2 LOAD * PARAMS 2 v cd"),
         (shapes, "@s:[CONTAINS,$p]|@f:[DISJOINT,$p] PARAMS 2 p POLYGON((0\x0c0,3\x0c0,1\x0c1)) DIALECT 2"),
         ("LANGUAGE chinese SCHEMA t TEXT\nt 我喜欢编程，Rust很好", "我喜欢编程|\"很好\"|编* HIGHLIGHT SUMMARIZE LEN 2"),
         (texts, "dag TERMS INCLUDE t DISTANCE 2"),

@@ -54,6 +54,7 @@ pub trait Documents: Pages {
     }
     /// Takes the counts of the segments and the loose documents. Returns the counts of the whole index, with what [surveys](crate::survey())
     /// have found in its other parts; none if it has no other parts. The listed documents can be loaded.
+    /// The other parts are asked once for a command: its second query gets the same findings.
     fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
         Ok(None)
     }

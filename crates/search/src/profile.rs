@@ -25,8 +25,12 @@ pub fn profile(
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
     let (id, args) = profiled(args)?;
-    let command = if id == CommandId::FtSearch { crate::search::search } else { crate::aggregate::without_cursor };
     let counted = Counted::new(documents);
+    let command = match id {
+        CommandId::FtSearch => crate::search::search,
+        CommandId::FtHybrid => crate::hybrid::without_cursor,
+        _ => crate::aggregate::without_cursor,
+    };
     let results = command(index, args, protocol, &counted)?;
     let entry = |name, value| (Reply::Simple(name), value);
     let step =
@@ -62,8 +66,10 @@ pub(crate) fn profiled(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
         CommandId::FtSearch
     } else if args.accept("AGGREGATE") {
         CommandId::FtAggregate
+    } else if args.accept("HYBRID") {
+        CommandId::FtHybrid
     } else {
-        return refuse("No `SEARCH` or `AGGREGATE` provided");
+        return refuse("No `SEARCH`, `AGGREGATE` or `HYBRID` provided");
     };
     args.accept("LIMITED");
     if args.accept("QUERY") { Ok((command, args.rest())) } else { refuse("The QUERY keyword is expected") }

@@ -9,7 +9,7 @@ use crate::error::{Error, refuse};
 use crate::findings::Findings;
 use crate::index::Index;
 use crate::matches::{indexed_keys, list_matches};
-use crate::{aggregate, info, profile, search, spelling};
+use crate::{aggregate, hybrid, info, profile, search, spelling};
 
 /// What these documents add to the answer of a command. Their counts go to [`Documents::exchange`], which returns the sums if it `has_sums`.
 ///
@@ -30,6 +30,7 @@ pub fn survey(
     }
     let findings = match command {
         CommandId::FtSearch => search::shortlist(index, args, has_sums, documents)?,
+        CommandId::FtHybrid => hybrid::shortlist(index, args, has_sums, documents)?,
         CommandId::FtAggregate => {
             let (query, with_scores) = aggregate::query_of(index, args, documents)?;
             list_matches(index, &query, with_scores, documents)?

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use dstore_acl::User;
 use dstore_raft::Time;
-use dstore_resp::{ProtocolVersion, Reply, encode, parse_i64};
+use dstore_resp::{CommandId, ProtocolVersion, Reply, encode, parse_i64};
 use dstore_wire::Command;
 
 use crate::reply::{OrError, fail};
@@ -98,6 +98,18 @@ impl Rows {
         Some(Rows { before, total, unread: take_values(&mut rest, unread_count)?, unread_count, behind: rest })
     }
 
+    /// The rows of both halves of a hybrid search, each with its bytes. They are copied, since one may outlive the other.
+    fn of_halves(mut map: Bytes) -> Option<[(Rows, usize); 2]> {
+        let (.., len) = first_line(&map)?;
+        map.advance(len);
+        let mut next = || {
+            take_values(&mut map, 1)?;
+            let half = Bytes::copy_from_slice(&take_values(&mut map, 1)?);
+            Some((Rows::of(&half)?, half.len()))
+        };
+        Some([next()?, next()?])
+    }
+
     /// Takes the next page. With the last one, the id in the reply is 0.
     fn read(&mut self, rows_max: usize, id: u64) -> Reply {
         let count = rows_max.min(self.unread_count);
@@ -117,9 +129,12 @@ impl Cursors {
         Cursors { all: BTreeMap::new(), last_id: seed % IDS }
     }
 
-    /// Takes the reply to an aggregation. If the command asks for a cursor, returns only the first page and keeps the others.
+    /// Takes the reply to an aggregation or a hybrid search, and keeps its rows if the command asks for a cursor.
+    /// An aggregation then returns its first page, and a hybrid search a cursor for each of its halves.
     pub(crate) fn open(&mut self, now: Time, user: &Arc<User>, command: &Command, reply: Reply) -> OrError {
-        let Some(options) = dstore_search::cursor_options(&command.args[2..]) else { return Ok(reply) };
+        let is_hybrid = command.spec.id == CommandId::FtHybrid;
+        let options_of = if is_hybrid { dstore_search::hybrid_cursor_options } else { dstore_search::cursor_options };
+        let Some(options) = options_of(&command.args[2..]) else { return Ok(reply) };
         let room = BYTES_MAX.saturating_sub(self.all.values().map(|cursor| cursor.bytes).sum());
         if reply.bytes_len() > room {
             return fail(format!(
@@ -130,20 +145,31 @@ impl Cursors {
         let mut whole = Vec::with_capacity(reply.bytes_len());
         encode(&reply, command.version, &mut whole);
         let (bytes, page_rows) = (whole.capacity(), options.count.max(1));
-        let Some(mut rows) = Rows::of(&whole.into()).filter(|rows| rows.unread_count > page_rows) else {
+        let (version, idle_max) = (command.version, Duration::from_millis(options.idle_ms_max).min(IDLE_MAX));
+        let cursor =
+            |rows, bytes| Cursor { user: user.clone(), version, rows, bytes, page_rows, idle_max, read_at: now };
+        if is_hybrid {
+            let Some(halves) = Rows::of_halves(whole.into()) else { return Ok(reply) };
+            let ids = self.insert(halves.map(|(rows, bytes)| cursor(rows, bytes)))?.map(|id| Reply::Integer(id as i64));
+            return Ok(Reply::Map(["SEARCH", "VSIM"].map(Reply::Simple).into_iter().zip(ids).collect()));
+        }
+        let Some(rows) = Rows::of(&whole.into()).filter(|rows| rows.unread_count > page_rows) else {
             return Ok(reply);
         };
-        if self.all.len() >= CURSORS_MAX {
+        let [id] = self.insert([cursor(rows, bytes)])?;
+        Ok(self.all.get_mut(&id).expect("it was just inserted").rows.read(page_rows, id))
+    }
+
+    /// Adds all of the cursors or none, and returns their ids.
+    fn insert<const COUNT: usize>(&mut self, cursors: [Cursor; COUNT]) -> OrError<[u64; COUNT]> {
+        if self.all.len() + COUNT > CURSORS_MAX {
             return fail("Too many cursors allocated for index");
         }
-        self.last_id = self.last_id % IDS + 1;
-        let page = rows.read(page_rows, self.last_id);
-        let (user, idle_max) = (user.clone(), Duration::from_millis(options.idle_ms_max).min(IDLE_MAX));
-        self.all.insert(
-            self.last_id,
-            Cursor { user, version: command.version, rows, bytes, page_rows, idle_max, read_at: now },
-        );
-        Ok(page)
+        Ok(cursors.map(|cursor| {
+            self.last_id = self.last_id % IDS + 1;
+            self.all.insert(self.last_id, cursor);
+            self.last_id
+        }))
     }
 
     /// `FT.CURSOR READ index id [COUNT n]`, `FT.CURSOR DEL index id` and `FT.CURSOR GC index id`

@@ -101,7 +101,7 @@ impl Gateway {
         if command.may_wait() {
             // The leader checks the rights of a blocking command again whenever it tries it.
             (expects, command.user) = (Expects::Unblocked, Some(session.user().name().clone()));
-        } else if spec.id == CommandId::FtAggregate {
+        } else if matches!(spec.id, CommandId::FtAggregate | CommandId::FtHybrid) {
             expects = Expects::Rows;
         }
         command.caller = self.caller(id, spec);

@@ -27,6 +27,8 @@ pub(super) struct StoredDocuments<'a, 'e> {
     role: Role<'a>,
     /// Whether a range has declined its survey.
     was_declined: Cell<bool>,
+    /// What the surveys have found.
+    findings: OnceCell<Findings>,
     /// Opened at the first use: a command that reads no documents depends on none.
     contents: OnceCell<Contents>,
     /// The documents that the last visit has found by scans.
@@ -48,6 +50,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
             rights,
             role,
             was_declined: Cell::new(false),
+            findings: OnceCell::new(),
             contents: OnceCell::new(),
             scanned: Cell::new(0),
         }
@@ -166,12 +169,15 @@ impl Documents for StoredDocuments<'_, '_> {
                 }
                 Ok(share.sums.clone().map(|counts| Findings { counts, ..Findings::default() }))
             }
+            (Role::Asks(_), _) if self.findings.get().is_some() => Ok(self.findings.get().cloned()),
             (Role::Asks(args), Some(remote)) if !surveyed.is_empty() => {
                 let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
                 let survey = Survey { args: args.to_vec(), definition, user, ..Survey::default() };
                 let findings = reader.or_stop(surveys::collect(reader, remote, surveyed, survey, own()))?;
                 self.was_declined.set(findings.is_none());
-                findings.map(Some).ok_or(Error::Stopped)
+                let findings = findings.ok_or(Error::Stopped)?;
+                reader.hold(size_of_val(&findings.items[..]))?;
+                Ok(Some(self.findings.get_or_init(|| findings).clone()))
             }
             (Role::Asks(_) | Role::Fetches, _) => Ok(None),
         }

@@ -21,6 +21,7 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::FtExplain => queries::explain,
         CommandId::FtExplainCli => queries::explain_cli,
         CommandId::FtGet | CommandId::FtMGet => legacy::get,
+        CommandId::FtHybrid => queries::hybrid,
         CommandId::FtInfo => queries::info,
         CommandId::FtList => definitions::list,
         CommandId::FtProfile => queries::profile,

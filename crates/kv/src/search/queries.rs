@@ -84,7 +84,10 @@ pub fn answer_survey(
         has_more: rest.next().is_some(),
         met_expired: evaluation.met_expired(),
         first_deadline_ms: None,
-        lists_documents: matches!(spec.id, CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtProfile),
+        lists_documents: matches!(
+            spec.id,
+            CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtHybrid | CommandId::FtProfile
+        ),
     })
 }
 
@@ -96,6 +99,11 @@ pub(super) fn search(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
 /// `FT.AGGREGATE index query [option ...]`
 pub(super) fn aggregate(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     answer(evaluation, command, Some(0), dstore_search::aggregate)
+}
+
+/// `FT.HYBRID index SEARCH query VSIM field vector [option ...]`. It has its own default dialect.
+pub(super) fn hybrid(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    answer(evaluation, command, None, dstore_search::hybrid)
 }
 
 /// `FT.EXPLAIN index query [option ...]`
@@ -116,10 +124,11 @@ pub(super) fn spell_check(evaluation: &mut Evaluation<'_>, command: Command<'_>)
     })
 }
 
-/// `FT.PROFILE index SEARCH|AGGREGATE [LIMITED] QUERY query [option ...]`
+/// `FT.PROFILE index SEARCH|AGGREGATE|HYBRID [LIMITED] QUERY query [option ...]`
 pub(super) fn profile(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let word_at = command.args[2..].iter().position(|arg| arg.eq_ignore_ascii_case(b"QUERY"));
-    answer(evaluation, command, word_at.map(|at| at + 1), dstore_search::profile)
+    let query_at = word_at.filter(|_| !command.args[2].eq_ignore_ascii_case(b"HYBRID")).map(|at| at + 1);
+    answer(evaluation, command, query_at, dstore_search::profile)
 }
 
 /// `FT.INFO index`

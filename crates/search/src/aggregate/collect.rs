@@ -35,7 +35,7 @@ impl Collect {
             if args.accept("DISTINCT") {
                 collect.is_distinct = true;
             } else if args.accept("SORTBY") {
-                collect.order = columns.resolve_order(&parse_order(args)?)?;
+                collect.order = columns.resolve_order(&parse_order(args, false)?)?;
             } else if args.accept("LIMIT") {
                 collect.window = Window::parse(args)?;
             } else {

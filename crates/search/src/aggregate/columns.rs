@@ -23,6 +23,8 @@ pub(super) struct Columns<'s> {
     /// The properties that hold a value for sorting. A LOAD replaces it with the document's own.
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, Input<'s>)>,
+    /// The scores of a ranking, which can be loaded like fields. Each has its position in the subject's numbers.
+    pub(super) scores: BTreeMap<Bytes, usize>,
     loads_whole_hash: bool,
     /// Whether KNN or SORTBY has ordered the rows.
     pub(super) is_ordered: bool,
@@ -96,6 +98,7 @@ impl<'s> Columns<'s> {
         let input = match schema.field(identifier) {
             Some(field) => Input::Field(field),
             None if identifier == KEY => Input::Key,
+            None if self.scores.contains_key(identifier) => Input::Number(self.scores[identifier]),
             None => Input::Other(Locator::new(schema.source, identifier)),
         };
         self.define_input(name, input);
@@ -131,6 +134,7 @@ impl<'s> Columns<'s> {
             Some(field) if field.sortable => Input::Sortable(field),
             Some(field) => Input::Field(field),
             None if name == KEY => Input::Key,
+            None if self.scores.contains_key(name) => Input::Number(self.scores[name]),
             None if self.loads_whole_hash => Input::Other(Locator::new(Source::Hash, name)),
             None => return None,
         };

@@ -23,8 +23,8 @@ pub(super) enum Input<'s> {
     Version,
     Score,
     MatchedTerms,
-    /// A position in the query's distances.
-    Distance(usize),
+    /// A position in the subject's numbers.
+    Number(usize),
     /// A field of the schema.
     Field(&'s Field),
     /// The same, but a number keeps its spelling, as after `LOAD *`.
@@ -37,10 +37,19 @@ pub(super) enum Input<'s> {
     Hash,
 }
 
+/// What a row is made from.
+pub(super) struct Subject<'a> {
+    pub(super) document: Document<'a>,
+    /// The distances of a query, or the scores of a ranking.
+    pub(super) numbers: &'a [Option<f64>],
+    /// None in a ranking.
+    pub(super) found: Option<&'a Match<'a>>,
+}
+
 /// The budget holds the row's memory.
 pub(super) fn read_row(
     inputs: &[(Slot, Input<'_>)],
-    found: &Match<'_>,
+    subject: &Subject<'_>,
     dialect: u8,
     budget: &dyn Budget,
 ) -> Result<Row, Error> {
@@ -48,7 +57,7 @@ pub(super) fn read_row(
     let mut row = Row::default();
     // The last slot comes first, so that the row grows once.
     for (slot, input) in inputs.iter().rev() {
-        if let Some(value) = input.read(found, dialect, budget)? {
+        if let Some(value) = input.read(subject, dialect, budget)? {
             row.set(*slot, value.held(budget)?);
         }
     }
@@ -56,17 +65,17 @@ pub(super) fn read_row(
 }
 
 impl Input<'_> {
-    fn read(&self, found: &Match<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
-        let document = found.document;
+    fn read(&self, subject: &Subject<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+        let &Subject { document, numbers, found } = subject;
         let load = |locator| Value::load(locator, document, dialect, budget);
         Ok(match (self, document.content) {
             (Input::Key, _) => Some(Value::from_text(document.key)),
             (Input::Version, _) => Some(Value::Text(format!("v{:016x}", document.version).into())),
-            (Input::Score, _) => Some(Value::Number(found.score)),
-            (Input::MatchedTerms, _) => {
-                Some(Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect()))
-            }
-            (Input::Distance(at), _) => found.distances[*at].map(Value::Number),
+            (Input::Score, _) => found.map(|found| Value::Number(found.score)),
+            (Input::MatchedTerms, _) => found.map(|found| {
+                Value::List(found.terms().into_iter().take(MATCHED_TERMS_MAX).map(Value::from_text).collect())
+            }),
+            (Input::Number(at), _) => numbers[*at].map(Value::Number),
             (Input::Field(field), Content::Json(_)) if field.sortable && dialect >= 3 => {
                 sortable(field, document, dialect, budget)?
             }

@@ -11,6 +11,7 @@ mod group;
 mod input;
 mod pipeline;
 mod plan;
+mod ranked;
 mod reducer;
 mod reply;
 mod request;
@@ -24,8 +25,10 @@ use dstore_resp::{ProtocolVersion, Reply};
 
 use pipeline::Pipeline;
 use plan::Plan;
-use request::Request;
+pub(crate) use ranked::{Ranked, RankedPlan, ScoreNames};
+pub(crate) use reply::of_rows;
 pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
+pub(crate) use request::{Request, check_count};
 
 use crate::budget::Scope;
 use crate::documents::Documents;
@@ -87,12 +90,13 @@ fn run(
     let mut pipeline = Pipeline::new(&plan, documents);
     let visited = for_each_match(index, &query, request.adds_scores, documents, &mut |found| {
         let scope = Scope::new(documents);
-        pipeline.push(input::read_row(&plan.inputs, &found, request.options.dialect, &scope)?)?;
+        let subject = input::Subject { document: found.document, numbers: found.distances, found: Some(&found) };
+        pipeline.push(input::read_row(&plan.inputs, &subject, request.options.dialect, &scope)?)?;
         if pipeline.is_satisfied() { Err(Error::Stopped) } else { Ok(()) }
     });
     if !pipeline.is_satisfied() {
         visited?;
     }
     let (total, rows) = pipeline.finish()?;
-    Ok(reply::of_rows(total, rows, protocol))
+    Ok(of_rows(total, rows, protocol))
 }

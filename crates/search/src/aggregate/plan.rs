@@ -17,6 +17,9 @@ use crate::schema::Schema;
 /// The work and the memory to parse one byte of an expression or a path, at worst.
 const COST_OF_PARSED_BYTE: usize = 64;
 
+/// The property with the score.
+pub(super) const SCORE: &[u8] = b"__score";
+
 pub(super) struct Plan<'s> {
     pub(super) inputs: Vec<(Slot, Input<'s>)>,
     pub(super) steps: Vec<Step>,
@@ -71,11 +74,20 @@ impl<'s> Plan<'s> {
         let mut columns = Columns::of_documents(schema);
         columns.is_ordered = query.nearest.is_some();
         for (at, name) in query.distance_names().iter().enumerate() {
-            columns.define_input(name, Input::Distance(at));
+            columns.define_input(name, Input::Number(at));
         }
         if request.adds_scores {
-            columns.define_input(&Bytes::from_static(b"__score"), Input::Score);
+            columns.define_input(&Bytes::from_static(SCORE), Input::Score);
         }
+        Plan::with_columns(columns, request, budget)
+    }
+
+    /// The plan for rows that begin with these columns.
+    pub(super) fn with_columns(
+        mut columns: Columns<'s>,
+        request: &Request<'_>,
+        budget: &dyn Budget,
+    ) -> Result<Plan<'s>, Error> {
         let mut inputs = Vec::new();
         let mut steps = Vec::new();
         for clause in &request.clauses {

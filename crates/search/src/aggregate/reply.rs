@@ -52,7 +52,7 @@ fn of_value(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
     })
 }
 
-pub(super) fn of_rows(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
+pub(crate) fn of_rows(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
     let total = Reply::Integer(total as i64);
     if protocol == ProtocolVersion::Resp2 {
         rows.insert(0, total);

@@ -24,11 +24,11 @@ pub struct CursorOptions {
 }
 
 #[derive(Default)]
-pub(super) struct Request<'a> {
+pub(crate) struct Request<'a> {
     pub(super) query: &'a [u8],
-    pub(super) options: QueryOptions,
+    pub(crate) options: QueryOptions,
     pub(super) clauses: Vec<Clause<'a>>,
-    pub(super) cursor: Option<CursorOptions>,
+    pub(crate) cursor: Option<CursorOptions>,
     pub(super) adds_scores: bool,
     /// WITHCOUNT: the total also counts the rows after a LIMIT.
     pub(super) counts_all: bool,
@@ -68,11 +68,16 @@ pub(super) fn unknown_argument<T>(word: &[u8], position: usize, clause: &str) ->
     refuse(format!("Unknown argument `{}` at position {position} for {clause}", excerpt(word)))
 }
 
+pub(crate) fn check_count(all: &[Bytes]) -> Result<(), Error> {
+    if all.len() > AGGREGATION_ARGUMENTS_MAX {
+        return refuse(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
+    }
+    Ok(())
+}
+
 impl<'a> Request<'a> {
     pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
-        if all.len() > AGGREGATION_ARGUMENTS_MAX {
-            return refuse(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
-        }
+        check_count(all)?;
         let args = &mut Arguments::new(all);
         let Some(query) = args.next() else { return refuse("No query string provided") };
         let mut request = Request { query, ..Request::default() };
@@ -80,24 +85,72 @@ impl<'a> Request<'a> {
             while request.options.accept(args)? {}
             let Some(word) = args.next() else { return Ok(request) };
             match keyword(word).as_str() {
-                "LOAD" => request.load(args)?,
-                "APPLY" => request.apply(args)?,
-                "FILTER" => request.clauses.push(Clause::Filter(args.value().map_err(|bad| bad.of("APPLY/FILTER"))?)),
-                "GROUPBY" => request.group(args)?,
-                "SORTBY" => request.sort(args)?,
-                "LIMIT" => request.arrangement().window = Some(Window::parse(args)?),
-                "WITHCURSOR" => request.cursor = Some(parse_cursor(args)?),
+                "SORTBY" => request.sort(args, false)?,
                 "ADDSCORES" => request.adds_scores = true,
                 "WITHCOUNT" => request.counts_all = true,
                 "WITHOUTCOUNT" => request.counts_all = false,
-                "FORMAT" if args.accept("STRING") => {}
-                "FORMAT" => return refuse("FT.AGGREGATE supports only FORMAT STRING"),
                 name @ ("RETURN" | "SUMMARIZE" | "HIGHLIGHT") => {
                     return refuse(format!("{name} is not supported on FT.AGGREGATE"));
                 }
-                _ => return unknown_argument(word, all.len() - args.rest().len() - 1, "<main>"),
+                _ => request.common_clause("FT.AGGREGATE", word, args, all.len())?,
             }
         }
+    }
+
+    /// Reads the last clauses of FT.HYBRID, which has `count` arguments in all.
+    pub(crate) fn parse_for_ranking(
+        args: &mut Arguments<'a>,
+        count: usize,
+        options: QueryOptions,
+    ) -> Result<Request<'a>, Error> {
+        let mut request = Request { options, ..Request::default() };
+        let (mut has_sortby, mut has_nosort) = (false, false);
+        while let Some(word) = args.peek() {
+            let name = keyword(word);
+            if matches!(name.as_str(), "PARAMS" | "TIMEOUT" | "DIALECT") {
+                request.options.accept(args)?;
+                continue;
+            }
+            args.next();
+            match name.as_str() {
+                "SORTBY" => {
+                    has_sortby = true;
+                    request.sort(args, true)?;
+                }
+                "NOSORT" => has_nosort = true,
+                "EXPLAINSCORE" => return refuse("EXPLAINSCORE is not supported"),
+                _ => request.common_clause("FT.HYBRID", word, args, count)?,
+            }
+        }
+        if has_sortby && has_nosort {
+            return refuse("NOSORT is not allowed with SORTBY");
+        }
+        if request.cursor.is_none() {
+            request.arrangement().window.get_or_insert(Window::OF_SORT);
+        }
+        Ok(request)
+    }
+
+    /// Reads the rest of a clause that both commands have. The command has `count` arguments in all.
+    fn common_clause(
+        &mut self,
+        command: &str,
+        word: &[u8],
+        args: &mut Arguments<'a>,
+        count: usize,
+    ) -> Result<(), Error> {
+        match keyword(word).as_str() {
+            "LOAD" => self.load(args)?,
+            "APPLY" => self.apply(args)?,
+            "FILTER" => self.clauses.push(Clause::Filter(args.value().map_err(|bad| bad.of("APPLY/FILTER"))?)),
+            "GROUPBY" => self.group(args)?,
+            "LIMIT" => self.arrangement().window = Some(Window::parse(args)?),
+            "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
+            "FORMAT" if args.accept("STRING") => {}
+            "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
+            _ => return unknown_argument(word, count - args.rest().len() - 1, "<main>"),
+        }
+        Ok(())
     }
 
     fn load(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
@@ -148,12 +201,12 @@ impl<'a> Request<'a> {
         Ok(())
     }
 
-    fn sort(&mut self, args: &mut Arguments<'a>) -> Result<(), Error> {
+    fn sort(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
         let arrangement = self.arrangement();
         if arrangement.order.is_some() {
             return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
         }
-        arrangement.order = Some(parse_order(args)?);
+        arrangement.order = Some(parse_order(args, takes_bare_names)?);
         if args.accept("MAX") {
             let max = args.unsigned().map_err(|_| Bad::Type.of("MAX"))?;
             arrangement.window.get_or_insert(Window::OF_SORT).count =

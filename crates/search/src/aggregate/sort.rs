@@ -20,14 +20,15 @@ pub(super) enum Direction {
     Descending,
 }
 
-/// Reads the counted arguments of SORTBY.
-pub(super) fn parse_order(args: &mut Arguments<'_>) -> Result<Vec<(Bytes, Direction)>, Error> {
+/// Reads the counted arguments of SORTBY. A *bare* name has no `@`.
+pub(super) fn parse_order(args: &mut Arguments<'_>, takes_bare_names: bool) -> Result<Vec<(Bytes, Direction)>, Error> {
     let mut order = Vec::new();
     for word in args.counted().map_err(|bad| bad.of("SORTBY"))? {
         match (keyword(word).as_str(), order.last_mut()) {
             ("ASC", Some((_, direction))) => *direction = Direction::Ascending,
             ("DESC", Some((_, direction))) => *direction = Direction::Descending,
             _ if word.starts_with(b"@") => order.push((word.slice(1..), Direction::Ascending)),
+            _ if takes_bare_names => order.push((word.clone(), Direction::Ascending)),
             _ => return refuse(format!("MISSING ASC or DESC after sort field ({})", excerpt(word))),
         }
         if order.len() > SORT_KEYS_MAX {

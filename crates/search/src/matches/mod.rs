@@ -241,7 +241,7 @@ impl<'a> Scan<'a> {
         }
         let (kept, elsewhere) = match &judge.query.nearest {
             Some(nearest) => {
-                let mut neighbours = Neighbours::new(nearest, scope);
+                let mut neighbours = Neighbours::new(nearest, judge.query.options.prefers_short_keys, scope);
                 neighbours.offer_rows(std::mem::take(&mut selections), &mut judge)?;
                 walk(&mut judge, true, |_, document, found| neighbours.offer(document.key, found))?;
                 for key in exchange(&mut judge)?.items {

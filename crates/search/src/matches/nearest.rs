@@ -21,21 +21,23 @@ const DOCUMENTS_FOR_EACH: usize = 16;
 /// The nearest matches so far.
 pub(super) struct Neighbours<'a> {
     nearest: &'a Nearest,
-    /// By distance and key.
-    best: Best<(u64, Vec<u8>), Found>,
+    prefers_short_keys: bool,
+    /// By distance, by the length of the key if that counts, and by key.
+    best: Best<(u64, (usize, Vec<u8>)), Found>,
     /// Holds their memory.
     budget: &'a dyn Budget,
 }
 
 impl<'a> Neighbours<'a> {
-    pub(super) fn new(nearest: &'a Nearest, budget: &'a dyn Budget) -> Neighbours<'a> {
-        Neighbours { nearest, best: Best::new(nearest.count), budget }
+    pub(super) fn new(nearest: &'a Nearest, prefers_short_keys: bool, budget: &'a dyn Budget) -> Neighbours<'a> {
+        Neighbours { nearest, prefers_short_keys, best: Best::new(nearest.count), budget }
     }
 
     pub(super) fn offer(&mut self, key: &[u8], found: Found) -> Result<(), Error> {
         let distance = self.nearest.clause.yields.and_then(|name| found.distances[name]).map_or(0, rank_of);
         let bytes = key.len() + found.bytes_len();
-        self.best.offer((distance, key.to_vec()), found, bytes, self.budget)
+        let length = if self.prefers_short_keys { key.len() } else { 0 };
+        self.best.offer((distance, (length, key.to_vec())), found, bytes, self.budget)
     }
 
     /// Offers the matches in segments.
@@ -62,7 +64,7 @@ impl<'a> Neighbours<'a> {
 
     /// With their keys, the nearest first.
     pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, Found)> {
-        self.best.into_sorted().map(|((_, key), found)| (key, found)).collect()
+        self.best.into_sorted().map(|((_, (_, key)), found)| (key, found)).collect()
     }
 }
 

@@ -11,7 +11,7 @@ use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::query::{Condition, Node, Scorer};
 use crate::score::bm25;
-use crate::segment::format::{Details, NORMS, Norms, POSTINGS};
+use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS};
 use crate::segment::postings::Cursor;
 
 /// A ceiling with several parts is summed in another order than the score, and may be too low by less than this factor.
@@ -57,13 +57,24 @@ pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut
     let scope = Scope::new(selection.documents);
     let (ceilings, margin) = ceilings(selection, judge, &scope)?;
     let (mut best, mut reader) = (Best::new(count), RowReader::new(selection, true, judge)?);
-    // Among equal scores the first key wins, and so the first row.
+    let mut keys = judge
+        .query
+        .options
+        .prefers_short_keys
+        .then(|| selection.segment.column(KEYS, selection.documents))
+        .transpose()?;
+    // Among equal scores and lengths the first key wins, and so the first row.
     for Ceiling { row, prior, sum, .. } in ceilings {
         let ceiling = f64::from(prior.abs()) * sum * margin;
-        if (ceiling.is_nan() || best.bar().is_none_or(|(bar, _)| rank_of(-ceiling) < *bar))
+        let highest = if ceiling.is_nan() { 0 } else { rank_of(-ceiling) };
+        if best.bar().is_some_and(|((bar, _), _)| *bar < highest) {
+            continue;
+        }
+        let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
+        if best.bar().is_none_or(|(bar, _)| (highest, length) < *bar)
             && let Some(found) = reader.test(row, judge)?
         {
-            best.offer((rank_of(-judge.scoring().score(&found.evidence)), row), (), 0, &scope)?;
+            best.offer(((rank_of(-judge.scoring().score(&found.evidence)), length), row), (), 0, &scope)?;
         }
     }
     selection.candidates.rows = best.into_sorted().map(|((_, row), ())| row).collect();

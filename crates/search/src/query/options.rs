@@ -50,6 +50,8 @@ pub(crate) struct QueryOptions {
     pub(crate) in_keys: Option<BTreeSet<Bytes>>,
     /// For intersections without such attributes.
     pub(crate) proximity: Proximity,
+    /// Whether the shorter key wins a tie. Keys with a counter then have the order of their writes, as in Redis.
+    pub(crate) prefers_short_keys: bool,
     parameters: BTreeMap<Bytes, Bytes>,
     pub(super) verbatim: bool,
     pub(super) no_stop_words: bool,
@@ -68,6 +70,7 @@ impl Default for QueryOptions {
             payload: None,
             in_keys: None,
             proximity: Proximity::default(),
+            prefers_short_keys: false,
             parameters: BTreeMap::new(),
             verbatim: false,
             no_stop_words: false,

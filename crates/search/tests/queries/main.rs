@@ -4,6 +4,7 @@
 
 mod behaviour;
 mod chinese;
+mod hybrid;
 mod limits;
 mod neighbours;
 mod properties;

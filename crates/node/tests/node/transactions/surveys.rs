@@ -25,7 +25,7 @@ fn fill(cluster: &mut Cluster) {
     cluster.pass(40);
 }
 
-const SEARCHES: [&str; 16] = [
+const SEARCHES: [&str; 21] = [
     "FT.SEARCH all dog|cat WITHSCORES LIMIT 3 4",
     "FT.SEARCH all wor*|@g:{k1} WITHSCORES NOCONTENT SCORER TFIDF",
     "FT.SEARCH all dog WITHSCORES SCORER BM25STD.NORM SORTBY n DESC LIMIT 0 2",
@@ -38,10 +38,16 @@ const SEARCHES: [&str; 16] = [
     "FT.AGGREGATE all dog ADDSCORES LOAD 2 @__key @n",
     "FT.AGGREGATE all * GROUPBY 1 @g REDUCE SUM 1 @n",
     "FT.AGGREGATE all cat LOAD 1 @__key LIMIT 60 3",
+    "FT.HYBRID all SEARCH dog|word3 YIELD_SCORE_AS s VSIM @v $v PARAMS 2 v m33A LIMIT 0 30",
+    "FT.HYBRID all SEARCH cat SCORER BM25STD.NORM VSIM @v $v RANGE 2 RADIUS 1 FILTER dog COMBINE LINEAR 0 PARAMS 2 v m33A",
+    "FT.HYBRID all SEARCH @n>90 VSIM @v $v KNN 2 K 7 FILTER dog LOAD 2 @__key @p PARAMS 2 v m01A",
+    "EVAL_RO return(redis.call('ft.hybrid',unpack(ARGV))) 0 all SEARCH dog VSIM @v $v GROUPBY 1 @g PARAMS 2 v m33A",
+    "AUTH ann any; FT.HYBRID all SEARCH dog YIELD_SCORE_AS s VSIM @v $v PARAMS 2 v m33A",
     "FT.TAGVALS all g",
     "FT.SPELLCHECK all dok|word TERMS INCLUDE more",
     "AUTH ann any; FT.SEARCH all dog WITHSCORES NOCONTENT",
-    "MULTI; DEL a4; HSET k1 t dog,dog; HSET b t dog; FT.SEARCH all dog WITHSCORES RETURN 1 t; FT.AGGREGATE all dog LOAD 1 @__key; EXEC",
+    "MULTI; DEL a4; HSET k1 t dog,dog; HSET b t dog; FT.SEARCH all dog WITHSCORES RETURN 1 t; FT.AGGREGATE all dog LOAD 1 @__key; \
+     FT.HYBRID all SEARCH dog YIELD_SCORE_AS s VSIM @v $v PARAMS 2 v a04A; EXEC",
 ];
 
 #[test]
@@ -73,6 +79,7 @@ fn only_counts_and_the_best_documents_travel() {
         ("EVAL_RO return(redis.call('ft.search','all','cat','limit',0,0)) 0", 3, 300),
         (SEARCHES[7], 3, 8_000),
         ("FT.AGGREGATE all word39 LOAD 1 @n", 3, 1_500),
+        ("FT.HYBRID all SEARCH dog|cat VSIM @v $v COMBINE RRF 2 WINDOW 2 LOAD 1 @n PARAMS 2 v m33A", 6, 8_000),
         ("FT.INFO all", 3, 1_000),
         ("FT.TAGVALS all g", 3, 400),
         ("FT.SPELLCHECK all dok", 3, 400),
@@ -87,6 +94,28 @@ fn only_counts_and_the_best_documents_travel() {
     let (reply, pages) = relay(cluster, "FT.DROPINDEX all DD; DBSIZE", |_, _| ());
     assert_eq!(reply, ":3");
     assert!(pages.iter().map(|page| page.encoded_len()).sum::<usize>() < 20_000);
+}
+
+#[test]
+fn a_hybrid_search_has_a_cursor_for_each_half_with_the_keys_of_its_user() {
+    let cluster = &mut cut_cluster();
+    fill(cluster);
+    let request = "SEARCH @n:[2,2] VSIM @v $v KNN 2 K 2 LOAD 1 @__key PARAMS 2 v a10A WITHCURSOR COUNT 1";
+    for hello in ["AUTH ann any", "HELLO 3 AUTH ann any"] {
+        let reply = run(cluster, 3, &format!("{hello}; FT.HYBRID all {request}"));
+        let [_, "+SEARCH", text, "+VSIM", vector] = Vec::from_iter(reply.split(' '))[..] else { panic!("{reply}") };
+        // The user cannot read the text's matches k28 and z34.
+        for (cursor, key, next) in [(vector, "a10", vector), (text, "a1", ":0"), (vector, "k10", ":0")] {
+            let page = run(cluster, 3, &format!("{hello}; FT.CURSOR READ all {}", &cursor[1..]));
+            assert!(page.contains(&format!(" {key} ")) && page.ends_with(next), "{page}");
+        }
+    }
+    assert_eq!(
+        run(cluster, 3, &format!("FT.HYBRID all {request} FILTER @x")),
+        "-Property `x` not loaded nor in pipeline"
+    );
+    let reply = run(cluster, 3, &format!("FT.CONFIG SET DEFAULT_DIALECT 3; FT.PROFILE all HYBRID QUERY {request}"));
+    assert_eq!(reply, "-FT.PROFILE does not support cursor");
 }
 
 #[test]
@@ -123,7 +152,7 @@ fn damaged_surveys_and_answers_end_no_node() {
     let (cluster, mut babble) = (&mut cut_cluster(), Babble::new(1));
     fill(cluster);
     cluster.withholds = |_, _, method, _| method == TRANSACT;
-    for lines in SEARCHES[..15].iter().chain(&["FT.INFO all"]).cycle().take(80) {
+    for lines in SEARCHES[..20].iter().chain(&["FT.INFO all"]).cycle().take(80) {
         begin(cluster, 3, lines);
         for body in std::mem::take(&mut cluster.withheld).into_iter().take(4) {
             babble.hear(TRANSACT, &body);

@@ -33,4 +33,5 @@ groups! {
     search,
     search_extras,
     vector_sets,
+    hybrid,
 }

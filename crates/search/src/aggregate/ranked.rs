@@ -1,0 +1,99 @@
+//! [`RankedPlan`]: runs the steps of an aggregation on the documents that FT.HYBRID has ranked.
+
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use super::columns::Columns;
+use super::input::{Input, Subject, read_row};
+use super::pipeline::Pipeline;
+use super::plan::{Plan, SCORE, Step};
+use super::request::{Clause, Request};
+use crate::budget::{Budget, Scope};
+use crate::documents::{Content, Document, Documents};
+use crate::error::{Error, excerpt, refuse};
+use crate::expression::KEY;
+use crate::schema::Schema;
+
+/// A document in a ranking.
+pub(crate) struct Ranked<'a> {
+    pub(crate) key: &'a [u8],
+    pub(crate) score: f64,
+    /// Its scores in the rankings that were fused.
+    pub(crate) parts: [Option<f64>; 2],
+}
+
+/// The names that a client has given to the scores of a [`Ranked`].
+#[derive(Clone, Copy)]
+pub(crate) struct ScoreNames<'a> {
+    pub(crate) whole: Option<&'a Bytes>,
+    pub(crate) parts: [Option<&'a Bytes>; 2],
+}
+
+pub(crate) struct RankedPlan<'s> {
+    plan: Plan<'s>,
+    dialect: u8,
+}
+
+impl<'s> RankedPlan<'s> {
+    /// Named scores are always properties. Without LOAD, so are the key and the whole score.
+    pub(crate) fn new(
+        schema: &'s Schema,
+        request: &Request<'_>,
+        names: ScoreNames<'_>,
+        budget: &dyn Budget,
+    ) -> Result<RankedPlan<'s>, Error> {
+        let (mut columns, score) = (Columns::of_documents(schema), Bytes::from_static(SCORE));
+        columns.is_ordered = true;
+        columns.scores.insert(score.clone(), 0);
+        let loads = request.clauses.iter().any(|clause| matches!(clause, Clause::Load { .. } | Clause::LoadAll));
+        if !loads {
+            columns.define_input(&KEY.into(), Input::Key);
+        }
+        let whole = names.whole.or((!loads).then_some(&score));
+        for (at, name) in [whole].into_iter().chain(names.parts).enumerate() {
+            let Some(name) = name else { continue };
+            if name != SCORE && schema.field(name).is_some() {
+                return refuse(format!("Property `{}` already exists in schema", excerpt(name)));
+            }
+            if name == KEY || *columns.scores.entry(name.clone()).or_insert(at) != at {
+                return refuse(format!("Property `{}` specified more than once", excerpt(name)));
+            }
+            columns.define_input(name, Input::Number(at));
+        }
+        let mut plan = Plan::with_columns(columns, request, budget)?;
+        if plan.inputs.iter().any(|(_, input)| matches!(input, Input::MatchedTerms)) {
+            return refuse("matched_terms is not supported on FT.HYBRID");
+        }
+        // Without such a step the total is known, and no document behind the page is read.
+        plan.counts_all = plan.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Group(_)));
+        Ok(RankedPlan { plan, dialect: request.options.dialect })
+    }
+
+    /// Returns the total, and a map for each row.
+    pub(crate) fn run<'r>(
+        &self,
+        ranking: impl ExactSizeIterator<Item = Ranked<'r>>,
+        documents: &dyn Documents,
+    ) -> Result<(usize, Vec<Reply>), Error> {
+        let (plan, count) = (&self.plan, ranking.len());
+        let needs_content = plan.inputs.iter().any(|(_, input)| !matches!(input, Input::Key | Input::Number(_)));
+        let mut pipeline = Pipeline::new(plan, documents);
+        for Ranked { key, score, parts: [first, second] } in ranking {
+            let mut push = |document: Document<'_>| {
+                let subject = Subject { document, numbers: &[Some(score), first, second], found: None };
+                let scope = Scope::new(documents);
+                pipeline.push(read_row(&plan.inputs, &subject, self.dialect, &scope)?)
+            };
+            if needs_content {
+                documents.load(key, &mut push)?;
+            } else {
+                push(Document { key, version: 0, content: Content::Hash(&[]) })?;
+            }
+            if pipeline.is_satisfied() {
+                break;
+            }
+        }
+        let (total, rows) = pipeline.finish()?;
+        Ok((if plan.counts_all { total } else { count }, rows))
+    }
+}

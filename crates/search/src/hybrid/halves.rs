@@ -1,0 +1,93 @@
+//! [`Halves`]: the two queries of a hybrid search, and their rankings.
+
+use bytes::Bytes;
+use dstore_vectors::Metric;
+
+use super::request::Request;
+use crate::best::{Best, rank_of};
+use crate::budget::Budget;
+use crate::documents::Documents;
+use crate::error::{Error, refuse};
+use crate::index::Index;
+use crate::matches::{MatchedKey, Wanted, for_each_key};
+use crate::query::{Condition, Node, Probe, Query};
+
+/// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
+pub(super) type Ranking = Vec<(Bytes, f64)>;
+
+pub(super) struct Halves {
+    pub(super) text: Query,
+    vector: Query,
+    metric: Metric,
+    /// The most keys of a ranking.
+    window: usize,
+}
+
+impl Halves {
+    pub(super) fn new(index: &Index, request: &Request<'_>, budget: &dyn Budget) -> Result<Halves, Error> {
+        let (options, window) = (&request.steps.options, request.fusion.window);
+        let parse = |text: &Bytes, clause| {
+            let query = Query::parse(index, text, options, budget)?;
+            let mut has_vector = query.nearest.is_some();
+            query.root.walk(&mut |node| has_vector |= matches!(node.condition, Condition::Near { .. }));
+            if has_vector {
+                refuse(format!("Vector expressions are not allowed in FT.HYBRID {clause}"))
+            } else {
+                Ok(query)
+            }
+        };
+        let mut text = parse(request.text, "SEARCH")?;
+        clear_weights_of_tags(&mut text.root, &text.probes);
+        let metric = request.vector.metric(index)?;
+        let filter = request.vector.filter.map(|filter| parse(filter, "FILTER")).transpose()?;
+        Ok(Halves { text, vector: request.vector.query(index, filter, window, options, budget)?, metric, window })
+    }
+
+    /// The rankings of SEARCH and of VSIM.
+    pub(super) fn rank(&self, index: &Index, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
+        let lowest = |query, wanted, cost_of: fn(&MatchedKey<'_>) -> f64| {
+            let mut best = Best::<((u64, usize), Bytes), f64>::new(self.window);
+            for_each_key(index, query, wanted, documents, &mut |matched| {
+                let (cost, key) = (cost_of(&matched), matched.key);
+                let rank = (rank_of(cost), key.len());
+                if best.bar().is_some_and(|(bar, last)| (*bar, &last[..]) <= (rank, key)) {
+                    return Ok(());
+                }
+                best.offer((rank, Bytes::copy_from_slice(key)), cost, key.len(), documents)
+            })?;
+            Ok::<_, Error>(best.into_sorted().map(|((_, key), cost)| (key, cost)))
+        };
+        // The text comes first, since only the first exchange with other ranges carries counts.
+        let with_scores = Wanted { scores: true, best: Some(self.window), ..Wanted::default() };
+        let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
+        let vector = lowest(&self.vector, Wanted::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
+        Ok([
+            text.map(|(key, cost)| (key, -cost)).collect(),
+            vector.map(|(key, distance)| (key, similarity(self.metric, distance))).collect(),
+        ])
+    }
+}
+
+/// From 0 to 1, except for the inner product of vectors that are longer than 1.
+fn similarity(metric: Metric, distance: f64) -> f64 {
+    match metric {
+        Metric::L2 => 1.0 / (1.0 + distance),
+        Metric::InnerProduct | Metric::Cosine => 1.0 - distance / 2.0,
+    }
+}
+
+/// As in Redis, a tag only filters. It keeps a weight that the query has changed.
+fn clear_weights_of_tags(node: &mut Node, probes: &[Probe]) {
+    let children = match &mut node.condition {
+        Condition::Probe(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {
+            node.weight = 0.0;
+            return;
+        }
+        Condition::And(children, _) | Condition::Or(children) => &mut children[..],
+        Condition::Optional(child) => std::slice::from_mut(&mut **child),
+        _ => return,
+    };
+    for child in children {
+        clear_weights_of_tags(child, probes);
+    }
+}

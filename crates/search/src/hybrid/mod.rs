@@ -1,0 +1,106 @@
+//! FT.HYBRID: ranks the documents by a query and by a vector, and fuses the two rankings.
+//!
+//! ```text
+//!  SEARCH ──> best scores ───────┐
+//!  VSIM ────> nearest vectors ───┴──> fusion ──> the steps of an aggregation
+//! ```
+//!
+//! Both *halves* read the same documents. Another range answers one survey for both, with its best keys of either half.
+
+mod fusion;
+mod halves;
+mod request;
+mod vector;
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use dstore_resp::{ProtocolVersion, Reply};
+
+use self::halves::Halves;
+use self::request::Request;
+use crate::aggregate::{self, CursorOptions, RankedPlan};
+use crate::documents::Documents;
+use crate::error::{Error, refuse};
+use crate::findings::Findings;
+use crate::index::Index;
+use crate::matcher::Detail;
+use crate::matches::count_terms;
+use crate::score;
+
+/// Evaluation has no clock, but clients expect a positive time.
+const EXECUTION_MS: f64 = 0.001;
+
+/// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that half, and the cursor 0.
+/// The caller may replace these by cursors with the [`hybrid_cursor_options`].
+///
+/// # Errors
+/// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
+pub fn hybrid(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    let (request, halves) = parse(index, args, documents)?;
+    let plan = RankedPlan::new(&index.schema, &request.steps, request.score_names(), documents)?;
+    let rankings = halves.rank(index, documents)?;
+    let entry = |(name, value)| (Reply::Simple(name), value);
+    if request.steps.cursor.is_some() {
+        let page = |half: usize| -> Result<Reply, Error> {
+            let (total, rows) = plan.run(fusion::unfused(&rankings, half), documents)?;
+            Ok(Reply::Array(vec![aggregate::of_rows(total, rows, protocol), Reply::Integer(0)]))
+        };
+        return Ok(Reply::Map([("SEARCH", page(0)?), ("VSIM", page(1)?)].map(entry).into()));
+    }
+    let (total, rows) = plan.run(request.fusion.fuse(&rankings, documents)?.into_iter(), documents)?;
+    let entries = [
+        ("total_results", Reply::Integer(total as i64)),
+        ("results", Reply::Array(rows)),
+        ("warnings", Reply::Array(Vec::new())),
+        ("execution_time", Reply::Double(EXECUTION_MS)),
+    ];
+    Ok(Reply::Map(entries.map(entry).into()))
+}
+
+/// The options of WITHCURSOR, if the arguments of FT.HYBRID are valid and have that clause.
+pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
+    args.iter().find(|word| word.eq_ignore_ascii_case(b"WITHCURSOR"))?;
+    Request::parse(args).ok()?.steps.cursor
+}
+
+/// The hybrid search of FT.PROFILE.
+pub(crate) fn without_cursor(
+    index: &Index,
+    args: &[Bytes],
+    protocol: ProtocolVersion,
+    documents: &dyn Documents,
+) -> Result<Reply, Error> {
+    if hybrid_cursor_options(args).is_some() {
+        return refuse("FT.PROFILE does not support cursor");
+    }
+    hybrid(index, args, protocol, documents)
+}
+
+/// The keys among some documents that may be in a ranking of the whole index.
+pub(crate) fn shortlist(
+    index: &Index,
+    args: &[Bytes],
+    has_sums: bool,
+    documents: &dyn Documents,
+) -> Result<Findings, Error> {
+    let (_, halves) = parse(index, args, documents)?;
+    if !has_sums && score::detail(&halves.text) > Detail::Verdict {
+        count_terms(index, &halves.text, documents)?;
+        return Ok(Findings { needs_sums: true, ..Findings::default() });
+    }
+    let keys = halves.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
+    Ok(Findings::of(BTreeSet::from_iter(keys)))
+}
+
+fn parse<'a>(index: &Index, args: &'a [Bytes], documents: &dyn Documents) -> Result<(Request<'a>, Halves), Error> {
+    documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
+    let request = Request::parse(args)?;
+    let halves = Halves::new(index, &request, documents)?;
+    Ok((request, halves))
+}

@@ -1,0 +1,106 @@
+//! [`Request`]: the arguments of FT.HYBRID, split into clauses. This needs no index.
+
+use bytes::Bytes;
+
+use super::fusion::Fusion;
+use super::vector::VectorHalf;
+use crate::aggregate::{self, ScoreNames};
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::error::{Error, excerpt, refuse};
+use crate::query::QueryOptions;
+use crate::search::RESULTS_MAX;
+
+pub(super) const YIELD: &str = "YIELD_SCORE_AS";
+
+pub(super) struct Request<'a> {
+    /// The query of SEARCH.
+    pub(super) text: &'a Bytes,
+    text_score_name: Option<&'a Bytes>,
+    pub(super) vector: VectorHalf<'a>,
+    pub(super) fusion: Fusion<'a>,
+    /// The clauses after COMBINE, and the options of the queries.
+    pub(super) steps: aggregate::Request<'a>,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
+        aggregate::check_count(all)?;
+        let args = &mut Arguments::new(all);
+        if !args.accept("SEARCH") {
+            return refuse("SEARCH argument is required");
+        }
+        let text = args.value().map_err(|bad| bad.of("SEARCH"))?;
+        let (mut options, mut search) = (QueryOptions::default(), Settings::default());
+        options.dialect = 2;
+        options.prefers_short_keys = true;
+        while !args.accept("VSIM") {
+            let Some(word) = args.peek() else { return refuse("VSIM argument is required") };
+            if matches!(keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
+                options.accept(args)?;
+            } else if !search.accept(args, &[YIELD])? {
+                return unknown(word, "SEARCH");
+            }
+        }
+        let (vector, fusion) = (VectorHalf::parse(args)?, Fusion::parse(args)?);
+        let steps = aggregate::Request::parse_for_ranking(args, all.len(), options)?;
+        if steps.options.dialect == 1 {
+            return refuse("FT.HYBRID requires DIALECT 2 or higher");
+        }
+        Ok(Request { text, text_score_name: search.get(YIELD), vector, fusion, steps })
+    }
+
+    pub(super) fn score_names(&self) -> ScoreNames<'a> {
+        ScoreNames { whole: self.fusion.score_name, parts: [self.text_score_name, self.vector.score_name()] }
+    }
+}
+
+fn unknown<T>(word: &[u8], clause: &str) -> Result<T, Error> {
+    refuse(format!("Unknown argument `{}` in {clause}", excerpt(word)))
+}
+
+/// The names and values in a clause. Each name comes at most once.
+#[derive(Default)]
+pub(super) struct Settings<'a>(Vec<(&'static str, &'a Bytes)>);
+
+impl<'a> Settings<'a> {
+    /// Reads one of these names with its value, if one is next.
+    pub(super) fn accept(&mut self, args: &mut Arguments<'a>, names: &[&'static str]) -> Result<bool, Error> {
+        let Some(&name) = names.iter().find(|name| args.accept(name)) else { return Ok(false) };
+        if self.get(name).is_some() {
+            return refuse(format!("Duplicate {name} argument"));
+        }
+        self.0.push((name, args.value().map_err(|bad| bad.of(name))?));
+        Ok(true)
+    }
+
+    /// Reads all the words of a clause, which may have only these names.
+    pub(super) fn read(&mut self, clause: &str, words: &'a [Bytes], names: &[&'static str]) -> Result<(), Error> {
+        let args = &mut Arguments::new(words);
+        while self.accept(args, names)? {}
+        args.peek().map_or(Ok(()), |word| unknown(word, clause))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&'a Bytes> {
+        self.0.iter().find(|(own, _)| *own == name).map(|(_, value)| *value)
+    }
+
+    fn parsed<T>(&self, name: &str, parse: impl Fn(&mut Arguments<'a>) -> Result<T, Bad>) -> Result<Option<T>, Error> {
+        let parsed = self.get(name).map(|value| parse(&mut Arguments::new(std::slice::from_ref(value))));
+        parsed.transpose().map_err(|bad| bad.of(name))
+    }
+
+    /// A number of documents, from 1 to [`RESULTS_MAX`].
+    pub(super) fn count(&self, name: &str) -> Result<Option<usize>, Error> {
+        match self.parsed(name, Arguments::positive)? {
+            Some(count) if count > RESULTS_MAX => refuse(format!("{name} exceeds maximum of {RESULTS_MAX}")),
+            count => Ok(count),
+        }
+    }
+
+    /// A finite number that is not below `min`.
+    pub(super) fn number(&self, name: &str, min: f64) -> Result<Option<f64>, Error> {
+        self.parsed(name, |args| {
+            Some(args.float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(Bad::Bounds)
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! [`VectorHalf`]: the clause VSIM. It becomes a query with KNN or VECTOR_RANGE, so that it is checked and run as in FT.SEARCH.
+
+use bytes::Bytes;
+use dstore_vectors::Metric;
+
+use super::request::{Settings, YIELD};
+use crate::arguments::{Arguments, Bad, keyword};
+use crate::budget::Budget;
+use crate::error::{Error, excerpt, refuse};
+use crate::index::Index;
+use crate::numbers::parse_integer;
+use crate::query::{Condition, Proximity, Query, QueryOptions};
+use crate::schema::Kind;
+
+/// Redis's default for K.
+const NEIGHBOURS: usize = 10;
+const FILTER_SETTINGS: [&str; 2] = ["POLICY", "BATCH_SIZE"];
+
+pub(super) struct VectorHalf<'a> {
+    field: &'a [u8],
+    parameter: &'a [u8],
+    /// The query of FILTER.
+    pub(super) filter: Option<&'a Bytes>,
+    /// They have a RADIUS exactly after RANGE.
+    settings: Settings<'a>,
+}
+
+impl<'a> VectorHalf<'a> {
+    /// Reads what follows the word VSIM. A second FILTER is left to the later steps.
+    pub(super) fn parse(args: &mut Arguments<'a>) -> Result<VectorHalf<'a>, Error> {
+        let Some(field) = args.next().and_then(|word| word.strip_prefix(b"@")) else {
+            return refuse("VSIM requires the name of a field, with `@` before it");
+        };
+        let Some(parameter) = args.next().and_then(|word| word.strip_prefix(b"$")) else {
+            return refuse("VSIM requires the name of a parameter, with `$` before it");
+        };
+        let mut settings = Settings::default();
+        if args.accept("KNN") {
+            let words = args.counted().map_err(|bad| bad.of("KNN"))?;
+            settings.read("KNN", words, &["K", "EF_RUNTIME", "SHARD_K_RATIO", YIELD])?;
+        } else if args.accept("RANGE") {
+            settings.read("RANGE", args.counted().map_err(|bad| bad.of("RANGE"))?, &["RADIUS", "EPSILON", YIELD])?;
+            settings.get("RADIUS").ok_or_else(|| Bad::Missing.of("RADIUS"))?;
+        }
+        while settings.accept(args, &["SHARD_K_RATIO", YIELD])? {}
+        let filter = args.accept("FILTER").then(|| parse_filter(args, &mut settings)).transpose()?;
+        settings.accept(args, &[YIELD])?;
+        Ok(VectorHalf { field, parameter, filter, settings })
+    }
+
+    pub(super) fn score_name(&self) -> Option<&'a Bytes> {
+        self.settings.get(YIELD)
+    }
+
+    pub(super) fn metric(&self, index: &Index) -> Result<Metric, Error> {
+        match index.schema.field(self.field).map(|field| &field.kind) {
+            Some(Kind::Vector(options)) => Ok(options.metric),
+            Some(_) => refuse(format!("Expected a VECTOR field `{}`", excerpt(self.field))),
+            None => refuse(format!("Unknown field `{}`", excerpt(self.field))),
+        }
+    }
+
+    /// A query that yields one distance. `filter` must yield none.
+    pub(super) fn query(
+        &self,
+        index: &Index,
+        filter: Option<Query>,
+        window: usize,
+        options: &QueryOptions,
+        budget: &dyn Budget,
+    ) -> Result<Query, Error> {
+        let Some(blob) = options.parameter(self.parameter) else {
+            return refuse(format!("No such parameter `{}`", excerpt(self.parameter)));
+        };
+        let mut own = QueryOptions::default();
+        own.dialect = options.dialect;
+        own.prefers_short_keys = options.prefers_short_keys;
+        own.accept(&mut Arguments::new(&["PARAMS".into(), "2".into(), "vector".into(), blob.clone()]))?;
+        let mut query = Query::parse(index, &self.text(window)?, &own, budget)?;
+        if let Some(Query { root, probes, .. }) = filter {
+            query.probes = probes;
+            query.root = match query.nearest {
+                Some(_) => root,
+                None => Condition::And(vec![root, query.root], Proximity::default()).into(),
+            };
+        }
+        Ok(query)
+    }
+
+    /// The query without its filter. Values are printed anew, so that no argument can change the query's structure.
+    fn text(&self, window: usize) -> Result<Vec<u8>, Error> {
+        let mut field = vec![b'@'];
+        for &byte in self.field {
+            field.extend((byte.is_ascii_punctuation() || byte.is_ascii_whitespace()).then_some(b'\\'));
+            field.push(byte);
+        }
+        let attributes = self.attributes()?;
+        if let Some(radius) = self.settings.number("RADIUS", 0.0)? {
+            return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
+        }
+        // The parser allows a policy only after a filter.
+        let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
+        let count = self.settings.count("K")?.unwrap_or(NEIGHBOURS).min(window);
+        Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())
+    }
+
+    fn attributes(&self) -> Result<String, Error> {
+        let mut text = String::from("$YIELD_DISTANCE_AS: __vsim_distance");
+        for name in ["EF_RUNTIME", "BATCH_SIZE", "EPSILON", "SHARD_K_RATIO"] {
+            text.extend(self.settings.number(name, 0.0)?.map(|number| format!("; ${name}: {number}")));
+        }
+        text += match self.settings.get("POLICY").map(|word| keyword(word)).as_deref() {
+            None => "",
+            Some("ADHOC" | "ADHOC_BF") => "; $HYBRID_POLICY: ADHOC_BF",
+            Some("BATCHES") => "; $HYBRID_POLICY: BATCHES",
+            Some(_) => return Err(Bad::Unknown.of("POLICY")),
+        };
+        Ok(text)
+    }
+}
+
+/// Reads the query of FILTER and its settings. Clients send them with or without a count.
+fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut Settings<'a>) -> Result<&'a Bytes, Error> {
+    let is_counted = args.peek().is_some_and(|word| parse_integer(word).is_some());
+    let words = if is_counted { args.counted() } else { args.value().map(std::slice::from_ref) };
+    let (query, rest) =
+        words.and_then(|words| words.split_first().ok_or(Bad::Missing)).map_err(|bad| bad.of("FILTER"))?;
+    settings.read("FILTER", rest, &FILTER_SETTINGS)?;
+    while settings.accept(args, &FILTER_SETTINGS)? {}
+    Ok(query)
+}
