@@ -68,6 +68,7 @@ MISTAKES = [
     "TIMEOUT x",
 ]
 ERRORS_OF_VALUES = re.compile("Invalid type|[cC]onvert|has no value")
+TEXT_EQUALS_PROPERTY = re.compile(r"""(['"]|(upper|lower|substr|format|to_str|timefmt)\(.*\)) == @""")
 BAD_REDUCERS = [
     "COUNT",
     "COUNT 1 size",
@@ -275,6 +276,11 @@ def comparable(request: Request, reply: Reply) -> object:
     return total if has_total else None, sorted(table) if steps[-1:] == ["GROUPBY"] else table, rest
 
 
+def rows_with_zeros(request: Request, reply: Reply) -> list[str]:
+    """The rows in a fixed order, with 0 for each number that is not finite."""
+    return sorted(re.sub(r"\$-?(nan|inf)\b", "$0", repr(row)) for row in parts_of(request, reply)[1])
+
+
 def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
     if not is_read(request):
         return None
@@ -287,4 +293,13 @@ def excuse(request: Request, expected: Reply, actual: Reply) -> str | None:
         # Only RESP3 has a place for the oracle's warning.
         if not theirs and parts_of(request, expected)[1] and "+warning, *[]" not in repr(expected):
             return "the oracle returns the rows before an error"
+    if theirs or ours:
+        return None
+    has_statistic = {"AVG", "MIN", "max", "QUANTILE"} & set(request)
+    has_more_zeros = repr(expected).count("$0") > repr(actual).count("$0")
+    if has_statistic and has_more_zeros and rows_with_zeros(request, expected) == rows_with_zeros(request, actual):
+        return "the oracle reduces no numbers to 0"
+    compares_text = any(isinstance(word, str) and TEXT_EQUALS_PROPERTY.search(word) for word in request)
+    if compares_text and ("DIALECT", 3) in itertools.pairwise(request):
+        return "in dialect 3, the oracle compares a number from JSON as an empty text"
     return None

@@ -48,7 +48,7 @@ impl Reducer {
         let (slot, function) = match keyword(reduce.function).as_str() {
             "COUNT" if reduce.args.is_empty() => (None, Function::Count),
             "COUNT" => return refuse("Count accepts 0 values only"),
-            "SUM" => (Some(property(args)?), Function::Statistic(Statistics::sum)),
+            "SUM" => (Some(property(args)?), Function::Statistic(|all| all.sum)),
             "AVG" => (Some(property(args)?), Function::Statistic(|all| all.sum / all.count)),
             "MIN" => (Some(property(args)?), Function::Statistic(|all| all.min)),
             "MAX" => (Some(property(args)?), Function::Statistic(|all| all.max)),
@@ -218,10 +218,6 @@ impl Statistics {
         let deviation = number - self.mean;
         self.mean += deviation / self.count;
         self.squares += deviation * (number - self.mean);
-    }
-
-    fn sum(&self) -> f64 {
-        if self.count == 0.0 { f64::NAN } else { self.sum }
     }
 
     /// The standard deviation of a sample.

@@ -79,7 +79,7 @@ fn reducers_skip_missing_numbers() {
         ["SUM 1 price AS s", "AVG 1 price AS a", "MIN 1 price AS m", "QUANTILE 2 price 1 AS q"].join(" REDUCE ");
     assert_eq!(
         Shop::small().ask(&format!("* GROUPBY 1 @kind REDUCE {reducers}")),
-        "[2 (kind=Null s=nan a=nan m=inf q=nan) (kind=fruit s=12.5 a=6.25 m=2.5 q=10)]"
+        "[2 (kind=Null s=0 a=nan m=inf q=nan) (kind=fruit s=12.5 a=6.25 m=2.5 q=10)]"
     );
     assert_eq!(Shop::small().ask("* GROUPBY 0 REDUCE FIRST_VALUE 3 name BY price AS f"), "[1 (f=fig)]");
 }
