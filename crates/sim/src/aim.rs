@@ -27,6 +27,9 @@ impl Bug {
         if matches!(self, Bug::Core(CoreBug::StaleSearch | CoreBug::SkipSearchedKeys)) {
             habits.searchers = 3;
         }
+        if self.is_about_vectors() {
+            (habits.seekers, habits.clear_permille) = (4, 0);
+        }
         if self.is_about_sections() {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
@@ -107,6 +110,11 @@ impl Bug {
             (temper.interval_mean, temper.duration_mean, temper.faults_until) = (SECOND, 3 * SECOND, 20 * SECOND);
             limits.policy.replicas = 1;
         }
+    }
+
+    fn is_about_vectors(self) -> bool {
+        use CoreBug::{KeepRemovedElement, StaleHybridSearch, StaleNeighbours, StaleSimilarity};
+        matches!(self, Bug::Core(StaleNeighbours | StaleHybridSearch | StaleSimilarity | KeepRemovedElement))
     }
 
     fn is_about_sections(self) -> bool {

@@ -79,6 +79,9 @@ struct Arguments {
     /// Whether some clients create indexes and search them. By default the seed decides.
     #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
     searchers: Option<String>,
+    /// The same for clients that search for near vectors.
+    #[arg(long, value_name = "WHEN", value_parser = ["always", "never"])]
+    seekers: Option<String>,
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
@@ -106,6 +109,7 @@ impl Arguments {
         narrow.moves = self.moves.as_deref().map(|when| when == "always");
         narrow.outage = self.outage.as_deref().map(|when| when == "always");
         narrow.searchers = self.searchers.as_deref().map(|when| when == "always");
+        narrow.seekers = self.seekers.as_deref().map(|when| when == "always");
         narrow.io_threads = self.io_threads.map(usize::from);
         Ok(narrow)
     }

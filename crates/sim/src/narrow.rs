@@ -28,6 +28,8 @@ pub struct Narrow {
     pub outage: Option<bool>,
     /// Whether some clients use indexes; the seed decides if not set.
     pub searchers: Option<bool>,
+    /// The same for clients that search for near vectors.
+    pub seekers: Option<bool>,
     /// Number of I/O threads of each node; the seed decides if not set.
     pub io_threads: Option<usize>,
 }
@@ -45,6 +47,7 @@ impl Default for Narrow {
             moves: None,
             outage: None,
             searchers: None,
+            seekers: None,
             io_threads: None,
         }
     }
@@ -82,6 +85,7 @@ impl Narrow {
             ("moves", self.moves),
             ("outage", self.outage),
             ("searchers", self.searchers),
+            ("seekers", self.seekers),
         ] {
             text.extend(choice.map(|is_on| format!(" --{name} {}", if is_on { "always" } else { "never" })));
         }

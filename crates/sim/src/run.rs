@@ -23,7 +23,7 @@ use crate::nemesis::{Kind, Temper};
 use crate::outage::Outage;
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::{Habits, Role, all_places, draw_cuts};
+use crate::workload::{Habits, ListSearches, Role, all_places, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -120,6 +120,8 @@ pub struct Outcome {
     pub operations: usize,
     /// Number of requests that were judged for availability during an outage.
     pub timed: usize,
+    /// Numbers of searches for vectors that went through lists.
+    pub list_searches: ListSearches,
     /// The history of the registers, for another checker.
     pub registers: String,
     /// Number of faults drawn.
@@ -302,6 +304,8 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
     let has_searchers = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19);
     habits.searchers = if options.narrow.searchers.unwrap_or(has_searchers) { 3 } else { 0 };
+    let has_seekers = has_searchers && options.seed % 23 >= 18;
+    habits.seekers = if options.narrow.seekers.unwrap_or(has_seekers) { 4 } else { 0 };
     if has_producers(options) && habits.clear_permille == 0 {
         (habits.workers, habits.producers) = (5, 2);
     }
@@ -458,7 +462,7 @@ fn settle(world: &mut World, habits: &Habits, request_timeout: Moment, clock_err
         }
         && reach(world, TRANSACTIONS_MAX, World::transactions_are_over, "records of transactions are not removed")
         && reach(world, sweep_max, World::is_swept, "what has expired or was replaced is not removed")
-        && (habits.searchers == 0
+        && (habits.searchers + habits.seekers == 0
             || reach(world, CONVERGENCE_MAX, World::indexes_are_at_rest, "an index was repaired, or is not built"))
         && reach(world, CONVERGENCE_MAX, World::replicas_are_level, "replicas do not become level")
         && {
@@ -516,7 +520,11 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         limits.answer_part_bytes = if has_long_values { 32 << 10 } else { least };
         (limits.replies_bytes_max, limits.small_reply_bytes_max) = (16 * limits.answer_part_bytes, 150);
     }
-    if habits.trimmers > 0 {
+    if habits.seekers > 0 {
+        // The indexer's steps are then so small that a segment with six vectors gets lists.
+        limits.portion_bytes_max = limits.portion_bytes_max.min(2_000);
+    }
+    if habits.trimmers + habits.seekers > 0 {
         // Each portion takes a commit, and meanwhile a request that exceeds `inflight_bytes_max` holds up its node's other clients.
         limits.staged_records_max = limits.staged_records_max.max(100);
     }
@@ -578,6 +586,7 @@ fn judge(mut world: World) -> Outcome {
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
         timed,
+        list_searches: world.recorder.list_searches,
         registers: checker::registers_text(world.recorder.history()),
         struck: world.struck,
         #[cfg(feature = "marks")]

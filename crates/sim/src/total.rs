@@ -6,6 +6,7 @@ use std::fmt;
 use crate::nemesis::{KINDS, Kind};
 use crate::run::Outcome;
 use crate::time::SECOND;
+use crate::workload::ListSearches;
 
 /// The totals over all seeds.
 #[derive(Debug, Default)]
@@ -15,6 +16,7 @@ pub struct Total {
     transactions: (usize, usize, usize),
     operations: usize,
     timed: usize,
+    list_searches: ListSearches,
     /// How often each kind of fault occurred, and in how many seeds.
     faults: BTreeMap<Kind, (u64, u64)>,
     snapshots: u64,
@@ -37,6 +39,7 @@ impl Total {
         self.transactions.2 += outcome.transactions.2;
         self.operations += outcome.operations;
         self.timed += outcome.timed;
+        self.list_searches += outcome.list_searches;
         for (kind, count) in &outcome.faults {
             let (times, seeds) = self.faults.entry(*kind).or_default();
             (*times, *seeds) = (*times + count, *seeds + 1);
@@ -109,6 +112,8 @@ impl fmt::Display for Total {
         writeln!(f, "{} snapshots installed; {} nodes ended over a rotten disk", self.snapshots, self.rot_noticed)?;
         writeln!(f, "{} splits and {} merges; {} replicas moved away", self.reshapes.0, self.reshapes.1, self.drops)?;
         writeln!(f, "{} requests judged for availability during outages", self.timed)?;
+        let ListSearches { of_indexes, of_sets } = self.list_searches;
+        writeln!(f, "searches through lists of vectors: {of_indexes} in indexes, {of_sets} in sets")?;
         write!(f, "trace hash {:016x}", self.hash)
     }
 }

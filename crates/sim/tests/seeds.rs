@@ -9,6 +9,7 @@ use std::time::Instant;
 use dstore_sim::fleet;
 use dstore_sim::narrow::Narrow;
 use dstore_sim::run::{Options, Outcome, run};
+use dstore_sim::workload::ListSearches;
 
 const SEEDS_DEFAULT: u64 = 300;
 const CUT_SEEDS_DEFAULT: u64 = 60;
@@ -150,6 +151,19 @@ fn searches_are_exact_while_their_indexes_are_built_divided_and_moved() {
     {
         assert!(reached.contains(mark), "{mark} is not among {reached:?}");
     }
+}
+
+#[test]
+fn searches_through_lists_return_no_stale_vector_while_ranges_split_and_move() {
+    let mut searches = ListSearches::default();
+    let narrow = Narrow { seekers: Some(true), moves: Some(true), ..Narrow::default() };
+    let options = Options { narrow, ..options(1, epoch()) };
+    fleet::run(&options, 8, 2, |seed, outcome| {
+        assert_good(seed, options.narrow.arguments().trim(), &outcome);
+        searches += outcome.list_searches;
+        true
+    });
+    assert!(searches.of_indexes.min(searches.of_sets) >= 10, "only {searches:?}");
 }
 
 fn churn() -> Narrow {

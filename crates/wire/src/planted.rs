@@ -99,6 +99,14 @@ planted_bugs! {
     StaleRange,
     /// FT.SEARCH within a block misses the block's own changes.
     StaleSearch,
+    /// So does FT.PROFILE, with which the simulator searches lists of vectors.
+    StaleNeighbours,
+    /// FT.HYBRID within a block misses the block's own changes.
+    StaleHybridSearch,
+    /// VSIM within a block misses the block's own changes.
+    StaleSimilarity,
+    /// VREM within a block is answered, but its element stays.
+    KeepRemovedElement,
     /// The overlay does not hide records within a deleted key range.
     MissDeletedRange,
     /// Cached records are kept although their key range was deleted.

@@ -171,6 +171,10 @@ impl<'a> Evaluator<'a> {
         for command in commands {
             let is_stale = match command.spec.id {
                 CommandId::KvRange if planted!(self, StaleRange) => true,
+                CommandId::FtProfile if planted!(self, StaleNeighbours) => true,
+                CommandId::FtHybrid if planted!(self, StaleHybridSearch) => true,
+                CommandId::VSim if planted!(self, StaleSimilarity) => true,
+                CommandId::VRem if planted!(self, KeepRemovedElement) => true,
                 id => id == CommandId::FtSearch && planted!(self, StaleSearch),
             };
             let reply = match is_stale {

@@ -7,7 +7,7 @@ use dstore_storage::layout::key::encode_prefix;
 
 use super::habits::Habits;
 use super::jobs::{MOVED, SCORED, WAITING};
-use super::{banker, cacher, contender, flooder, searcher, trimmer, watcher};
+use super::{banker, cacher, contender, flooder, searcher, seeker, trimmer, watcher};
 use crate::checker::{COUNTERS, Key, REGISTERS, SETS, key_name};
 use crate::random::Random;
 
@@ -72,6 +72,9 @@ fn places(habits: &Habits) -> Vec<Vec<Bytes>> {
     }
     if habits.searchers > 0 {
         workloads.insert(0, between((0..2 * searcher::PAIRS).map(|at| (0, searcher::key(at % 2, at / 2)))));
+    }
+    if habits.seekers > 0 {
+        workloads.insert(0, between((1..=5).map(|item| (0, seeker::name(item)))));
     }
     if habits.flooders > 0 {
         workloads.insert(0, between(flooder::GROUPS.into_iter().map(|group| (flooder::DB, group.to_owned()))));

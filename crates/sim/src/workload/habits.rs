@@ -68,6 +68,8 @@ pub struct Habits {
     pub trimmers: usize,
     /// Number of clients that search.
     pub searchers: usize,
+    /// Number of clients that search for near vectors.
+    pub seekers: usize,
     /// Number of clients that compete by the commands of Redis 8.
     pub contenders: usize,
     /// Number of clients that revoke rights, or try to get in by them.
@@ -141,6 +143,7 @@ impl Habits {
             bankers: 0,
             trimmers: 0,
             searchers: 0,
+            seekers: 0,
             contenders: 0,
             wardens: 0,
             flooders: 0,

@@ -8,7 +8,8 @@
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
 //! [`Flooder`]s overfill a cache database. [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
-//! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags. Their results are checked separately.
+//! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
+//! Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -31,6 +32,7 @@ mod recorder;
 mod request;
 mod scan;
 mod searcher;
+mod seeker;
 mod sightings;
 mod tenures;
 mod trimmer;
@@ -55,6 +57,7 @@ pub use producer::{Produce, Producer};
 pub use publisher::{Publish, Publisher};
 pub use recorder::Recorder;
 pub use searcher::{Search, Searcher};
+pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;

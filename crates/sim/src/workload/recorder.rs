@@ -27,6 +27,7 @@ pub struct Recorder {
     pub(super) contest: super::contender::Contest,
     /// The highest acknowledged value of the searchers' counter. None if clients may clear its database.
     pub(crate) ticks: Option<i64>,
+    pub(crate) list_searches: super::seeker::ListSearches,
     /// The stream of each connection.
     pub(crate) streams: BTreeMap<u64, StreamId>,
     tokens: Token,

@@ -50,9 +50,16 @@ impl Scan {
             let name = String::from_utf8_lossy(name);
             match parse(&name) {
                 Some(key) => self.owed.remove(&key),
-                None if [ELSEWHERE, QUEUES, watcher::PREFIX, cacher::PREFIX, super::searcher::PREFIX]
-                    .iter()
-                    .any(|others| name.starts_with(others)) =>
+                None if [
+                    ELSEWHERE,
+                    QUEUES,
+                    watcher::PREFIX,
+                    cacher::PREFIX,
+                    super::searcher::PREFIX,
+                    super::seeker::PREFIX,
+                ]
+                .iter()
+                .any(|others| name.starts_with(others)) =>
                 {
                     false
                 }

@@ -192,7 +192,18 @@ fn change(pair: u64, random: &mut Random) -> Vec<String> {
     lines
 }
 
-fn is_missing_index(reply: &Reply) -> bool {
+/// Spaces separate the arguments of each command, and a tab stands for a space within an argument.
+pub(super) fn encode_lines(lines: &[String]) -> Vec<u8> {
+    let words = |line: &String| Vec::from_iter(line.split(' ').map(|word| word.replace('\t', " ")));
+    lines.iter().flat_map(|line| encode(&words(line))).collect()
+}
+
+/// Whether a fault, or a feature level that is not reached yet, explains an error.
+pub(super) fn is_refusal(text: &[u8]) -> bool {
+    refusal(text).is_some() || text.starts_with(b"EXECABORT ") || text == dstore_kv::NO_REDIS_8.as_bytes()
+}
+
+pub(super) fn is_missing_index(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.ends_with(b"no such index"))
 }
 
@@ -260,15 +271,11 @@ impl Errand for Search {
             Asked::Counter => vec![format!("FT.SEARCH HASH @ticks:[{ticks}\t+inf] LIMIT 0 0")],
         };
         self.owed = lines.len();
-        let words = |line: &String| Vec::from_iter(line.split(' ').map(|word| word.replace('\t', " ")));
-        (lines.iter().flat_map(|line| encode(&words(line))).collect(), 0)
+        (encode_lines(&lines), 0)
     }
 
     fn answered(&mut self, _: Moment, reply: &Reply, recorder: &mut Recorder) -> Result<(), String> {
         self.owed -= 1;
-        let is_refusal = |text: &[u8]| {
-            refusal(text).is_some() || text.starts_with(b"EXECABORT ") || text == dstore_kv::NO_REDIS_8.as_bytes()
-        };
         let checked = match (self.asked, reply) {
             (_, Reply::Error(text)) if is_refusal(text) || is_missing_index(reply) => Ok(()),
             (_, Reply::Status(_)) if self.owed > 0 => Ok(()),

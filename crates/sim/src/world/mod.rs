@@ -37,8 +37,8 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller, Probe,
-    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Trim, Trimmer, Visitor, Ward, Warden,
-    Watch, Watcher, Work, Worker,
+    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Trim, Trimmer, Visitor,
+    Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -145,7 +145,7 @@ impl World {
 }
 
 /// The number of each kind of [`visitors`].
-fn visitor_counts(habits: &Habits) -> [usize; 11] {
+fn visitor_counts(habits: &Habits) -> [usize; 12] {
     let Habits { workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, .. } = *habits;
     [
         workers,
@@ -159,12 +159,26 @@ fn visitor_counts(habits: &Habits) -> [usize; 11] {
         habits.flooders,
         habits.producers,
         habits.searchers,
+        habits.seekers,
     ]
 }
 
 /// The clients whose results are checked separately.
 fn visitors(
-    [workers, watchers, cachers, publishers, bankers, trimmers, contenders, wardens, flooders, producers, searchers]: [usize; 11],
+    [
+        workers,
+        watchers,
+        cachers,
+        publishers,
+        bankers,
+        trimmers,
+        contenders,
+        wardens,
+        flooders,
+        producers,
+        searchers,
+        seekers,
+    ]: [usize; 12],
     founders: &[MachineId],
     cache: fn() -> Cache,
     random: &mut Random,
@@ -193,6 +207,8 @@ fn visitors(
     others.extend((0..producers).map(|_| producer(random.fork())));
     let searcher = |random: Random| Connected::new(Searcher::new(random, founders.to_vec(), Search::default()));
     others.extend((0..searchers).map(|_| searcher(random.fork())));
+    let seeker = |random: Random, number| Seeker::new(random, founders.to_vec(), Seek::new(number));
+    others.extend((0..seekers).map(|number| Connected::new(seeker(random.fork(), number))));
     others
 }
 
