@@ -116,6 +116,23 @@ fn more_effort_reads_more_lists_and_finds_more() {
 }
 
 #[test]
+fn a_hybrid_search_reads_the_lists_that_its_options_ask_for() {
+    let space = Space::usual();
+    for (clauses, query) in [
+        ("KNN 2 EF_RUNTIME 200", "*=>[KNN 10 @v $v EF_RUNTIME 200]"),
+        ("FILTER @n<200 POLICY BATCHES", "@n<200=>[KNN 10 @v $v HYBRID_POLICY BATCHES]"),
+        ("FILTER @n>0 POLICY ADHOC", "@n>0=>[KNN 10 @v $v HYBRID_POLICY ADHOC_BF]"),
+        ("RANGE 4 RADIUS 0.25 EPSILON 0.2", "@v:[VECTOR_RANGE 0.25 $v]=>{$epsilon: 0.2}"),
+    ] {
+        let mut args = words(&format!("HYBRID QUERY SEARCH @n<9 VSIM @v $v {clauses} PARAMS 2 v"));
+        args.push(blob(space.element, &point(QUERIES.start)));
+        let Fixture { index, documents, .. } = &space.fixture;
+        let reply = show(&profile(index, &args, ProtocolVersion::Resp2, &documents.of(index)).unwrap());
+        assert!(reply.contains(&format!("Lists scanned={} ", space.lists(query))), "{clauses}: {reply}");
+    }
+}
+
+#[test]
 fn any_filter_gets_its_neighbours_and_the_profile_names_the_plan() {
     let space = Space::usual();
     // The matches of the last one are all in one region.
