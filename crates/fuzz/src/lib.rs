@@ -12,6 +12,7 @@ mod aggregations;
 mod data;
 #[path = "../../resp/tests/common/feed.rs"]
 mod feed;
+mod filters;
 #[path = "../../json/tests/suite/hostile.rs"]
 mod json;
 mod queries;
@@ -53,6 +54,7 @@ pub const TARGETS: &[Target] = &[
     Target { name: "spans", run: transactions::span, samples: transactions::spans },
     Target { name: "queries", run: queries::run, samples: queries::samples },
     Target { name: "aggregations", run: aggregations::run, samples: aggregations::samples },
+    Target { name: "filters", run: filters::run, samples: filters::samples },
     Target { name: "restore", run: values::restore, samples: values::payloads },
     Target { name: "json", run: json::text, samples: json::texts },
     Target { name: "paths", run: json::path, samples: json::paths },

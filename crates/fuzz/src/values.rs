@@ -6,7 +6,7 @@ use dstore_resp::Reply;
 use dstore_search::{Index, save_indexes, saved_commands};
 
 use crate::rdb::{events, is_readable};
-use crate::store::Store;
+use crate::store::{Store, words};
 
 /// Restores a value, without its version and checksum, and uses it.
 pub(crate) fn restore(value: &[u8]) {
@@ -34,6 +34,9 @@ pub(crate) fn restore(value: &[u8]) {
     let restored = run(&[b"restore", b"copy", b"0", &again]);
     assert!(!matches!(restored, Reply::Error(_)), "DUMP gives what RESTORE refuses: {restored:?}");
     run(&[b"sort", b"key", b"by", b"nosort"]);
+    run(&[b"kv.vrestore", b"copy", &payload]);
+    run(&[b"vsim", b"key", b"ele", b"a"]);
+    run(&[b"vrem", b"key", b"a"]);
     run(&[b"del", b"key"]);
 }
 
@@ -45,7 +48,19 @@ pub(crate) fn payloads() -> Vec<Vec<u8>> {
     let document = dump_json(br#"{"a":[1,2.5,"x"],"b":null}"#);
     let values = payloads.map(|hex| hex.as_bytes()[..hex.len() - 20].chunks(2).map(byte).collect());
     let cbor = b"\x07\x81E\xe2R8\xdf\x91,\x04\x05\x0c\xa1\x61a\x82\xf9\x3c\0\xd8\x54\x42\0\x31\0";
-    values.chain([cbor.to_vec(), document[..document.len() - 10].to_vec()]).collect()
+    values
+        .chain([cbor.to_vec(), document[..document.len() - 10].to_vec()])
+        .chain(["NOQUANT", "Q8", "BIN"].map(vector_set))
+        .collect()
+}
+
+fn vector_set(quantization: &str) -> Vec<u8> {
+    let mut store = Store::new(1_000_000);
+    for element in ["1 2 3 a", "0 -1 5 b SETATTR {}"] {
+        store.run(&words(&format!("VADD k REDUCE 2 VALUES 3 {element} {quantization}")));
+    }
+    let Reply::Bulk(payload) = store.run(&words("DUMP k")) else { panic!("the set has no payload") };
+    payload[..payload.len() - 10].to_vec()
 }
 
 /// Reads a file, whole and in pieces.

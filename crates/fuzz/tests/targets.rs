@@ -91,6 +91,11 @@ fn changed_aggregations_are_refused_or_answered() {
 }
 
 #[test]
+fn changed_filters_are_refused_or_evaluated() {
+    changed_samples("filters", 10_000);
+}
+
+#[test]
 fn changed_values_are_refused_or_can_be_dumped_again() {
     changed_samples("restore", 20_000);
 }

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::{
     Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
-    ValueWriter, dump_json, dump_string, is_json, json_cbor, json_text, seal_payload,
+    ValueWriter, VectorSetReader, dump_json, dump_string, is_json, json_cbor, json_text, seal_payload,
 };
 use dstore_resp::Reply;
 use dstore_storage::layout::head;
@@ -27,7 +27,7 @@ use crate::types::stream::Stream;
 use crate::types::stream::payload::Restoring;
 use crate::types::zset::SortedSet;
 use crate::types::zset::place::END;
-use crate::types::{json, suggestions};
+use crate::types::{json, suggestions, vector_set};
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
 const BAD_FORMAT: &str = "ERR Bad data format";
@@ -43,7 +43,7 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         head::Kind::String => dump_string(&record.into_value(evaluation.view)?),
         head::Kind::Json => dump_json(&json::text(evaluation, &record)?),
         head::Kind::Suggestions => suggestions::dump::dump(evaluation, key)?,
-        head::Kind::VectorSet => return Err(Stop::error("ERR not supported")),
+        head::Kind::VectorSet => vector_set::dump::dump(evaluation, key)?,
         head::Kind::Hash => match dump_hash(evaluation, &Hash::open(evaluation, key)?)? {
             Some(payload) => payload,
             None => return Ok(Reply::Null),
@@ -171,6 +171,9 @@ pub(crate) fn restore(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     let parts = suggestions::dump::parts(&command.args[3], evaluation.context.limits.value_bytes_max);
     let put = |evaluation: &mut Evaluation<'_>, slot, expires_at_ms| match parts {
         Some(parts) => suggestions::dump::restore(evaluation, slot, parts, expires_at_ms),
+        _ if VectorSetReader::recognizes(&command.args[3]) => {
+            vector_set::dump::restore(evaluation, slot, &command.args[3], expires_at_ms)
+        }
         _ if is_json(&command.args[3]) => put_json(evaluation, slot, &command.args[3], expires_at_ms),
         _ => put(evaluation, slot, payload, expires_at_ms),
     };

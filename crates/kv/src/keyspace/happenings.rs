@@ -59,7 +59,7 @@ pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordin
         match verb(command, one) {
             Some((kind, name)) => one.tell(kind, name, &mut happened),
             None if one.record.is_none() => one.tell(b'g', "del", &mut happened),
-            None if !one.was_there && matches!(command.spec.id, CommandId::VAdd | CommandId::KvVRestore) => {
+            None if !one.was_there && command.spec.id == CommandId::VAdd => {
                 if one.had_expired {
                     one.push(b'x', "expired", &mut happened);
                 }

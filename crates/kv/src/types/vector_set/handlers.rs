@@ -3,6 +3,7 @@
 use dstore_resp::CommandId;
 
 use super::commands::{change, inspect, names, similar};
+use super::dump;
 use crate::eval::evaluation::Handler;
 
 pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
@@ -20,7 +21,8 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::VRem => change::remove,
         CommandId::VSetAttr => change::set_attributes,
         CommandId::VSim => similar::similar,
-        CommandId::KvVDump | CommandId::KvVRestore => |_, _| Err(crate::eval::stop::Stop::error("ERR not supported")),
+        CommandId::KvVDump => dump::dump_part,
+        CommandId::KvVRestore => dump::restore_part,
         _ => return None,
     })
 }

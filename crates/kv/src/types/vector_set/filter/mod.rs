@@ -9,11 +9,11 @@ mod tests;
 mod tokens;
 mod value;
 
-use dstore_resp::Reply;
 use smallvec::SmallVec;
 
 use self::tokens::{Operand, Operator, Token};
 use self::value::Value;
+use crate::eval::errors;
 use crate::eval::stop::Stop;
 
 /// Maximum length of an expression. It bounds the depth too, and the memory of the steps to some MiB.
@@ -40,8 +40,10 @@ impl Filter {
         if text.len() > BYTES_MAX {
             return Err(Stop::error(TOO_LONG));
         }
-        let text = value::before_nul(text);
-        let tokens = tokens::split(text).map_err(|rest| syntax_error(if rest.is_empty() { text } else { rest }))?;
+        let tokens = tokens::split(value::before_nul(text));
+        // For an error at the very end, Redis quotes the whole expression.
+        let tokens =
+            tokens.map_err(|rest| syntax_error(if rest.is_empty() && !text.contains(&0) { text } else { rest }))?;
         let steps =
             in_postfix_order(tokens).filter(|steps| leaves_one_value(steps)).ok_or_else(|| syntax_error(text))?;
         let selectors = steps.iter().filter(|step| matches!(step, Step::Push(Operand::Selector(_)))).count();
@@ -62,6 +64,7 @@ impl Filter {
         let mut stack = SmallVec::<[Value<'a>; 8]>::new();
         for step in &self.steps {
             let value = match step {
+                Step::Push(Operand::Selector(name)) if name.is_empty() => return None,
                 Step::Push(Operand::Selector(name)) => attributes::member(attributes, name)?,
                 Step::Push(Operand::Literal(literal)) => literal.value(),
                 Step::Apply(operator) => {
@@ -148,7 +151,5 @@ fn leaves_one_value(steps: &[Step]) -> bool {
 }
 
 fn syntax_error(near: &[u8]) -> Stop {
-    let mut text = b"ERR syntax error in FILTER expression near: ".to_vec();
-    text.extend(near.iter().map(|byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { *byte }));
-    Stop::Reply(Reply::Error(text.into()))
+    Stop::Reply(errors::quoting("ERR syntax error in FILTER expression near: ", near))
 }

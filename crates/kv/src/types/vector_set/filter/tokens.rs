@@ -10,7 +10,7 @@ pub(super) enum Token {
 }
 
 pub(super) enum Operand {
-    /// The name behind the dot.
+    /// The name behind the dot. Only a dot at the very end has none, and selects nothing.
     Selector(Box<[u8]>),
     Literal(Literal),
 }
@@ -94,7 +94,7 @@ fn token(rest: &mut &[u8], follows_value: bool) -> Option<Token> {
         [b'0'..=b'9' | b'"' | b'\'', ..] => scalar(rest)?,
         [b'-', b'0'..=b'9', ..] if !follows_value => scalar(rest)?,
         [b'[', ..] => tuple(rest)?,
-        [b'.', first, ..] if is_in_name(first) => {
+        [b'.', ..] if rest.get(1).copied().is_none_or(is_in_name) => {
             rest.split_off_first();
             return Some(Token::Operand(Operand::Selector(take_while(rest, is_in_name).into())));
         }
