@@ -12,6 +12,7 @@ mod redis_cluster;
 mod round_trip;
 mod sources;
 mod switch;
+mod vector_sets;
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};

@@ -27,6 +27,18 @@ def fields(client, key):
     return {name: (value, deadline) for (name, value), deadline in zip(values.items(), deadlines, strict=True)}
 
 
+def vector_set(client: redis.Redis, key: bytes) -> list[object]:
+    about = client.execute_command("VINFO", key)
+    about = about if isinstance(about, dict) else dict(zip(about[::2], about[1::2], strict=True))
+    settings = [about[name] for name in (b"quant-type", b"hnsw-m", b"projection-input-dim", b"attributes-count")]
+    names = client.execute_command("VRANGE", key, "-", "+", -1)
+    pipeline = client.pipeline(transaction=False)
+    for name in names:
+        pipeline.execute_command("VEMB", key, name, "RAW")
+        pipeline.execute_command("VGETATTR", key, name)
+    return [settings, names, pipeline.execute()]
+
+
 READERS = {
     b"none": lambda _client, _key: None,
     b"string": lambda client, key: client.get(key),
@@ -35,6 +47,7 @@ READERS = {
     b"zset": lambda client, key: client.zrange(key, 0, -1, withscores=True),
     b"hash": fields,
     b"stream": stream,
+    b"vectorset": vector_set,
 }
 
 

@@ -97,10 +97,10 @@ fn an_entry_that_was_handed_back_stays_pending() {
 #[test]
 fn values_of_other_types_are_named_and_skipped() {
     let pair = Pair::new("types", &[], &[]);
-    pair.source("ARSET array 100000 short 12 1.5 a-much-longer-string; ARINSERT ring a -5; VADD vectors VALUES 2 1 2 e; SELECT 1; SET k v; SAVE");
+    pair.source("ARSET array 100000 short 12 1.5 a-much-longer-string; ARINSERT ring a -5; SELECT 1; SET k v; SAVE");
     let output = import(&pair, "dump.rdb", 1);
-    for (key, kind) in [("array", "array"), ("ring", "array"), ("vectors", "vectorset")] {
-        assert_has(&output, &format!("{key}: the cluster has no values of the type {kind}\n"));
+    for key in ["array", "ring"] {
+        assert_has(&output, &format!("{key}: the cluster has no values of the type array\n"));
     }
     assert_eq!(pair.node("DBSIZE; SELECT 1; GET k"), "0 OK v");
 }

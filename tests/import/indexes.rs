@@ -31,7 +31,11 @@ fn definitions_come_from_redis_and_back_from_an_export() {
     let pair = Pair::new("indexes", &[], &[]);
     split(pair.cluster.address(0), "b:2");
     pair.node("FT.CREATE books SCHEMA other TAG; FT.CREATE own SCHEMA a TAG; FT.ALIASADD notes own");
-    import(&pair, &recorded().0, "keep", 0);
+    assert_has(&import(&pair, &recorded().0, "refuse", 1), "the cluster has search indexes already");
+    assert_has(&pair.node("FT.INFO books"), "identifier other");
+    let output = import(&pair, &recorded().0, "keep", 0);
+    assert_has(&output, "replaced: the search index books");
+    assert_eq!(output.matches("replaced:").count(), 1, "{output}");
     check_answers(&pair);
     assert_eq!(pair.node("FT._LIST"), "books doomed gone notes own");
 

@@ -126,8 +126,10 @@ impl Applier {
     }
 
     /// Continues an earlier copy.
-    pub(crate) fn resume(&mut self, keeps_keys: bool) {
+    pub(crate) fn resume(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
         self.keeps_keys = keeps_keys;
+        self.report.set_earlier_indexes(self.reader.indexes()?);
+        Ok(())
     }
 
     /// Begins a copy: checks that the cluster is empty, or deletes what it has.
@@ -147,6 +149,12 @@ impl Applier {
                 "the cluster has keys already: choose what happens to them with --existing delete or --existing keep"
             ),
         }
+        let indexes = self.reader.indexes()?;
+        ensure!(
+            existing != Existing::Refuse || indexes.is_empty(),
+            "the cluster has search indexes already: choose what happens to them with --existing delete or --existing keep"
+        );
+        self.report.set_earlier_indexes(indexes);
         self.apply(Vec::new(), Some(LOADING))
     }
 

@@ -143,7 +143,7 @@ fn resume<'a>(
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Follower<'a>> {
     operator.show(&Progress::Continuing);
-    applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep));
+    applier.resume(earlier.keeps_keys.unwrap_or(options.existing == Existing::Keep))?;
     applier.report().recall_lost(earlier.lost);
     if earlier.is_switched {
         applier

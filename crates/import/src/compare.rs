@@ -9,13 +9,13 @@ use std::ops::Range;
 
 use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, Event, FileReader, Kind, RdbError};
+use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, VectorSetReader};
 use dstore_resp::Reply;
 
 use crate::applier::MARK;
 use crate::client::Client;
 use crate::command::Key;
-use crate::connection::{Connection, integer, is_redirect, unexpected};
+use crate::connection::{Connection, integer, is_redirect, strings, unexpected};
 use crate::deadlines::{real, storable};
 use crate::digest::Digest;
 use crate::module_value::ModuleValue;
@@ -24,9 +24,14 @@ use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
 use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::target::Target;
+use crate::vector_set::Elements;
 
 /// Deadlines that are computed from PTTL count as equal within this time.
 const TTL_TOLERANCE_MS: u64 = 2_000;
+/// A vector set with more elements is read from the cluster in pages, because DUMP would build a graph.
+const DUMPED_VECTORS_MAX: u64 = 64;
+const UNSAVED_ATTRIBUTES: &str =
+    "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
 /// Connections to both sides.
 pub(crate) struct Sides {
@@ -64,6 +69,7 @@ struct Seen {
     deadline_ms: Option<i64>,
     /// The error that DUMP was answered with.
     refusal: Option<Reply>,
+    has_unsaved_attributes: bool,
 }
 
 impl std::fmt::Display for Difference {
@@ -89,21 +95,16 @@ impl Sides {
     ) -> anyhow::Result<Vec<Difference>> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read(database, names, |client, lookup| {
-            let seen = look(client, lookup, is_exact, (now_ms, storable), limit)?;
+            let mut seen = look(client, lookup, is_exact, (now_ms, storable), limit)?;
+            find_unsaved_attributes(client, lookup, &mut seen)?;
             match seen.iter().flatten().find_map(|seen| seen.refusal.as_ref()) {
                 Some(refusal) => Err(unexpected(refusal)),
                 None => Ok(seen),
             }
         })?;
         let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
-        let lookup = Lookup { names, is_asking: false };
-        let ours = self.cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), limit))?;
-        let mut ours: Vec<Seen> =
-            ours.into_iter().collect::<Option<_>>().context("the cluster has redirected a key")?;
+        let ours = self.look_at_cluster(database, names, &theirs, (now_ms, deadline))?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
-        for (name, seen) in names.iter().zip(&mut ours).filter(|(_, seen)| seen.refusal.is_some()) {
-            Pages::new(&mut self.cluster, &key(name)).digest(&mut seen.digest)?;
-        }
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
         let differences_at = |time_ms| -> Vec<Difference> {
             let difference = |(name, (theirs, ours)): (&Bytes, (&Seen, &Seen))| {
@@ -124,6 +125,42 @@ impl Sides {
             source_ms = source_ms.min(member.connection.run(database, source_time_ms)?);
         }
         Ok(differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?)))
+    }
+
+    /// Reads the cluster's side of the keys that were seen at the source.
+    fn look_at_cluster(
+        &mut self,
+        database: u64,
+        names: &[Bytes],
+        theirs: &[Seen],
+        (now_ms, deadline): (i64, fn(i64) -> i64),
+    ) -> anyhow::Result<Vec<Seen>> {
+        let keys = names.iter().zip(theirs.iter().map(|seen| seen.digest.vectors() <= DUMPED_VECTORS_MAX));
+        let dumped = Vec::from_iter(keys.clone().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
+        let (lookup, limit) = (Lookup { names: &dumped, is_asking: false }, self.string_bytes_max);
+        let mut dumps =
+            self.cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), limit))?.into_iter();
+        let mut ours = Vec::new();
+        for (name, is_dumped) in keys {
+            let key = Key { database, name: name.clone() };
+            let mut pages = Pages::new(&mut self.cluster, &key);
+            let mut seen = if is_dumped {
+                dumps.next().flatten().context("the cluster has redirected a key")?
+            } else {
+                let ms = integer(&pages.call(&key.command("PEXPIRETIME", &[]))?)?;
+                Seen {
+                    digest: Digest::new(now_ms, deadline),
+                    deadline_ms: (ms >= 0).then(|| deadline(ms)),
+                    refusal: None,
+                    has_unsaved_attributes: false,
+                }
+            };
+            if !is_dumped || seen.refusal.is_some() {
+                pages.digest(&mut seen.digest)?;
+            }
+            ours.push(seen);
+        }
+        Ok(ours)
     }
 
     /// Writes the values of the source into `file`.
@@ -169,6 +206,7 @@ impl Seen {
         };
         match (self.kind_at(time_ms), ours.kind_at(time_ms)) {
             (None, None) => None,
+            (Some(_), _) if self.has_unsaved_attributes => Some(UNSAVED_ATTRIBUTES),
             (Some(Kind::Module), _) => Some("the cluster has no values of its type"),
             (Some(_), None) => Some("missing in the cluster"),
             (None, Some(_)) => Some("only in the cluster"),
@@ -226,6 +264,7 @@ fn look(
                 digest,
                 deadline_ms: deadline_ms.map(deadline),
                 refusal: other.filter(|reply| *reply != Reply::Null),
+                has_unsaved_attributes: false,
             }),
             _ => None,
         });
@@ -233,22 +272,65 @@ fn look(
     Ok(seen)
 }
 
+/// Redis 8.8 does not count the attributes of `VADD ... CAS`, and dumps none while its count is 0. Such a set must not be copied or pass as equal.
+fn find_unsaved_attributes(client: &mut Client, lookup: Lookup<'_>, seen: &mut [Option<Seen>]) -> anyhow::Result<()> {
+    let mut asked = Vec::new();
+    for (name, seen) in lookup.names.iter().zip(seen) {
+        if let Some(seen) = seen
+            && let Some(element) = seen.digest.bare_element()
+        {
+            if lookup.is_asking {
+                client.put(&["ASKING"]);
+            }
+            client.put(&[
+                b"VSIM",
+                &name[..],
+                b"ELE",
+                element,
+                b"FILTER",
+                b"1",
+                b"COUNT",
+                b"1",
+                b"TRUTH",
+                b"WITHATTRIBS",
+            ]);
+            asked.push(seen);
+        }
+    }
+    for seen in asked {
+        lookup.skip_to_reply(client)?;
+        // After an error, the key has changed and is compared again, or the user lacks the right.
+        if matches!(strings(&client.reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
+            seen.has_unsaved_attributes = true;
+            seen.digest.set_foreign();
+        }
+    }
+    Ok(())
+}
+
+/// A payload that has begun to arrive.
+struct Reading {
+    reader: FileReader,
+    /// If it is a vector set.
+    vectors: Option<Elements>,
+}
+
 /// Adds the next bytes of a payload to its digest. Whether the value is over.
 fn add_piece(
     digest: &mut Digest,
-    reader: &mut Option<FileReader>,
+    reading: &mut Option<Reading>,
     piece: &[u8],
     string_bytes_max: usize,
 ) -> Result<bool, RdbError> {
-    let reader = match reader {
-        Some(reader) => {
-            reader.feed(piece);
-            reader
+    let Reading { reader, vectors } = match reading {
+        Some(reading) => {
+            reading.reader.feed(piece);
+            reading
         }
         None => match FileReader::of_value(version_for(piece[0]), piece, string_bytes_max) {
             Ok(mut new) => {
                 new.value_bytes().push(piece[0]);
-                reader.insert(new)
+                reading.insert(Reading { reader: new, vectors: None })
             }
             Err(_) => {
                 digest.set_foreign();
@@ -256,30 +338,40 @@ fn add_piece(
             }
         },
     };
-    loop {
+    let is_over = loop {
         match reader.next()? {
-            Some(Event::Element(Element::Module(_))) => {
-                match ModuleValue::read(reader.value_bytes(), string_bytes_max)? {
-                    Some(value) => digest.add_module_value(&value),
-                    None => digest.set_foreign(),
-                }
-            }
+            Some(Event::Element(Element::Module(_))) => break true,
             Some(Event::Element(element)) => digest.add(element),
             Some(_) => return Ok(true),
-            None => {
-                // Only the bytes of a `ModuleValue` are needed. Of other values a zero stays, which is another type.
-                if !ModuleValue::may_begin(reader.value_bytes(), string_bytes_max) {
-                    *reader.value_bytes() = vec![0];
-                }
-                return Ok(false);
-            }
+            None => break false,
         }
+    };
+    let kept = reader.value_bytes();
+    if vectors.is_some() || VectorSetReader::recognizes(kept) {
+        let elements = vectors.get_or_insert_with(|| Elements::new(string_bytes_max));
+        elements.feed(kept);
+        if digest.add_vectors(elements).is_err() {
+            digest.set_foreign();
+            return Ok(true);
+        }
+    } else if is_over {
+        match ModuleValue::read(kept, string_bytes_max)? {
+            Some(value) => digest.add_module_value(&value),
+            None => digest.set_foreign(),
+        }
+    } else if !ModuleValue::may_begin(kept, string_bytes_max) {
+        // The bytes of other values are not needed. A zero stays, which is another type.
+        *kept = vec![0];
     }
+    Ok(is_over)
 }
 
 #[cfg(test)]
 mod tests {
-    use dstore_rdb::{ModuleName, ModuleWriter, dump_json, dump_string};
+    use dstore_rdb::{
+        ModuleName, ModuleWriter, VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetWriter, dump_json,
+        dump_string,
+    };
 
     use super::*;
 
@@ -306,6 +398,40 @@ mod tests {
         assert_eq!(of([other, ("a\0", 1.0, "p?")]), expected);
         assert_ne!(of([("a\0", 2.0, "p\0"), other]), expected);
         assert_ne!(of([("a\0", 1.0, "q\0"), other]), expected);
+    }
+
+    #[test]
+    fn every_part_of_a_vector_set_is_compared_except_the_order() {
+        type Change = fn(&mut VectorSetHeader, &mut [VectorSetElement]);
+        let of = |piece_bytes, change: Change| {
+            let mut header = VectorSetHeader {
+                dim: 1,
+                encoding: VectorEncoding::Bytes,
+                links: 16,
+                projection: Some((2, vec![0; 8])),
+            };
+            let mut elements = ["a", "b"].map(|name| VectorSetElement {
+                name: name.into(),
+                attributes: Vec::new(),
+                vector: vec![1],
+                norm: 1.0,
+                range: 1.0,
+            });
+            change(&mut header, &mut elements);
+            digest(&VectorSetWriter::unlinked(&header, &elements), piece_bytes)
+        };
+        let whole = of(1000, |_, _| {});
+        assert!((1..20).all(|piece_bytes| of(piece_bytes, |_, elements| elements.reverse()) == whole));
+        let changes: [Change; 6] = [
+            |header, _| header.projection = Some((2, vec![1; 8])),
+            |_, elements| elements[1].name.push(0),
+            |_, elements| elements[1].attributes.push(0),
+            |_, elements| elements[1].vector[0] = 2,
+            |_, elements| elements[1].norm = 2.0,
+            |_, elements| elements[1].range = 2.0,
+        ];
+        assert!(changes.into_iter().all(|change| of(3, change) != whole));
+        assert_eq!(of(3, |_, elements| elements[1].vector.clear()).0, Some(Kind::Module));
     }
 
     #[test]

@@ -100,6 +100,11 @@ impl Connection {
         })
     }
 
+    /// The names of the search indexes; none if the server refuses to tell.
+    pub(crate) fn indexes(&mut self) -> anyhow::Result<Vec<Bytes>> {
+        self.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings)
+    }
+
     /// A section of INFO.
     pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<String> {
         self.run(0, |client| client.call_text(&["INFO", section]))

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use dstore_rdb::{Element, Kind, StreamPart};
+use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
 use crate::module_value::ModuleValue;
+use crate::vector_set::Elements;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
@@ -30,6 +31,9 @@ pub(crate) struct Digest {
     /// The hashes of the names of the current group and consumer; none for the empty name.
     group: u64,
     consumer: Option<u64>,
+    vectors: u64,
+    /// The first element of a vector set, as long as no element has attributes.
+    bare_element: Option<Vec<u8>>,
 }
 
 impl Digest {
@@ -43,6 +47,8 @@ impl Digest {
             deadline,
             group: 0,
             consumer: None,
+            vectors: 0,
+            bare_element: None,
         }
     }
 
@@ -95,6 +101,33 @@ impl Digest {
                 }
             }
         }
+    }
+
+    /// Adds the complete elements of a vector set, and its settings with the first one. It counts as a string too.
+    pub(crate) fn add_vectors(&mut self, elements: &mut Elements) -> Result<(), RdbError> {
+        while let Some((header, element)) = elements.next()? {
+            if self.vectors == 0 {
+                self.add_next(Kind::String, header);
+                self.bare_element = Some(element.name.clone());
+            }
+            if !element.attributes.is_empty() {
+                self.bare_element = None;
+            }
+            self.vectors += 1;
+            let scales = [element.norm, element.range].map(f32::to_bits);
+            self.add_any(Kind::String, ([element.name, element.attributes, element.vector], scales));
+        }
+        Ok(())
+    }
+
+    /// The number of elements, if the value is a vector set. Otherwise 0.
+    pub(crate) fn vectors(&self) -> u64 {
+        self.vectors
+    }
+
+    /// The name of an element, if the value is a vector set without any attributes.
+    pub(crate) fn bare_element(&self) -> Option<&[u8]> {
+        self.bare_element.as_deref()
     }
 
     /// Adds a field of an entry of a stream.

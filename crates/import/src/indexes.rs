@@ -51,10 +51,11 @@ pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier)
 }
 
 fn define(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
-    for command in
-        commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args })).flatten()
-    {
-        applier.put(command)?;
+    for definition in commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args })) {
+        applier.report().define(&definition);
+        for command in definition {
+            applier.put(command)?;
+        }
     }
     applier.flush()
 }
@@ -158,9 +159,8 @@ pub(crate) fn missing(source: &mut Connection, cluster: &mut Connection) -> anyh
     if !source.info("modules")?.contains("module:name=search") {
         return Ok(None);
     }
-    let names = |side: &mut Connection| side.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings);
-    let (ours, mut missing) = (names(cluster)?, Listing::default());
-    for name in names(source)?.iter().filter(|name| !ours.contains(name)) {
+    let (ours, mut missing) = (cluster.indexes()?, Listing::default());
+    for name in source.indexes()?.iter().filter(|name| !ours.contains(name)) {
         missing.push(format!("the search index {}: missing in the cluster", shown(name)));
     }
     Ok((missing.count > 0).then_some(missing))

@@ -13,7 +13,7 @@
 //! | `live`, `ready`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
 //! | `primaries`, `layout`, `attach` | the servers of the source, which of them has a key, and a link to each |
 //! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
-//! | `snapshot`, `value`, `load`, `pieces` | keys of the RDB: small ones restored as they are, large collections piece by piece |
+//! | `snapshot`, `value`, `load`, `pieces`, `vector_set` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
 //! | `indexes`, `definitions`, `module_value` | search indexes in the RDB and in commands; JSON documents and suggestions |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
@@ -67,6 +67,7 @@ mod translate;
 mod unverified;
 mod upstream;
 mod value;
+mod vector_set;
 mod verify;
 
 use std::sync::Arc;

@@ -14,7 +14,7 @@ pub enum Source {
     File(PathBuf),
 }
 
-/// What to do with keys that the cluster has already.
+/// What to do with keys and search indexes that the cluster has already.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Existing {
     /// Refuse to begin.

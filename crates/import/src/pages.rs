@@ -9,6 +9,7 @@ use crate::command::{Command, Key, number};
 use crate::connection::{Connection, array, integer, named, page, string, strings, unexpected};
 use crate::digest::Digest;
 use crate::module_value::ModuleValue;
+use crate::vector_set::Elements;
 
 /// A page has at most so many elements, and grows only while it has fewer bytes than this.
 const COUNT_MAX: usize = 1024;
@@ -119,6 +120,15 @@ impl<'a> Pages<'a> {
             b"ReJSON-RL" => {
                 let text = string(&self.call(&key.command("JSON.GET", &[]))?)?;
                 digest.add_module_value(&ModuleValue::Document(text.into()));
+            }
+            b"vectorset" => {
+                while let Reply::Bulk(payload) =
+                    self.call(&key.command("KV.VDUMP", &[digest.vectors().to_string().as_bytes()]))?
+                {
+                    let mut elements = Elements::new(usize::MAX);
+                    elements.feed(&mut payload.into());
+                    digest.add_vectors(&mut elements)?;
+                }
             }
             b"stream" => self.digest_stream(digest)?,
             _ => {}

@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use bytes::Bytes;
 
-use crate::command::Command;
+use crate::command::{Command, shown};
 use crate::progress::{Listing, Observer};
 
 /// After so many lines of one kind, one is printed in each [`LINE_INTERVAL`].
@@ -29,6 +30,8 @@ struct State {
     lost_libraries: u64,
     lost_replies: u64,
     told: Vec<&'static str>,
+    /// The search indexes that the cluster has had since the start.
+    earlier_indexes: Vec<Bytes>,
     refusal_lines: Quota,
     repair_lines: Quota,
     retry_lines: Quota,
@@ -90,7 +93,10 @@ impl Report {
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
         let name = command.args[0].to_ascii_uppercase();
-        let is_about_keys = (name.starts_with(b"JSON.") || name.starts_with(b"FT.SUG") || !name.contains(&b'.'))
+        let is_about_keys = (name.starts_with(b"JSON.")
+            || name == b"KV.VRESTORE"
+            || name.starts_with(b"FT.SUG")
+            || !name.contains(&b'.'))
             && command.written_keys().is_some_and(|keys| !keys.is_empty());
         if is_about_keys {
             state.repairable.push(line);
@@ -120,6 +126,19 @@ impl Report {
             self.tell(&format!("refused: {count} commands before the interruption, which no repair makes up for"));
             let lines = vec!["a command that was named before the interruption".to_owned()];
             self.state().lost.append(Listing { count, lines });
+        }
+    }
+
+    pub(crate) fn set_earlier_indexes(&self, names: Vec<Bytes>) {
+        self.state().earlier_indexes = names;
+    }
+
+    /// Notes the commands for one definition of the source. Names an earlier index that they replace.
+    pub(crate) fn define(&self, commands: &[Command]) {
+        let Some(last) = commands.last().filter(|last| last.is(&["FT.CREATE", "FT.DROPINDEX"])) else { return };
+        let earlier = self.state().earlier_indexes.extract_if(.., |name| *name == last.args[1]).next();
+        if let Some(name) = earlier.filter(|_| last.is(&["FT.CREATE"])) {
+            self.tell(&format!("replaced: the search index {}: the source has one of this name", shown(&name)));
         }
     }
 

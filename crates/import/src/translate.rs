@@ -17,6 +17,7 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
         for drop in commands.extract_if(.., |command| applier.keeps_keys() && definitions::deletes_documents(command)) {
             applier.report().refuse(&drop, DELETES_KEPT_KEYS);
         }
+        applier.report().define(&commands);
         return commands;
     }
     // A source has no say in who may use the cluster, how it is set up, or in the state of the import's connection.

@@ -3,13 +3,14 @@
 use std::path::Path;
 
 use anyhow::bail;
-use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, seal_payload};
+use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload};
 
 use crate::applier::{Applier, MARK};
 use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
 use crate::module_value::ModuleValue;
 use crate::pieces::Pieces;
+use crate::vector_set::{Batch, Elements};
 
 /// Size of a value, encoded or not, from which on it is created piece by piece.
 const LARGE_BYTES: usize = 4 << 20;
@@ -43,7 +44,7 @@ impl Value<'_> {
             return self.copy_of_module(reader, feed, applier);
         }
         if is_mark || self.kind == Kind::Module {
-            return self.skip(reader, feed, applier).map(|()| None);
+            return self.skip("the import uses this key itself".to_owned(), reader, feed, applier);
         }
         let large_bytes = LARGE_BYTES.min(applier.value_bytes_max() / 2);
         let (mut bytes, mut large, mut is_set) = (0, None, false);
@@ -73,27 +74,35 @@ impl Value<'_> {
             // Redis also leaves out a collection without elements.
             return Ok((bytes > 0).then_some(command));
         }
-        if let Some(deadline) = self.deadline_ms.map(|ms| self.deadlines.of_key(ms).to_string()) {
-            applier.put(self.key.command("PEXPIREAT", &[deadline.as_bytes()]))?;
-        }
-        Ok(None)
+        self.set_deadline(applier).map(|()| None)
     }
 
-    /// Reads the value of a module, which is copied only if it is a [`ModuleValue`].
+    fn set_deadline(&self, applier: &mut Applier) -> anyhow::Result<()> {
+        let Some(deadline_ms) = self.deadline_ms else { return Ok(()) };
+        applier.put(self.key.command("PEXPIREAT", &[self.deadlines.of_key(deadline_ms).to_string().as_bytes()]))
+    }
+
+    /// Reads the value of a module, which is copied only if it is a [`ModuleValue`] or a vector set.
     fn copy_of_module(
         &self,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
-        applier: &Applier,
+        applier: &mut Applier,
     ) -> anyhow::Result<Option<Command>> {
         let mut why = String::new();
         loop {
             match next(reader)? {
                 None => {
+                    if VectorSetReader::recognizes(reader.value_bytes()) {
+                        return self.copy_vector_set(reader, feed, applier);
+                    }
                     if !ModuleValue::may_begin(reader.value_bytes(), applier.string_bytes_max()) {
-                        return self.skip(reader, feed, applier).map(|()| None);
+                        return self.skip(why, reader, feed, applier);
                     }
                     feed(reader)?;
+                }
+                Some(Event::Element(Element::Module(ModuleName::VECTOR_SET))) => {
+                    return self.copy_vector_set(reader, feed, applier);
                 }
                 Some(Event::Element(Element::Module(name))) => why = foreign(name),
                 Some(_) => break,
@@ -107,18 +116,71 @@ impl Value<'_> {
         Ok(None)
     }
 
+    /// Copies a vector set without its graph. RESTORE creates it, and KV.VRESTORE adds the other elements of a large one.
+    fn copy_vector_set(
+        &self,
+        reader: &mut FileReader,
+        feed: &mut Feed<'_>,
+        applier: &mut Applier,
+    ) -> anyhow::Result<Option<Command>> {
+        let mut elements = Elements::new(applier.string_bytes_max());
+        let (mut batch, mut is_created) = (None, false);
+        elements.feed(reader.value_bytes());
+        loop {
+            let (header, element) = match elements.next() {
+                Ok(Some(found)) => found,
+                Ok(None) => {
+                    match next(reader)? {
+                        None => feed(reader)?,
+                        Some(Event::Element(_)) => {}
+                        Some(_) => break,
+                    }
+                    elements.feed(reader.value_bytes());
+                    continue;
+                }
+                Err(_) => return self.skip(foreign(ModuleName::VECTOR_SET), reader, feed, applier),
+            };
+            match batch.get_or_insert_with(|| Batch::new(header, applier.value_bytes_max())).add(element) {
+                Some(payload) if is_created => applier.put(self.key.command("KV.VRESTORE", &[&payload]))?,
+                Some(payload) => {
+                    // If RESTORE fails, the other elements must not go into an older set.
+                    applier.put(self.key.command("DEL", &[]))?;
+                    applier.put(self.key.command("RESTORE", &[b"0", &payload]))?;
+                    is_created = true;
+                }
+                None => {}
+            }
+        }
+        let Some(payload) = batch.as_mut().map(Batch::take) else { return Ok(None) };
+        if !is_created {
+            return Ok(Some(self.restore_payload(payload)));
+        }
+        applier.put(self.key.command("KV.VRESTORE", &[&payload]))?;
+        self.set_deadline(applier).map(|()| None)
+    }
+
     /// The RESTORE for the bytes of a value.
     fn restore(&self, mut payload: Vec<u8>, applier: &Applier) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
         let payload = self.deadlines.of_payload(&payload, applier.value_bytes_max())?.unwrap_or(payload);
+        Ok(self.restore_payload(payload))
+    }
+
+    fn restore_payload(&self, payload: Vec<u8>) -> Command {
         let deadline = self.deadline_ms.map_or(0, |ms| self.deadlines.of_key(ms)).to_string();
         let mut command = self.key.command("RESTORE", &[deadline.as_bytes()]);
         command.args.extend([payload.into(), "REPLACE".into(), "ABSTTL".into()]);
-        Ok(command)
+        command
     }
 
-    fn skip(&self, reader: &mut FileReader, feed: &mut Feed<'_>, applier: &Applier) -> anyhow::Result<()> {
-        let mut why = "the import uses this key itself".to_owned();
+    /// Reads to the end of a value that is not copied. The name of a module, if that is still to come, replaces `why`.
+    fn skip(
+        &self,
+        mut why: String,
+        reader: &mut FileReader,
+        feed: &mut Feed<'_>,
+        applier: &Applier,
+    ) -> anyhow::Result<Option<Command>> {
         loop {
             match next(reader)? {
                 None => feed(reader)?,
@@ -129,7 +191,7 @@ impl Value<'_> {
             reader.value_bytes().clear();
         }
         applier.report().refuse(&self.key.command("RESTORE", &[]), &why);
-        Ok(())
+        Ok(None)
     }
 
     /// Executes the commands for what `reader` has kept of a large collection. A second reader takes those bytes apart.
@@ -165,6 +227,7 @@ fn foreign(name: ModuleName) -> String {
     match name {
         ModuleName::JSON => "it is JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET".to_owned(),
         ModuleName::SUGGESTIONS => "its suggestions are too many, or have an unknown encoding".to_owned(),
+        ModuleName::VECTOR_SET => "it is a vector set in an unknown encoding".to_owned(),
         _ => format!("the cluster has no values of the type {name}"),
     }
 }

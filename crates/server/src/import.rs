@@ -50,7 +50,7 @@ pub struct Import {
     #[arg(long, value_name = "FILE")]
     source_password_file: Option<PathBuf>,
 
-    /// What happens to keys that the cluster has already
+    /// What happens to keys and search indexes that the cluster has already
     #[arg(long, value_enum, default_value_t = Keys::Refuse)]
     existing: Keys,
 

@@ -157,6 +157,7 @@ fn report(written: &Written) -> ExitCode {
         (&written.reduced, "streams lose what only Redis 8.8 has: the ids of idempotent XADDs, and the marks of XNACK"),
         (&written.left_out, "keys are NOT in the file: fields of these hashes expire (--for redis, or --for valkey)"),
         (&written.suggestions_left_out, "keys are NOT in the file: they hold suggestions"),
+        (&written.vector_sets_left_out, "keys are NOT in the file: they hold vector sets (--for redis)"),
         (&written.refused_libraries, "libraries are NOT in the file: the server would refuse them, and not start"),
         (
             &written.changed_libraries,
@@ -173,8 +174,13 @@ fn report(written: &Written) -> ExitCode {
             written.search_commands.join("\n  ")
         ));
     }
-    let losses =
-        [&written.left_out, &written.suggestions_left_out, &written.refused_libraries, &written.changed_libraries];
+    let losses = [
+        &written.left_out,
+        &written.vector_sets_left_out,
+        &written.suggestions_left_out,
+        &written.refused_libraries,
+        &written.changed_libraries,
+    ];
     let is_whole = written.search_commands.is_empty() && losses.iter().all(|listing| listing.count == 0);
     if is_whole { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

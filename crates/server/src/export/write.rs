@@ -18,7 +18,7 @@ use dstore_rdb::{
 };
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_search::{save_dictionaries, save_indexes};
-use dstore_storage::layout::head::Head;
+use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, Reader};
@@ -93,6 +93,7 @@ pub(super) struct Written {
     /// Whether only a server with the search module loads it.
     pub(super) needs_search: bool,
     pub(super) suggestions_left_out: Listing,
+    pub(super) vector_sets_left_out: Listing,
     /// The commands for the indexes and dictionaries that are left out.
     pub(super) search_commands: Vec<String>,
 }
@@ -230,7 +231,16 @@ impl Writing<'_> {
                     self.rdb.database(db.into());
                 }
                 let name = Bytes::from(key::decode(data_key)?.key);
-                self.write_key(db, &name, Head::decode(record)?.expires_at_ms, last)?;
+                let head = Head::decode(record)?;
+                // This is decided before DUMP, which takes long for a vector set.
+                if head.kind != Kind::VectorSet || self.written.format == Format::Redis88 {
+                    self.write_key(db, &name, head.expires_at_ms, last)?;
+                } else if head.expires_at_ms.is_none_or(|ms| ms > last.ms()) {
+                    if self.may_upgrade {
+                        return Err(Needs(Format::Redis88).into());
+                    }
+                    list(&mut self.written.vector_sets_left_out, name.escape_ascii());
+                }
                 line.show(|_| format!("{} keys are written", HumanCount(self.written.keys)));
             }
             cursor.advance()?;

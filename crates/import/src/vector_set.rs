@@ -1,0 +1,86 @@
+//! Vector sets of any size: [`Elements`] takes one apart as its bytes arrive, and [`Batch`] makes short payloads of the elements.
+
+use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
+
+/// Limits of one payload. The cluster adds all its elements in one log entry.
+const BATCH_ELEMENTS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 512 << 10;
+/// More than an element without links takes in a payload besides its strings.
+const ELEMENT_OVERHEAD_BYTES: usize = 64;
+
+/// The elements of one value.
+pub(crate) struct Elements {
+    bytes: Vec<u8>,
+    /// How many of them are read.
+    read: usize,
+    /// None until the header is complete.
+    reader: Option<VectorSetReader>,
+    string_bytes_max: usize,
+}
+
+impl Elements {
+    pub(crate) fn new(string_bytes_max: usize) -> Elements {
+        Elements { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
+    }
+
+    /// Takes the next bytes of the value.
+    pub(crate) fn feed(&mut self, bytes: &mut Vec<u8>) {
+        self.bytes.drain(..std::mem::take(&mut self.read));
+        self.bytes.append(bytes);
+    }
+
+    /// The next element, with the settings of its set. None if that takes more bytes, and at the end.
+    pub(crate) fn next(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
+        let mut rest = &self.bytes[self.read..];
+        if self.reader.is_none() {
+            self.reader = unless_cut(VectorSetReader::new(&mut rest, self.string_bytes_max))?;
+        }
+        let Some(reader) = &mut self.reader else { return Ok(None) };
+        let element = unless_cut(reader.next(&mut rest))?.flatten();
+        self.read = self.bytes.len() - rest.len();
+        Ok(element.map(|element| (reader.header(), element)))
+    }
+}
+
+fn unless_cut<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbError> {
+    if matches!(result, Err(RdbError::Cut)) { Ok(None) } else { result.map(Some) }
+}
+
+/// The elements for the next payload.
+pub(crate) struct Batch {
+    /// Only the first payload has the projection.
+    header: VectorSetHeader,
+    elements: Vec<VectorSetElement>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Batch {
+    pub(crate) fn new(header: &VectorSetHeader, value_bytes_max: usize) -> Batch {
+        let bytes = header.projection.as_ref().map_or(0, |(_, matrix)| matrix.len());
+        Batch {
+            header: header.clone(),
+            elements: Vec::new(),
+            bytes,
+            bytes_max: BATCH_BYTES_MAX.min(value_bytes_max / 2),
+        }
+    }
+
+    /// Adds an element. Returns the payload of the earlier ones if they leave no room for it.
+    pub(crate) fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
+        let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
+        let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
+        let payload = (is_full && !self.elements.is_empty()).then(|| self.take());
+        self.bytes += bytes;
+        self.elements.push(element);
+        payload
+    }
+
+    /// The payload of the elements since the last one.
+    pub(crate) fn take(&mut self) -> Vec<u8> {
+        let payload = VectorSetWriter::unlinked(&self.header, &std::mem::take(&mut self.elements));
+        self.header.projection = None;
+        self.bytes = 0;
+        payload
+    }
+}
