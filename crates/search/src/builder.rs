@@ -6,7 +6,7 @@ use crate::documents::Document;
 use crate::error::{Error, refuse};
 use crate::index::Index;
 use crate::matcher::{Analyzer, Detail, Terms};
-use crate::schema::{Field, FieldMask, Kind};
+use crate::schema::{Algorithm, Field, FieldMask, Kind};
 use crate::segment::format::{
     self, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
 };
@@ -57,7 +57,7 @@ impl<'a> Builder<'a> {
             words: Vec::new(),
             others: Vec::new(),
             strings: vec![Vec::new(); tables],
-            groups: ListedField::all(index).map(|listed| GroupWriter::new(listed, 0)).collect(),
+            groups: listed_fields(index).map(|listed| GroupWriter::new(listed, 0)).collect(),
             writer: SegmentWriter::new(file, tables),
             rows: 0,
             length: 0,
@@ -201,12 +201,22 @@ impl<'a> Builder<'a> {
             self.writer.end_term(&TermKind::Word.term(0, text));
         }
         for group in self.groups {
-            if group.listed.group_bytes(group.bytes(), step_bytes).is_some() {
+            if !ListedField::are_few(group.bytes(), step_bytes) {
                 self.writer.add_group(group);
             }
         }
         (self.rows > 0).then(|| self.writer.finish(self.length, written))
     }
+}
+
+/// The fields of an index that ask for HNSW or SVS-VAMANA.
+pub fn listed_fields(index: &Index) -> impl Iterator<Item = ListedField> {
+    index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
+        Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
+            Some(ListedField { field, dimensions: options.dimensions, metric: options.metric })
+        }
+        _ => None,
+    })
 }
 
 fn indexed_bytes(index: &Index, summary: &Summary<'_>) -> usize {

@@ -58,7 +58,7 @@ mod vector;
 
 pub use aggregate::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX, aggregate, cursor_options};
 pub use budget::Budget;
-pub use builder::{Builder, INDEXED_BYTES_MAX};
+pub use builder::{Builder, INDEXED_BYTES_MAX, listed_fields};
 pub use dictionary::{DICTIONARY_BYTES_MAX, Dictionaries, Dictionary};
 pub use documents::{Backlog, Content, Document, Documents, Visitor};
 pub use error::Error;
@@ -76,7 +76,7 @@ pub use query::{QUERY_BYTES_MAX, QUERY_DEPTH_MAX};
 pub use saved::{check_savable, described_commands, save_dictionaries, save_indexes, saved_commands};
 pub use schema::{DIMENSIONS_MAX, FIELDS_MAX, Source, TEXT_FIELDS_MAX};
 pub use search::{RESULTS_MAX, search};
-pub use segment::{File, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
+pub use segment::{File, ListedField, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
 pub use shape::SHAPE_POINTS_MAX;
 pub use spelling::spell_check;
 pub use summary::summarized_fields;

@@ -74,7 +74,7 @@ fn assign<'c>(codes: &[&[u8]], members: &[u32], centres: impl Iterator<Item = &'
 }
 
 /// The cluster of these members, unless there are none.
-fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
+pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     let dimensions = Code::new(codes[*members.first()? as usize]).elements.len();
     let (mut mean, mut squares, share) = (vec![0.0; dimensions], 0.0, (members.len() as f64).recip());
     for &member in &members {

@@ -39,10 +39,12 @@ mod codes;
 mod kernels;
 mod list;
 mod metric;
+mod outline;
 mod scan;
 
 pub use cluster::{Cluster, cluster, nearest_centre};
 pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;
+pub use outline::{Outlined, outline};
 pub use scan::{Candidate, Goal, ListId, Scan};

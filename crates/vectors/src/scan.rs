@@ -3,7 +3,7 @@
 //! No number of lists is set. A scan goes on while it finds better entries, and ends after a *dry run* without any, whose length the
 //! caller's effort decides. So it reads more by itself if the data is hard, if a filter rejects much, or if the lists have many sources.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use fearless_simd::prelude::*;
@@ -19,12 +19,14 @@ const FOLLOWED_MIN: usize = 10;
 const LISTS_MIN: usize = 64;
 /// The dry run is longer by this share of the blocks before it, times the root of the effort.
 const DRY_SHARE: f32 = 0.15;
+/// One entry in so many blocks is put to the filter, to learn what share it admits.
+const SAMPLED_BLOCKS: usize = 4;
 /// The members of a wide list are farther than its centre. This share of its squared radius gave the best order for texts and images.
 const SPREAD: f64 = 0.35;
 /// For IP, the best member of a list is taken to reach this share of the list's radius towards the query.
 const REACH: f64 = 0.35;
 /// The effort that an epsilon of 1 stands for.
-const EPSILON_EFFORT: f64 = 2000.0;
+const EPSILON_EFFORT: f64 = 3000.0;
 
 /// What a scan looks for.
 #[derive(Clone, Copy, Debug)]
@@ -65,29 +67,33 @@ pub struct Candidate {
     pub low: f32,
 }
 
-/// A float with a total order.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Ordered(f32);
+/// A float as an integer that sorts alike, and is faster to compare.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ordered(u32);
 
-impl Eq for Ordered {}
+impl Ordered {
+    const SIGN: u32 = 1 << 31;
 
-impl Ord for Ordered {
-    fn cmp(&self, other: &Ordered) -> Ordering {
-        self.0.total_cmp(&other.0)
+    #[inline(always)]
+    pub(crate) fn of(number: f32) -> Ordered {
+        Ordered(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | Ordered::SIGN })
+    }
+
+    /// With a place in the lower half, as one integer.
+    #[inline(always)]
+    pub(crate) fn with(self, place: usize) -> u64 {
+        u64::from(self.0) << 32 | place as u64
+    }
+
+    fn number(self) -> f32 {
+        f32::from_bits(if self.0 < Ordered::SIGN { !self.0 } else { self.0 ^ Ordered::SIGN })
     }
 }
 
-impl PartialOrd for Ordered {
-    fn partial_cmp(&self, other: &Ordered) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Centre {
-    rank: Ordered,
     list: ListId,
-    distance: Ordered,
+    distance: f32,
 }
 
 /// Decides when a scan has read enough.
@@ -98,7 +104,7 @@ struct Patience {
     /// The blocks that were read, and how many of them up to the last better entry.
     blocks: usize,
     fruitful_blocks: usize,
-    /// The blocks of the dry run whose first entry the filter admits.
+    /// About how many blocks the entries of the dry run would fill that the filter admits.
     admitted_blocks: usize,
 }
 
@@ -116,8 +122,10 @@ impl Patience {
 #[derive(Debug)]
 pub struct Scan {
     estimator: Estimator,
-    tables: Tables,
-    unread: BinaryHeap<Reverse<Centre>>,
+    pub(crate) tables: Tables,
+    centres: Vec<Centre>,
+    /// For each unread list: its rank in the upper half, and its place in `centres` in the lower.
+    unread: BinaryHeap<Reverse<u64>>,
     current: Centre,
     patience: Patience,
     /// An entry is a candidate if its estimate exceeds the bar by at most so many standard deviations.
@@ -150,10 +158,11 @@ impl Scan {
         Scan {
             tables: dispatch!(Level::new(), simd => Tables::new(simd, &estimator.origin)),
             estimator,
+            centres: Vec::new(),
             unread: BinaryHeap::new(),
             current: Centre::default(),
             patience: Patience { effort, ..Patience::default() },
-            deviations: (0.85 * effort.sqrt().sqrt()).min(6.0),
+            deviations: (0.6 + 0.2 * effort.sqrt()).min(6.0),
             radius,
             best: BinaryHeap::new(),
             best_max: count.max(FOLLOWED_MIN),
@@ -169,29 +178,46 @@ impl Scan {
 
     /// The memory that grows with the centres and the candidates.
     pub fn bytes_len(&self) -> usize {
-        self.unread.capacity() * size_of::<Centre>()
+        self.centres.capacity() * (size_of::<Centre>() + size_of::<u64>())
             + self.candidates.capacity() * size_of::<Candidate>()
             + 32 * self.counted.len()
     }
 
     /// Adds the lists whose centres follow each other in these bytes. More may be added while the scan runs.
     pub fn add_centres(&mut self, source: u32, centres: &[u8]) {
-        let Estimator { metric, origin, .. } = &self.estimator;
-        let codes = centres.chunks_exact(code_bytes(origin.elements.len()));
-        let mut added = Vec::with_capacity(codes.len());
-        dispatch!(Level::new(), simd => for (number, code) in (0..).zip(codes) {
-            let code = Code::new(code);
-            let spread = SPREAD * code.error * code.error;
-            let (distance, handicap) = match metric {
-                Metric::L2 => (origin.squared_distance(simd, code), spread),
-                Metric::Cosine => (origin.squared_distance(simd, code) / 2.0, spread / 2.0),
-                Metric::InnerProduct => (1.0 - origin.product(simd, code), -REACH * origin.norm * code.error),
-            };
-            let (rank, distance) = (Ordered((distance + handicap) as f32), Ordered(distance as f32));
-            added.push(Reverse(Centre { rank, list: ListId { source, number }, distance }));
+        let codes = centres.chunks_exact(code_bytes(self.dimensions()));
+        self.expect_lists(codes.len());
+        self.push_centres((0..).map(|number| ListId { source, number }).zip(codes));
+    }
+
+    pub(crate) fn dimensions(&self) -> usize {
+        self.estimator.origin.elements.len()
+    }
+
+    pub(crate) fn expect_lists(&mut self, count: usize) {
+        self.patience.lists += count;
+    }
+
+    pub(crate) fn push_centres<'c>(&mut self, centres: impl Iterator<Item = (ListId, &'c [u8])>) {
+        let mut added = Vec::with_capacity(centres.size_hint().0);
+        dispatch!(Level::new(), simd => for (list, code) in centres {
+            let (distance, rank) = self.measure(simd, Code::new(code));
+            added.push(Reverse(Ordered::of(rank).with(self.centres.len())));
+            self.centres.push(Centre { list, distance });
         });
-        self.patience.lists += added.len();
         self.unread.extend(added);
+    }
+
+    /// The distance of a centre, and the rank of its list.
+    #[inline(always)]
+    pub(crate) fn measure<S: Simd>(&self, simd: S, centre: Code<'_>) -> (f32, f32) {
+        let (Estimator { metric, origin, .. }, spread) = (&self.estimator, SPREAD * centre.error * centre.error);
+        let (distance, handicap) = match metric {
+            Metric::L2 => (origin.squared_distance(simd, centre), spread),
+            Metric::Cosine => (origin.squared_distance(simd, centre) / 2.0, spread / 2.0),
+            Metric::InnerProduct => (1.0 - origin.product(simd, centre), -REACH * origin.norm * centre.error),
+        };
+        (distance as f32, (distance + handicap) as f32)
     }
 
     /// Whether it has enough entries, and has found no better one for long enough.
@@ -204,18 +230,18 @@ impl Scan {
         if self.is_satisfied() {
             return None;
         }
-        self.current = self.unread.pop()?.0;
+        self.current = self.centres[self.unread.pop()?.0 as u32 as usize];
         Some(self.current.list)
     }
 
-    /// Reads that list, or a piece of it. `admits` is the filter. It is asked about the near entries, and about one in 16 of the others.
+    /// Reads that list, or a piece of it. `admits` is the filter. It is asked about the near entries, and about one in 64 of the others.
     pub fn read(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         dispatch!(Level::new(), simd => self.read_blocks(simd, list, admits));
     }
 
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        let (Estimator { metric, origin, .. }, distance) = (&self.estimator, self.current.distance.0);
+        let (Estimator { metric, origin, .. }, distance) = (&self.estimator, self.current.distance);
         let deviation = self.tables.deviation(match metric {
             Metric::L2 => distance.abs(),
             Metric::Cosine => 2.0 * distance.abs(),
@@ -223,7 +249,9 @@ impl Scan {
         });
         for block in list.chunks_exact(block_bytes(origin.elements.len())) {
             self.patience.blocks += 1;
-            self.patience.admitted_blocks += usize::from(id_at(block, 0).is_some_and(&mut *admits));
+            if self.patience.blocks.is_multiple_of(SAMPLED_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits) {
+                self.patience.admitted_blocks += SAMPLED_BLOCKS;
+            }
             let (offsets, factors) = self.tables.estimate(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
             let (lows, highs) = (estimates - deviations * self.deviations, estimates + deviations * 0.5);
@@ -239,7 +267,7 @@ impl Scan {
     }
 
     fn worst(&self) -> f32 {
-        self.best.peek().filter(|_| self.best.len() == self.best_max).map_or(f32::INFINITY, |worst| worst.0)
+        self.best.peek().filter(|_| self.best.len() == self.best_max).map_or(f32::INFINITY, |worst| worst.number())
     }
 
     fn bar(&self) -> f32 {
@@ -250,7 +278,7 @@ impl Scan {
         self.candidates.push(candidate);
         let is_better = high < self.worst() && self.counted.insert((candidate.source, candidate.id));
         if is_better {
-            self.best.push(Ordered(high));
+            self.best.push(Ordered::of(high));
             if self.best.len() > self.best_max {
                 self.best.pop();
             }
@@ -266,9 +294,9 @@ impl Scan {
     pub fn into_candidates(self) -> Vec<Candidate> {
         let (bar, mut candidates) = (self.bar(), self.candidates);
         candidates.retain(|candidate| candidate.low <= bar);
-        candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered(candidate.low)));
+        candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered::of(candidate.low)));
         candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
-        candidates.sort_by_key(|candidate| Ordered(candidate.low));
+        candidates.sort_by_key(|candidate| Ordered::of(candidate.low));
         candidates
     }
 }

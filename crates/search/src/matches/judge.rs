@@ -89,6 +89,12 @@ impl<'a> Judge<'a> {
         Ok(findings)
     }
 
+    /// Whether the test of a document analyses its TEXT fields.
+    pub(super) fn reads_texts(&self) -> bool {
+        self.index.schema.text_fields(|_, _| true) != 0
+            && (self.detail > Detail::Verdict || self.query.probes.iter().any(|probe| probe.tag_field.is_none()))
+    }
+
     pub(super) fn scoring(&self) -> Scoring<'_> {
         Scoring { options: &self.query.options, terms: &self.matcher.terms, totals: self.totals }
     }
@@ -113,7 +119,7 @@ impl<'a> Judge<'a> {
     /// Loads and tests a document that is in the index, and is counted already.
     pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
         let (documents, mut found) = (self.documents, None);
-        let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.detail));
+        let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.reads_texts()));
         documents.load_fields(key, fields.as_deref(), &mut |document| {
             self.test(document, false).map(|tested| found = tested)
         })?;
@@ -137,7 +143,7 @@ impl<'a> Judge<'a> {
 }
 
 /// The fields of a hash that decide whether it matches, and its score. None if any may.
-fn tested_fields(index: &Index, query: &Query, detail: Detail) -> Option<Vec<Bytes>> {
+fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Option<Vec<Bytes>> {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
     query.root.walk(&mut |node| {
@@ -156,7 +162,7 @@ fn tested_fields(index: &Index, query: &Query, detail: Detail) -> Option<Vec<Byt
             | Condition::Optional(_) => None,
         })
     });
-    let reads_texts = detail > Detail::Verdict || query.probes.iter().any(|probe| probe.tag_field.is_none());
+
     summarized_fields(index, |at| {
         named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
     })

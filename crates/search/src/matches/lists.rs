@@ -3,7 +3,7 @@
 //! Either way the filter has become a bitmap before. *Filter first* compares the codes of all its rows, and is exact. *Lists first* reads
 //! the lists around the nearest centres, and tests their near entries against the bitmap.
 
-use dstore_vectors::{Candidate, Estimator, Goal, Scan, block_bytes, code_bytes};
+use dstore_vectors::{Candidate, Estimator, Goal, Outlined, Scan, block_bytes, code_bytes};
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, Scope};
@@ -16,6 +16,8 @@ use crate::segment::{Group, Segment};
 /// Lists save no time for so few matches, and for so many more with each neighbour or unit of effort.
 const EXACT_ROWS: u64 = 2_000;
 const EXACT_ROWS_FOR_EACH: u64 = 8;
+/// The blocks in a list of the usual length.
+const USUAL_BLOCKS: usize = 7;
 
 /// If lists are the better plan, takes the rows that they have out of the bitmaps, and returns those that may meet the goal. The source of
 /// a candidate is the place of its segment. `scope` holds their memory.
@@ -47,8 +49,7 @@ pub(super) fn take_candidates(
         *segments[*at].1 -= &found;
         *strays[*at].get_or_insert_with(RoaringBitmap::new) |= found;
     }
-    let mut candidates =
-        scan(&Vec::from_iter(groups.iter().map(|&(at, group)| (group, &*segments[at].1))), clause, goal, documents)?;
+    let mut candidates = scan(&groups, segments, clause, goal, documents)?;
     scope.hold(size_of_val(&candidates[..]))?;
     for candidate in &mut candidates {
         candidate.source = groups[candidate.source as usize].0 as u32;
@@ -61,34 +62,39 @@ pub(super) fn take_candidates(
     Ok(candidates)
 }
 
-/// Scans the lists of all groups in one order. Each group comes with the rows that match.
+/// Scans the lists of all groups in one order. Each group comes with the place of its segment.
 fn scan(
-    groups: &[(Group<'_>, &RoaringBitmap)],
+    groups: &[(usize, Group<'_>)],
+    segments: &[(&Segment, &mut RoaringBitmap)],
     clause: &VectorClause,
     mut goal: Goal,
     documents: &dyn Documents,
 ) -> Result<Vec<Candidate>, Error> {
-    let (numbers, sizes) = (clause.origin.numbers(), groups.iter().map(|(group, _)| group.lists()));
-    let (lists, mut blocks) = (sizes.clone().sum::<usize>(), 0);
+    let numbers = clause.origin.numbers();
+    let sizes = groups.chunk_by(|a, b| a.0 == b.0).map(|own| own.iter().map(|(_, group)| group.lists()).sum::<usize>());
+    let lists: usize = sizes.clone().sum();
+    let mut blocks = 0;
     if let Goal::Nearest { count, effort } = &mut goal {
-        // Groups cover the same space, so each has wider lists than one large group would have.
-        let overlap = lists as f64 / sizes.max().unwrap_or(0).max(1) as f64;
+        // Segments cover the same space, so their lists are wider than those of one segment would be.
+        let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
-        blocks = effort.saturating_mul(2 * lists.isqrt()).saturating_add(*count).min(8 * lists);
+        blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(USUAL_BLOCKS * lists);
     }
     // A search that is too long for the loop should end before it has used its time there.
     let mut prepaid = Scan::work(blocks * block_bytes(numbers.len()));
-    documents.spend(prepaid + Scan::work(lists * code_bytes(numbers.len())) + 10 * numbers.len())?;
+    documents.spend(prepaid + Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
     let (mut scan, scope, mut held_bytes) =
         (Scan::new(&numbers, clause.origin.metric(), goal), Scope::new(documents), 0);
-    for (source, (group, _)) in (0..).zip(groups) {
-        scan.add_centres(source, &group.centres()?);
+    let centres = groups.iter().map(|(_, group)| group.centres()).collect::<Result<Vec<_>, _>>()?;
+    let mut outlined = Outlined::default();
+    for (centres, outline) in &centres {
+        outlined.add(&mut scan, centres, outline);
     }
     let mut work = VectorWork::default();
-    while let Some(next) = scan.next_list() {
-        let (group, rows) = groups[next.source as usize];
+    while let Some(next) = outlined.next_list(&mut scan) {
+        let (at, group) = groups[next.source as usize];
         let list = group.list(next.number)?;
-        scan.read(&list, &mut |row| rows.contains(row));
+        scan.read(&list, &mut |row| segments[at].1.contains(row));
         let (cost, grown) = (Scan::work(list.len()), scan.bytes_len() - held_bytes);
         documents.spend(cost.saturating_sub(prepaid) + grown)?;
         scope.hold(grown)?;

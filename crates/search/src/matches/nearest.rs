@@ -1,5 +1,5 @@
-//! KNN. Codes bound the distances: those of all matches, or of the candidates that lists have found. Only the documents that may be among
-//! the nearest are then read.
+//! KNN. Each match in a segment gets a lower bound of its distance: a certain one from its code, or a likely one from a list. Documents are
+//! then read in the order of these bounds, until no other can be nearer.
 
 use dstore_vectors::{Bounds, Estimator, Goal};
 
@@ -11,11 +11,10 @@ use crate::budget::{Budget, Scope};
 use crate::error::Error;
 use crate::findings::{VectorSearch, VectorWork};
 use crate::query::{Condition, Nearest};
+use crate::schema::Source;
 use crate::segment::format::{KEYS, item_table};
 
-/// Errors of rounding mostly cancel. An approximate search narrows the bounds of a code to so many standard deviations.
-const DEVIATIONS: f64 = 5.0;
-/// It reads at most so many documents for each neighbour and each unit of effort, however many have the same vector.
+/// Lists name at most so many documents for each neighbour and each unit of effort, however many have the same vector.
 const DOCUMENTS_FOR_EACH: usize = 16;
 
 /// The nearest matches so far.
@@ -51,11 +50,24 @@ impl<'a> Neighbours<'a> {
         }
         selections.iter_mut().try_for_each(|selection| selection.make_exact(judge))?;
         let (scope, documents) = (Scope::new(self.budget), judge.documents);
-        for Hopeful { low, at, row } in find_hopefuls(self.nearest, &mut selections, judge, &scope)? {
-            if self.best.bar().is_some_and(|(distance, _)| *distance < low) {
-                break;
+        let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.estimator());
+        // One field of a hash costs no more than a code, and leaves the cache to the lists. Parsing JSON or text costs far more.
+        let tries_codes = judge.index.source() == Source::Json || judge.reads_texts();
+        for Hopeful { low, at, row, is_from_list } in
+            find_hopefuls((self.nearest, &estimator), &mut selections, judge, &scope)?
+        {
+            let column = |table| selections[at].segment.column(table, documents);
+            if let Some(&(bar, _)) = self.best.bar() {
+                if bar < low {
+                    break;
+                }
+                let is_beyond =
+                    |items: &[u8]| bounds_of(items, &estimator).is_none_or(|bounds| bar < rank_of(bounds.low));
+                if is_from_list && tries_codes && is_beyond(column(item_table(clause.field))?.get(row)?) {
+                    continue;
+                }
             }
-            let mut keys = selections[at].segment.column(KEYS, documents)?;
+            let mut keys = column(KEYS)?;
             let key = keys.get(row)?;
             judge.test_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
         }
@@ -76,77 +88,49 @@ struct Hopeful {
     /// The place of its segment.
     at: usize,
     row: u32,
+    is_from_list: bool,
 }
 
-/// The rows that their codes do not rule out, in the order of their lower bounds. `scope` holds their memory.
+fn bounds_of(items: &[u8], estimator: &Estimator) -> Option<Bounds> {
+    estimator.bounds(items.get(1..)?)
+}
+
+/// The rows that neither lists nor codes rule out, in the order of their bounds. `scope` holds their memory.
 fn find_hopefuls(
-    nearest: &Nearest,
+    (nearest, estimator): (&Nearest, &Estimator),
     selections: &mut [Selection<'_>],
     judge: &Judge<'_>,
     scope: &dyn Budget,
 ) -> Result<Vec<Hopeful>, Error> {
     let (&Nearest { count, ref clause }, documents) = (nearest, judge.documents);
-    let (estimator, goal) = (clause.origin.estimator(), Goal::Nearest { count, effort: clause.effort });
+    let goal = Goal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
-    let listed = take_candidates(&mut segments, (clause, &estimator), goal, documents, scope)?;
-    let mut compared: u64 = segments.iter().map(|(_, rows)| rows.len()).sum();
-    scope.spend(estimator.work() * (compared as usize + listed.len()))?;
-    let mut sifter = Sifter { estimator, trimmed: 0.0, highs: Best::new(count), hopefuls: Vec::new(), scope };
+    let mut listed = take_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
+    listed.truncate(count.saturating_add(clause.effort).saturating_mul(DOCUMENTS_FOR_EACH));
+    scope.hold(2 * size_of::<Hopeful>() * listed.len())?;
+    let mut hopefuls = Vec::from_iter(listed.iter().map(|it| Hopeful {
+        low: rank_of(it.low.into()),
+        at: it.source as usize,
+        row: it.id,
+        is_from_list: true,
+    }));
+
+    let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), Best::new(count));
+    scope.spend(estimator.work() * compared as usize)?;
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let mut items = segment.column(item_table(clause.field), documents)?;
         for row in &**rows {
-            sifter.offer(at, row, items.get(row)?)?;
+            let Some(bounds) = bounds_of(items.get(row)?, estimator) else { continue };
+            let low = rank_of(bounds.low);
+            if highs.bar().is_none_or(|high| low <= *high) {
+                highs.offer(rank_of(bounds.high), (), 0, scope)?;
+                scope.hold(2 * size_of::<Hopeful>())?;
+                hopefuls.push(Hopeful { low, at, row, is_from_list: false });
+            }
         }
-    }
-    let exact = sifter.hopefuls.len();
-    sifter.trimmed = (1.0 - DEVIATIONS / (clause.origin.dimensions() as f64).sqrt()).max(0.0) / 2.0;
-    for candidate in listed {
-        if sifter.rules_out(candidate.low.into()) {
-            break;
-        }
-        let at = candidate.source as usize;
-        sifter.offer(
-            at,
-            candidate.id,
-            segments[at].0.column(item_table(clause.field), documents)?.get(candidate.id)?,
-        )?;
-        compared += 1;
     }
     let is_filtered = !matches!(judge.query.root.condition, Condition::Everything);
     documents.note(VectorWork::of(if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn }, compared));
-    let mut hopefuls = sifter.hopefuls;
-    hopefuls[exact..].sort_unstable();
-    hopefuls.truncate(count.saturating_add(clause.effort).saturating_mul(DOCUMENTS_FOR_EACH).saturating_add(exact));
     hopefuls.sort_unstable();
     Ok(hopefuls)
-}
-
-/// Keeps the rows whose lower bounds do not exceed the upper bounds of enough others.
-struct Sifter<'a> {
-    estimator: Estimator,
-    /// The share that bounds lose at each end.
-    trimmed: f64,
-    highs: Best<u64, ()>,
-    hopefuls: Vec<Hopeful>,
-    scope: &'a dyn Budget,
-}
-
-impl Sifter<'_> {
-    fn rules_out(&self, low: f64) -> bool {
-        self.highs.bar().is_some_and(|high| *high < rank_of(low))
-    }
-
-    #[inline]
-    fn offer(&mut self, at: usize, row: u32, items: &[u8]) -> Result<(), Error> {
-        let Some(Bounds { low, high }) = items.get(1..).and_then(|codes| self.estimator.bounds(codes)) else {
-            return Ok(());
-        };
-        let trim = if self.trimmed > 0.0 { (high - low) * self.trimmed } else { 0.0 };
-        if !self.rules_out(low + trim) {
-            self.highs.offer(rank_of(high - trim), (), 0, self.scope)?;
-            self.scope.hold(2 * size_of::<Hopeful>())?;
-            self.hopefuls.push(Hopeful { low: rank_of(low + trim), at, row });
-        }
-        Ok(())
-    }
 }

@@ -2,16 +2,14 @@
 //!
 //! Clustering needs its codes in memory. So the vectors of a large segment are divided into *groups*, each with centres of its own.
 
-use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids};
+use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids, outline};
 use roaring::RoaringBitmap;
 
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::postings::{encode_bitmap, read_bitmap};
 use crate::error::{Error, damaged};
-use crate::index::Index;
-use crate::schema::{Algorithm, Kind};
 
-/// The usual length of a list. Shorter lists fit their vectors better, but a search compares the query with every centre.
+/// The usual length of a list. Shorter lists fit their vectors better, but have more centres to choose from.
 const LIST_ENTRIES: usize = 128;
 /// A small group still gets so many lists.
 const LISTS_MIN: usize = 4;
@@ -23,28 +21,25 @@ const SMALL_FACTOR: usize = 32;
 
 /// A field whose vectors get lists.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ListedField {
+pub struct ListedField {
     pub(crate) field: usize,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
 }
 
 impl ListedField {
-    /// The fields of an index that ask for HNSW or SVS-VAMANA.
-    pub(crate) fn all(index: &Index) -> impl Iterator<Item = ListedField> {
-        index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
-            Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
-                Some(ListedField { field, dimensions: options.dimensions, metric: options.metric })
-            }
-            _ => None,
-        })
+    /// Whether so many bytes of codes are too few for lists.
+    pub(crate) fn are_few(codes_bytes: usize, step_bytes: usize) -> bool {
+        codes_bytes <= step_bytes / SMALL_FACTOR
     }
 
-    /// The size that divides so many bytes of codes into equal groups; none if they are too few for lists.
-    pub(crate) fn group_bytes(self, codes_bytes: usize, step_bytes: usize) -> Option<usize> {
-        let bytes_max =
-            step_bytes.saturating_mul(GROUP_STEPS_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions));
-        (codes_bytes > step_bytes / SMALL_FACTOR).then(|| codes_bytes.div_ceil(codes_bytes.div_ceil(bytes_max)))
+    pub(super) fn group_bytes_max(self, step_bytes: usize) -> usize {
+        step_bytes.saturating_mul(GROUP_STEPS_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions))
+    }
+
+    /// The codes in a string of the table of items.
+    pub(super) fn codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
+        items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
     }
 }
 
@@ -64,6 +59,8 @@ pub(super) struct StoredGroup {
     /// A bitmap of the *strays*: rows with a vector that is in no list, since its code says too little.
     #[prost(message, optional, tag = 5)]
     strays: Option<Extent>,
+    #[prost(message, optional, tag = 6)]
+    outline: Option<Extent>,
 }
 
 /// Collects the codes of one group.
@@ -76,6 +73,7 @@ pub(crate) struct GroupWriter {
 }
 
 impl GroupWriter {
+    /// With room for so many bytes of codes, and one more code.
     pub(crate) fn new(listed: ListedField, bytes: usize) -> GroupWriter {
         GroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
     }
@@ -86,7 +84,7 @@ impl GroupWriter {
 
     /// Adds a row, with its string in the table of items.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
-        for code in items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.listed.dimensions)) {
+        for code in self.listed.codes(items) {
             self.codes.extend_from_slice(code);
             self.rows.push(row);
         }
@@ -117,9 +115,10 @@ impl GroupWriter {
             lists.push(file.append(&list));
             centres.extend(centre);
         }
+        let outline = (!centres.is_empty()).then(|| file.append(&outline(&centres, dimensions, metric)));
         let centres = (!centres.is_empty()).then(|| file.append(&centres));
         let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
-        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays }
+        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays, outline }
     }
 }
 
@@ -142,8 +141,12 @@ impl Group<'_> {
         self.stored.lists.len()
     }
 
-    pub(crate) fn centres(self) -> Result<Chunk, Error> {
-        self.stored.centres.map_or_else(|| Ok(Chunk::default()), |centres| self.file.read(centres))
+    /// Its centres, and their outline.
+    pub(crate) fn centres(self) -> Result<(Chunk, Chunk), Error> {
+        let Some((centres, outline)) = self.stored.centres.zip(self.stored.outline) else {
+            return Ok(Default::default());
+        };
+        Ok((self.file.read(centres)?, self.file.read(outline)?))
     }
 
     pub(crate) fn list(self, number: u32) -> Result<Chunk, Error> {
@@ -157,7 +160,7 @@ impl Group<'_> {
     /// Reads all its parts, and returns its rows.
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
-        for number in 0..self.centres()?.len() / code_bytes(dimensions) {
+        for number in 0..self.centres()?.0.len() / code_bytes(dimensions) {
             rows.extend(list_ids(&self.list(number as u32)?, dimensions));
         }
         Ok(rows)

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use super::file::{Page, Pages};
 use super::format::{KEYS, POSTINGS, TERMS, item_table};
-use super::lists::{GroupWriter, ListedField};
+use super::listing::{KeptRow, Listing};
+use super::lists::ListedField;
 use super::postings::Cursor;
 use super::reader::Segment;
 use super::table::Column;
 use super::writer::SegmentWriter;
 use crate::error::{Error, damaged};
-use crate::index::Index;
 
 /// The new place of a hidden row.
 const DROPPED: u32 = u32::MAX;
@@ -24,27 +24,15 @@ pub struct Merge {
     /// For each input: the number of its terms that have been read.
     terms_read: Vec<u32>,
     rows: u32,
-    /// The fields whose lists are still to be written. The last is next.
+    /// One for each field with lists.
     listings: Vec<Listing>,
     writer: SegmentWriter,
 }
 
-/// How far the lists of one field are.
-#[derive(Debug)]
-struct Listing {
-    listed: ListedField,
-    /// The size of its codes in the rows that are kept.
-    codes_bytes: usize,
-    /// Where its next group begins.
-    input: usize,
-    row: u32,
-}
-
 impl Merge {
     /// Begins a merge into the file with this number. There must be an input, and no key may be visible in two.
-    pub fn new(index: &Index, inputs: Vec<Segment>, file: u64) -> Merge {
-        let listings =
-            ListedField::all(index).map(|listed| Listing { listed, codes_bytes: 0, input: 0, row: 0 }).collect();
+    pub fn new(inputs: Vec<Segment>, listed: impl Iterator<Item = ListedField>, file: u64) -> Merge {
+        let listings = listed.map(Listing::new).collect();
         let writer = SegmentWriter::new(file, inputs[0].root.tables.len());
         Merge {
             places: vec![Vec::new(); inputs.len()],
@@ -89,7 +77,7 @@ impl Merge {
                 }
                 for listing in &mut self.listings {
                     let columns = tables.get_mut(item_table(listing.listed.field) - KEYS).ok_or_else(damaged)?;
-                    listing.codes_bytes += columns[input].get(row)?.len().saturating_sub(1);
+                    listing.count(columns[input].get(row)?);
                 }
                 self.places[input].push(self.rows);
                 self.rows += 1;
@@ -123,34 +111,25 @@ impl Merge {
         Ok(false)
     }
 
-    /// The lists of the inputs are not used: new centres follow the data as it is now. A step writes at most one group of a large field.
+    /// A step writes at most one group of a large field.
     fn write_lists(&mut self, until: usize, step_bytes: usize, pages: &dyn Pages) -> Result<bool, Error> {
-        while self.writer.bytes() < until
-            && let Some(mut listing) = self.listings.pop()
-        {
-            let Some(bytes) = listing.listed.group_bytes(listing.codes_bytes, step_bytes) else { continue };
-            let mut columns = columns(&self.inputs, item_table(listing.listed.field), pages)?;
-            let mut group = GroupWriter::new(listing.listed, bytes);
-            while group.bytes() <= bytes
-                && let Some(places) = self.places.get(listing.input)
-            {
-                let Some(&place) = places.get(listing.row as usize) else {
-                    listing.input += 1;
-                    listing.row = 0;
-                    continue;
-                };
-                if place != DROPPED {
-                    group.push(place, columns[listing.input].get(listing.row)?);
-                }
-                listing.row += 1;
+        let rows = self.places.iter().enumerate().flat_map(|(input, places)| {
+            (0..).zip(places).filter(|(_, place)| **place != DROPPED).map(move |(row, &place)| KeptRow {
+                input,
+                row,
+                place,
+            })
+        });
+        for listing in self.listings.iter_mut().filter(|listing| !listing.is_done(step_bytes)) {
+            if self.writer.bytes() < until {
+                let mut columns = columns(&self.inputs, item_table(listing.listed.field), pages)?;
+                self.writer.add_group(listing.next_group(rows.clone(), &mut columns, step_bytes)?);
             }
-            self.writer.add_group(group);
-            if listing.input < self.inputs.len() {
-                self.listings.push(listing);
-                break;
+            if !listing.is_done(step_bytes) {
+                return Ok(false);
             }
         }
-        Ok(self.listings.is_empty())
+        Ok(true)
     }
 
     /// The new segment. `current` are the inputs as they are now, in the same order: rows that were hidden meanwhile stay hidden.

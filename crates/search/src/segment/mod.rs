@@ -15,11 +15,12 @@
 //! | `lists` | the vectors of a field, around centres |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
-//! | `merge` | one segment from several |
+//! | `merge`, `listing` | one segment from several, and its lists |
 
 mod cache;
 mod file;
 pub(crate) mod format;
+mod listing;
 mod lists;
 mod merge;
 pub(crate) mod postings;
@@ -31,7 +32,8 @@ pub use cache::SegmentCache;
 pub(crate) use file::digest_of;
 pub use file::{File, Page, Pages};
 pub use format::StoredSegment;
-pub(crate) use lists::{Group, GroupWriter, ListedField};
+pub use lists::ListedField;
+pub(crate) use lists::{Group, GroupWriter};
 pub use merge::Merge;
 pub use reader::Segment;
 pub(crate) use table::Column;

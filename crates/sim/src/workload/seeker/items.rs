@@ -58,7 +58,9 @@ impl Store {
     pub(super) fn encode(self, vector: &[i8]) -> String {
         match self {
             Store::Index => vector.iter().map(|number| char::from(*number as u8)).collect(),
-            Store::Set => format!("VALUES {} {}", vector.len(), Vec::from_iter(vector.iter().map(i8::to_string)).join(" ")),
+            Store::Set => {
+                format!("VALUES {} {}", vector.len(), Vec::from_iter(vector.iter().map(i8::to_string)).join(" "))
+            }
         }
     }
 
