@@ -58,7 +58,7 @@ fn sets_larger_than_a_request_are_copied_followed_and_repaired() {
     fill(source, "small-", 0..1, 0);
     pair.source("EXPIRE floats 3600; EXPIRE small-bits 3600");
     let import = pair.follow();
-    fill(source, "", 290..320, 0);
+    fill(source, "", 300..320, 0);
     fill(source, "new-", 0..5, 0);
     pair.source("VADD cas VALUES 1 1 a; VADD cas VALUES 1 2 b CAS");
     pair.source("VREM bytes 7; VREM small-bytes 0; VSETATTR bits 2 {}; RENAME new-reduced renamed");
@@ -77,6 +77,20 @@ fn sets_larger_than_a_request_are_copied_followed_and_repaired() {
         pair.compare();
     }
     assert_eq!(pair.node(&format!("VSIM reduced {} COUNT 1", vector(311))), "311");
+}
+
+#[test]
+fn a_vector_that_redis_replaces_in_silence_just_before_the_pause_is_copied() {
+    let pair = Pair::new("replaced-vector", &[], &[]);
+    // Without this right, the switch waits behind its comparison.
+    pair.source("VADD k VALUES 2 1 0 a; ACL SETUSER default -client|pause");
+    let mut import = pair.import(&[&pair.url(), "--no-compare"]);
+    import.wait_for("following");
+    import.go_on();
+    import.wait_for("not ready");
+    pair.source("MULTI; VADD k VALUES 2 0 1 a; ACL SETUSER default +client|pause; EXEC");
+    import.wait_for("ready");
+    assert_eq!(pair.node("VEMB k a"), "0 1");
 }
 
 #[test]

@@ -50,6 +50,13 @@ pub(crate) struct Difference {
     pub(crate) kind: Option<Kind>,
 }
 
+/// The result of comparing some keys.
+pub(crate) struct Comparison {
+    pub(crate) differences: Vec<Difference>,
+    /// The keys that are vector sets at the source.
+    pub(crate) vector_sets: Vec<Key>,
+}
+
 /// A value of the source in a file.
 pub(crate) struct Fetched {
     /// The place of its DUMP payload; empty if the source lacks the key.
@@ -92,7 +99,7 @@ impl Sides {
         database: u64,
         names: &[Bytes],
         allows_postponed: bool,
-    ) -> anyhow::Result<Vec<Difference>> {
+    ) -> anyhow::Result<Comparison> {
         let (now_ms, limit, is_exact) = (local_time_ms(), self.string_bytes_max, self.has_exact_deadlines);
         let theirs = self.source.read(database, names, |client, lookup| {
             let mut seen = look(client, lookup, is_exact, (now_ms, storable), limit)?;
@@ -105,6 +112,12 @@ impl Sides {
         let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
         let ours = self.look_at_cluster(database, names, &theirs, (now_ms, deadline))?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
+        let vector_sets = names
+            .iter()
+            .zip(&theirs)
+            .filter(|(_, seen)| seen.digest.vectors() > 0)
+            .map(|(name, _)| key(name))
+            .collect();
         let tolerance_ms = if is_exact { 0 } else { TTL_TOLERANCE_MS };
         let differences_at = |time_ms| -> Vec<Difference> {
             let difference = |(name, (theirs, ours)): (&Bytes, (&Seen, &Seen))| {
@@ -117,14 +130,15 @@ impl Sides {
             names.iter().zip(theirs.iter().zip(&ours)).filter_map(difference).collect()
         };
         if differences_at(0).is_empty() {
-            return Ok(Vec::new());
+            return Ok(Comparison { differences: Vec::new(), vector_sets });
         }
         // The clock of one primary must not hide a key of another.
         let mut source_ms = i64::MAX;
         for member in self.source.members() {
             source_ms = source_ms.min(member.connection.run(database, source_time_ms)?);
         }
-        Ok(differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?)))
+        let differences = differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?));
+        Ok(Comparison { differences, vector_sets })
     }
 
     /// Reads the cluster's side of the keys that were seen at the source.

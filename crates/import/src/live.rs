@@ -249,7 +249,7 @@ impl Live<'_> {
             self.wait_blocked(obstacle)?;
         }
         self.follower.unverified().begin_switch();
-        self.follower.unverified().is_all |= compares_all;
+        self.follower.unverified().is_all |= compares_all || self.report.has_vector_sets();
         self.deadlines.set_postpones(false);
         let mut restorer = Restorer::new(&self.options.target, self.deadlines.postponed());
         while restorer.step(self.follower.applier(), self.operator)? {
@@ -341,6 +341,9 @@ impl Live<'_> {
 
     fn last_rounds(&mut self) -> anyhow::Result<Listing> {
         if !self.can_compare {
+            if self.report.has_vector_sets() {
+                self.report.tell_once("warning: without a comparison, vectors that VADD has replaced may be outdated");
+            }
             restore_all(&self.options.target, self.deadlines.postponed(), self.follower.applier(), self.operator)?;
             return Ok(Listing::default());
         }

@@ -32,6 +32,7 @@ struct State {
     told: Vec<&'static str>,
     /// The search indexes that the cluster has had since the start.
     earlier_indexes: Vec<Bytes>,
+    has_vector_sets: bool,
     refusal_lines: Quota,
     repair_lines: Quota,
     retry_lines: Quota,
@@ -127,6 +128,15 @@ impl Report {
             let lines = vec!["a command that was named before the interruption".to_owned()];
             self.state().lost.append(Listing { count, lines });
         }
+    }
+
+    pub(crate) fn note_vector_set(&self) {
+        self.state().has_vector_sets = true;
+    }
+
+    /// Whether the source has sent a vector set. It may change that without telling its replicas.
+    pub(crate) fn has_vector_sets(&self) -> bool {
+        self.state().has_vector_sets
     }
 
     pub(crate) fn set_earlier_indexes(&self, names: Vec<Bytes>) {

@@ -1,7 +1,7 @@
 //! Turns a command of the source into those that the cluster gets.
 
 use bytes::Bytes;
-use dstore_rdb::seal_payload;
+use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
 
 use crate::applier::Applier;
@@ -19,6 +19,10 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
         }
         applier.report().define(&commands);
         return commands;
+    }
+    let restores_vectors = command.args.get(3).is_some_and(|payload| VectorSetReader::recognizes(payload));
+    if restores_vectors || command.is(&["VADD"]) {
+        applier.report().note_vector_set();
     }
     // A source has no say in who may use the cluster, how it is set up, or in the state of the import's connection.
     let is_about_server = resolve(&command.args).is_ok_and(|spec| {

@@ -125,6 +125,7 @@ impl Value<'_> {
     ) -> anyhow::Result<Option<Command>> {
         let mut elements = Elements::new(applier.string_bytes_max());
         let (mut batch, mut is_created) = (None, false);
+        applier.report().note_vector_set();
         elements.feed(reader.value_bytes());
         loop {
             let (header, element) = match elements.next() {

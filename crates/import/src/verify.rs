@@ -7,6 +7,8 @@
 //!
 //! If the source changes nothing during a round, that round has seen every difference. All this also holds for a Redis Cluster, with one
 //! offset for each primary: a key that moves is written by both primaries.
+//!
+//! Vector sets are the exception: Redis 8.8 does not replicate a VADD that replaces an element. So each round of the switch compares them all.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -21,7 +23,7 @@ use dstore_resp::hash_slot;
 
 use crate::applier::MARK;
 use crate::command::Key;
-use crate::compare::{Difference, Fetched, Sides, version_for};
+use crate::compare::{Comparison, Difference, Fetched, Sides, version_for};
 use crate::connection::Scan;
 use crate::deadlines::Deadlines;
 use crate::follow::Follower;
@@ -62,7 +64,7 @@ impl Round<'_, '_> {
         }
         for batch in self.extra.take()? {
             let (database, names) = batch?;
-            let differences = self.sides.compare(database, &names, false)?;
+            let differences = self.sides.compare(database, &names, false)?.differences;
             for difference in differences.into_iter().filter(|difference| difference.kind.is_none()) {
                 different.push(difference.to_string());
                 self.extra.insert(difference.key)?;
@@ -133,11 +135,17 @@ impl Round<'_, '_> {
     /// Compares and repairs keys that the source has or has written. Those that still differ stay unverified.
     fn check(&mut self, database: u64, names: &[Bytes]) -> anyhow::Result<Listing> {
         self.follower.step(Duration::ZERO)?;
-        let mut differences = self.sides.compare(database, names, self.deadlines.postpones())?;
+        let Comparison { mut differences, vector_sets } =
+            self.sides.compare(database, names, self.deadlines.postpones())?;
+        if self.follower.unverified().is_switching() {
+            for key in &vector_sets {
+                self.follower.unverified().add(key)?;
+            }
+        }
         // A repair waits until the cluster has caught up.
         if !differences.is_empty() && self.repairs && self.follower.is_close() {
             let copied = self.repair(database, &differences)?;
-            let remaining = self.sides.compare(database, &copied, self.deadlines.postpones())?;
+            let remaining = self.sides.compare(database, &copied, self.deadlines.postpones())?.differences;
             for was in differences.extract_if(.., |was| copied.contains(&was.key.name)) {
                 let has_moved = self.follower.unverified().has_moved(&was.key);
                 if has_moved {
