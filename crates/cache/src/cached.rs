@@ -19,7 +19,7 @@ use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_B
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
-const INDEX_VALUE_BYTES_MAX: usize = 8 << 10;
+const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
 
 /// An engine with a record cache and a write buffer. Clones share all three.
 pub struct Cached<E> {

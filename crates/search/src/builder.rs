@@ -1,7 +1,6 @@
 //! [`Builder`]: makes a segment from documents. It reads them as the matcher does, so both agree on every term.
 
 use crate::budget::{Budget, Scope};
-
 use crate::documents::Document;
 use crate::error::{Error, refuse};
 use crate::index::Index;

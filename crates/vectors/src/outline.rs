@@ -14,9 +14,9 @@ use crate::metric::Metric;
 use crate::scan::{ListId, Ordered, Scan};
 
 /// A scan chooses its next list among so many times the centres that it has used.
-const LEAD: usize = 3;
+const LEAD: usize = 2;
 /// It gets the centres in so many portions, each with at least so many.
-const PORTIONS: usize = 12;
+const PORTIONS: usize = 20;
 const PORTION_MIN: usize = 192;
 
 /// The outline of the centres that follow each other in these bytes.

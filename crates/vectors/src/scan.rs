@@ -9,7 +9,7 @@ use std::collections::{BTreeSet, BinaryHeap};
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
-use crate::codes::{Code, Estimator, code_bytes, encode};
+use crate::codes::{Code, Estimator, code_bytes};
 use crate::list::{Tables, block_bytes, id_at};
 use crate::metric::Metric;
 
@@ -27,6 +27,7 @@ const SPREAD: f64 = 0.35;
 const REACH: f64 = 0.35;
 /// The effort that an epsilon of 1 stands for.
 const EPSILON_EFFORT: f64 = 3000.0;
+const EFFORT_MAX: f32 = 1e9;
 
 /// What a scan looks for.
 #[derive(Clone, Copy, Debug)]
@@ -94,6 +95,9 @@ impl Ordered {
 struct Centre {
     list: ListId,
     distance: f32,
+    /// Those of its code.
+    step: f32,
+    error: f32,
 }
 
 /// Decides when a scan has read enough.
@@ -132,7 +136,7 @@ pub struct Scan {
     deviations: f32,
     /// The bar of [`Goal::Within`].
     radius: Option<f32>,
-    /// The best estimates, each with half a deviation added. The worst of them is the bar of [`Goal::Nearest`].
+    /// The best estimates, each with its rounding and half a deviation added. The worst of them is the bar of [`Goal::Nearest`].
     best: BinaryHeap<Ordered>,
     best_max: usize,
     /// The sources and ids that have entered `best`. An id with several vectors must count once.
@@ -147,14 +151,11 @@ impl Scan {
         let (count, effort, radius) = match goal {
             Goal::Nearest { count, effort } => (count, effort as f32, None),
             Goal::Within { radius, epsilon } => {
-                // Entries are made from codes, so even a copy of the query is at some distance.
-                let mut code = Vec::new();
-                encode(numbers, metric, &mut code);
-                let rounding = estimator.bounds(&code).map_or(0.0, |bounds| bounds.high - bounds.low);
-                (0, (epsilon * EPSILON_EFFORT) as f32, Some((radius + radius.abs() * epsilon + rounding) as f32))
+                let epsilon = epsilon.min(EFFORT_MAX.into());
+                (0, (epsilon * EPSILON_EFFORT) as f32, Some((radius + radius.abs() * epsilon) as f32))
             }
         };
-        let effort = effort.clamp(1.0, 1e9);
+        let effort = effort.clamp(1.0, EFFORT_MAX);
         Scan {
             tables: dispatch!(Level::new(), simd => Tables::new(simd, &estimator.origin)),
             estimator,
@@ -201,9 +202,10 @@ impl Scan {
     pub(crate) fn push_centres<'c>(&mut self, centres: impl Iterator<Item = (ListId, &'c [u8])>) {
         let mut added = Vec::with_capacity(centres.size_hint().0);
         dispatch!(Level::new(), simd => for (list, code) in centres {
-            let (distance, rank) = self.measure(simd, Code::new(code));
+            let code = Code::new(code);
+            let (distance, rank) = self.measure(simd, code);
             added.push(Reverse(Ordered::of(rank).with(self.centres.len())));
-            self.centres.push(Centre { list, distance });
+            self.centres.push(Centre { list, distance, step: code.step as f32, error: code.error as f32 });
         });
         self.unread.extend(added);
     }
@@ -241,29 +243,48 @@ impl Scan {
 
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        let (Estimator { metric, origin, .. }, distance) = (&self.estimator, self.current.distance);
-        let deviation = self.tables.deviation(match metric {
-            Metric::L2 => distance.abs(),
-            Metric::Cosine => 2.0 * distance.abs(),
-            Metric::InnerProduct => (origin.norm * origin.norm) as f32,
-        });
-        for block in list.chunks_exact(block_bytes(origin.elements.len())) {
+        let ((deviation, rounding), distance) = (self.uncertainty(), self.current.distance);
+        for block in list.chunks_exact(block_bytes(self.dimensions())) {
             self.patience.blocks += 1;
             if self.patience.blocks.is_multiple_of(SAMPLED_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits) {
                 self.patience.admitted_blocks += SAMPLED_BLOCKS;
             }
             let (offsets, factors) = self.tables.estimate(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
-            let (lows, highs) = (estimates - deviations * self.deviations, estimates + deviations * 0.5);
+            let (lows, highs) =
+                (estimates - deviations * self.deviations - rounding, estimates + deviations * 0.5 + rounding);
             let mut near = lows.simd_le(self.worst().max(self.bar())).to_bitmask();
             while near != 0 {
                 let entry = near.trailing_zeros() as usize;
                 near &= near - 1;
                 if let Some(id) = id_at(block, entry).filter(|&id| admits(id)) {
-                    self.offer(Candidate { source: self.current.list.source, id, low: lows[entry] }, highs[entry]);
+                    self.offer(
+                        Candidate { source: self.current.list.source, id, low: lows[entry] },
+                        highs[entry],
+                        rounding,
+                    );
                 }
             }
         }
+    }
+
+    /// For the current list: the deviation of an estimate over its factor, and how far it is off because entries are made from 8-bit codes.
+    /// The second matters only in a dense list, whose members have about the step of its centre.
+    fn uncertainty(&self) -> (f32, f32) {
+        let (Estimator { metric, origin, .. }, Centre { distance, step, error: radius, .. }) =
+            (&self.estimator, self.current);
+        let root = (self.dimensions() as f32).sqrt();
+        // The length of a code's error, and the most of it that is likely to point in one direction.
+        let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
+        let scale = match metric {
+            Metric::L2 => 1.0,
+            Metric::Cosine => 0.5,
+            Metric::InnerProduct => {
+                return (self.tables.deviation(origin.norm.powi(2) as f32), origin.norm as f32 * directed);
+            }
+        };
+        let squares = distance.abs() / scale;
+        (self.tables.deviation(squares), scale * (2.0 * directed * (squares + radius * radius).sqrt() + error * error))
     }
 
     fn worst(&self) -> f32 {
@@ -274,7 +295,7 @@ impl Scan {
         self.radius.unwrap_or_else(|| self.worst())
     }
 
-    fn offer(&mut self, candidate: Candidate, high: f32) {
+    fn offer(&mut self, candidate: Candidate, high: f32, rounding: f32) {
         self.candidates.push(candidate);
         let is_better = high < self.worst() && self.counted.insert((candidate.source, candidate.id));
         if is_better {
@@ -283,7 +304,9 @@ impl Scan {
                 self.best.pop();
             }
         }
-        if is_better || self.radius.is_some_and(|radius| candidate.low.midpoint(high) <= radius) {
+        // Where codes cannot tell vectors apart, any of them may be the best.
+        let is_tied = high - 2.0 * rounding <= self.worst();
+        if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
             self.patience.fruitful_blocks = self.patience.blocks;
             self.patience.admitted_blocks = 0;
         }

@@ -167,7 +167,8 @@ impl<'a, 'e> Reader<'a, 'e> {
         if self.kind == Kind::Json {
             return Ok(Some(Loaded { head, content: Owned::Json(json::load(self.evaluation, record)?) }));
         }
-        if let Some(names) = names.filter(|names| head.generation.is_some() && names.len() <= LOOKUPS_MAX) {
+        let has_lasting_records = head.generation.is_some() && head.members_expire_from_ms.is_none();
+        if let Some(names) = names.filter(|names| has_lasting_records && names.len() <= LOOKUPS_MAX) {
             return Ok(Some(Loaded { head, content: Owned::Hash(self.look_up(slot, names)?) }));
         }
         // All fields of the hash may have expired.

@@ -18,6 +18,9 @@ const EXACT_ROWS: u64 = 2_000;
 const EXACT_ROWS_FOR_EACH: u64 = 8;
 /// The blocks in a list of the usual length.
 const USUAL_BLOCKS: usize = 7;
+/// Larger lists come from the main memory, which takes so many times as long.
+const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
+const MEMORY_SLOWNESS: usize = 3;
 
 /// If lists are the better plan, takes the rows that they have out of the bitmaps, and returns those that may meet the goal. The source of
 /// a candidate is the place of its segment. `scope` holds their memory.
@@ -81,13 +84,16 @@ fn scan(
         blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(USUAL_BLOCKS * lists);
     }
     // A search that is too long for the loop should end before it has used its time there.
-    let mut prepaid = Scan::work(blocks * block_bytes(numbers.len()));
-    documents.spend(prepaid + Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
+    let block_bytes = block_bytes(numbers.len());
+    let slowness = if lists * USUAL_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { MEMORY_SLOWNESS } else { 1 };
+    let mut prepaid = slowness * Scan::work(blocks * block_bytes);
+    documents.spend(prepaid + slowness * Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
     let (mut scan, scope, mut held_bytes) =
         (Scan::new(&numbers, clause.origin.metric(), goal), Scope::new(documents), 0);
     let centres = groups.iter().map(|(_, group)| group.centres()).collect::<Result<Vec<_>, _>>()?;
     let mut outlined = Outlined::default();
     for (centres, outline) in &centres {
+        scope.hold(centres.len() + outline.len())?;
         outlined.add(&mut scan, centres, outline);
     }
     let mut work = VectorWork::default();
@@ -95,7 +101,7 @@ fn scan(
         let (at, group) = groups[next.source as usize];
         let list = group.list(next.number)?;
         scan.read(&list, &mut |row| segments[at].1.contains(row));
-        let (cost, grown) = (Scan::work(list.len()), scan.bytes_len() - held_bytes);
+        let (cost, grown) = (slowness * Scan::work(list.len()), scan.bytes_len() - held_bytes);
         documents.spend(cost.saturating_sub(prepaid) + grown)?;
         scope.hold(grown)?;
         prepaid = prepaid.saturating_sub(cost);

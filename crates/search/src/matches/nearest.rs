@@ -14,9 +14,6 @@ use crate::query::{Condition, Nearest};
 use crate::schema::Source;
 use crate::segment::format::{KEYS, item_table};
 
-/// Lists name at most so many documents for each neighbour and each unit of effort, however many have the same vector.
-const DOCUMENTS_FOR_EACH: usize = 16;
-
 /// The nearest matches so far.
 pub(super) struct Neighbours<'a> {
     nearest: &'a Nearest,
@@ -105,8 +102,7 @@ fn find_hopefuls(
     let (&Nearest { count, ref clause }, documents) = (nearest, judge.documents);
     let goal = Goal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
-    let mut listed = take_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
-    listed.truncate(count.saturating_add(clause.effort).saturating_mul(DOCUMENTS_FOR_EACH));
+    let listed = take_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
     scope.hold(2 * size_of::<Hopeful>() * listed.len())?;
     let mut hopefuls = Vec::from_iter(listed.iter().map(|it| Hopeful {
         low: rank_of(it.low.into()),

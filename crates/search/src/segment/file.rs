@@ -94,12 +94,17 @@ impl FileWriter {
         self.file.bytes as usize + self.open.len()
     }
 
-    pub(super) fn append(&mut self, mut chunk: &[u8]) -> Extent {
+    pub(super) fn append(&mut self, chunk: &[u8]) -> Extent {
+        self.append_within(chunk, PAGE_BYTES)
+    }
+
+    /// The same with another size at which the page ends.
+    pub(super) fn append_within(&mut self, mut chunk: &[u8], page_bytes: usize) -> Extent {
         let extent = Extent { page: self.file.pages, start: self.open.len() as u32, len: chunk.len() as u32 };
         while !chunk.is_empty() {
             let (part, rest) = chunk.split_at(chunk.len().min(PAGE_BYTES_MAX - self.open.len()));
             self.open.extend_from_slice(part);
-            if self.open.len() >= PAGE_BYTES {
+            if self.open.len() >= page_bytes.min(PAGE_BYTES_MAX) {
                 self.end_page();
             }
             chunk = rest;

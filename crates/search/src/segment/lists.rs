@@ -11,6 +11,8 @@ use crate::error::{Error, damaged};
 
 /// The usual length of a list. Shorter lists fit their vectors better, but have more centres to choose from.
 const LIST_ENTRIES: usize = 128;
+/// Near lists follow each other, and a search reads hundreds. Larger pages save it lookups.
+const LIST_PAGE_BYTES: usize = 40 << 10;
 /// A small group still gets so many lists.
 const LISTS_MIN: usize = 4;
 /// The limits of a group: its vectors, and its codes as a multiple of the size of a step.
@@ -56,7 +58,7 @@ pub(super) struct StoredGroup {
     /// The id of an entry is its row.
     #[prost(message, repeated, tag = 4)]
     lists: Vec<Extent>,
-    /// A bitmap of the *strays*: rows with a vector that is in no list, since its code says too little.
+    /// A bitmap of the *strays*: rows with a vector that is in no list, since its code says nothing.
     #[prost(message, optional, tag = 5)]
     strays: Option<Extent>,
     #[prost(message, optional, tag = 6)]
@@ -101,18 +103,14 @@ impl GroupWriter {
                 strays.insert(row);
             }
         }
-        let mut clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
-        if are_too_coarse(&codes, &clusters) {
-            clusters.clear();
-            strays.extend(&rows);
-        }
+        let clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
         let (mut centres, mut lists) = (Vec::new(), Vec::new());
         for Cluster { centre, members } in clusters {
             let (mut writer, mut list) = (ListWriter::new(&centre, metric), Vec::new());
             for member in members {
                 writer.push(rows[member as usize], codes[member as usize], &mut list);
             }
-            lists.push(file.append(&list));
+            lists.push(file.append_within(&list, LIST_PAGE_BYTES));
             centres.extend(centre);
         }
         let outline = (!centres.is_empty()).then(|| file.append(&outline(&centres, dimensions, metric)));
@@ -120,12 +118,6 @@ impl GroupWriter {
         let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
         StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays, outline }
     }
-}
-
-/// Whether codes differ from their vectors by more than a tenth of the lists' radius, as for points close together and far from zero.
-fn are_too_coarse(codes: &[&[u8]], clusters: &[Cluster]) -> bool {
-    let errors: f64 = codes.iter().map(|code| error_of(code)).sum();
-    10.0 * errors > clusters.iter().map(|it| error_of(&it.centre) * it.members.len() as f64).sum()
 }
 
 /// A group of an open segment.

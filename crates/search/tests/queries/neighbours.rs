@@ -163,26 +163,38 @@ fn a_range_has_no_document_beyond_it_and_its_negation_none_within() {
     });
     assert!(recalls[0] < recalls[1] && recalls[1] >= 0.97 && recalls[2] == 1.0, "{recalls:?}");
     assert_eq!(space.keys(&format!("-{range}"), &point(0)), flat.keys(&format!("-{range}"), &point(0)));
+    assert_eq!(space.keys("@v:[VECTOR_RANGE 0 $v]=>{$epsilon: inf}", &point(5)), [5]);
     for number in 0..100 {
         assert_eq!(space.keys("@v:[VECTOR_RANGE 0.00001 $v]", &point(number)), [number]);
     }
 }
 
 #[test]
-fn vectors_that_fit_no_list_are_found_and_equal_ones_are_not_all_read() {
+fn vectors_that_fit_no_list_are_found() {
     let scaled = |number, factor: f32| Vec::from_iter(point(number).iter().map(|element| element * factor));
     let factor = |number| [1e-16, f32::NAN, 0.0].get(number as usize).copied().unwrap_or(1.0);
     let space = Space::new("HNSW 6", "FLOAT32", "COSINE", |number| scaled(number, factor(number)));
     assert_eq!(space.keys("*=>[KNN 1 @v $v]", &point(0)), [0]);
     assert_eq!(space.keys("@n:[0 3]=>[KNN 2 @v $v HYBRID_POLICY BATCHES]", &point(0)), [0, 3]);
     assert_eq!(space.keys("@n:[0 3]=>[KNN 9 @v $v HYBRID_POLICY BATCHES]", &point(0)), [0, 1, 2, 3]);
+}
 
-    let far = |number| Vec::from_iter(point(number).iter().map(|element| element + 1e5));
-    let space = Space::new("HNSW 6", "FLOAT32", "L2", far);
-    assert_eq!(space.keys("*=>[KNN 1 @v $v]", &far(3_333)), [3_333]);
-
-    let space = Space::new("HNSW 6", "FLOAT32", "L2", |number| point(number.max(2_000)));
-    assert!(space.ask(true, "*=>[KNN 10 @v $v]", &point(2_000)).contains("Loader Counter=320 "));
+#[test]
+fn neighbours_are_found_in_a_region_that_is_denser_than_the_codes() {
+    for (metric, spread, dense) in
+        [("L2", 1e-3, 3_000), ("L2", 1e-2, DOCUMENTS), ("COSINE", 3e-3, 500), ("IP", 1e-4, 2_500)]
+    {
+        let middle = point(20_000);
+        let near =
+            |number| Vec::from_iter(point(number).iter().zip(&middle).map(|(own, middle)| 3.0 * middle + spread * own));
+        let space =
+            Space::new("HNSW 6", "FLOAT32", metric, |number| if number < dense { near(number) } else { point(number) });
+        assert!(space.lists("*=>[KNN 10 @v $v]") > 0);
+        for origin in QUERIES.take(3).map(near) {
+            let exact = space.keys("*=>[KNN 10 @v $v EF_RUNTIME 1000000000]", &origin);
+            assert_eq!(space.keys("*=>[KNN 10 @v $v]", &origin), exact, "{metric} {spread}");
+        }
+    }
 }
 
 #[test]

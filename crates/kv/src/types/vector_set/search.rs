@@ -13,7 +13,7 @@ use crate::eval::stop::Stop;
 
 /// A search reads all elements of a set up to this length. A longer set has an index.
 const EXACT_LEN_MAX: usize = 512;
-/// It does so too if it wants one in so many elements.
+/// It does so too if the set has at most so many times its COUNT or its EF.
 const EXACT_SHARE: usize = 4;
 const DEFAULT_EF: usize = 100;
 /// So much EF is one unit of a scan's effort.
@@ -88,7 +88,9 @@ impl<'q> Query<'q> {
     /// The nearest of a set's `len` elements, in order.
     pub(super) fn run(&self, elements: &Elements<'_>, index: &Index, len: u32) -> Result<Vec<Found>, Stop> {
         let is_limited = self.filter.is_some() && !self.is_exact && self.filtered_max < len as usize;
-        let nearest = if !self.is_exact && len as usize > EXACT_LEN_MAX.max(self.count * EXACT_SHARE) {
+        let nearest = if !self.is_exact
+            && len as usize > EXACT_LEN_MAX.max(self.count.max(self.ef).saturating_mul(EXACT_SHARE))
+        {
             self.through_index(elements, index, if is_limited { self.filtered_max } else { usize::MAX })?
         } else if is_limited {
             let mut tried = Nearest::new(self.filtered_max);
