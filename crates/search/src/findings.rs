@@ -65,21 +65,21 @@ pub struct VectorWork {
     search: i32,
     #[prost(uint64, tag = 2)]
     pub(crate) lists: u64,
-    /// The rows whose 8-bit codes were compared.
+    /// The rows whose 8-bit codes were compared, or which lists have proposed.
     #[prost(uint64, tag = 3)]
-    pub(crate) codes: u64,
+    pub(crate) rows: u64,
 }
 
 impl VectorWork {
-    pub(crate) fn of(search: VectorSearch, codes: u64) -> VectorWork {
-        VectorWork { search: search as i32, lists: 0, codes }
+    pub(crate) fn of(search: VectorSearch, rows: u64) -> VectorWork {
+        VectorWork { search: search as i32, lists: 0, rows }
     }
 
     pub(crate) fn plus(self, other: VectorWork) -> VectorWork {
         VectorWork {
             search: self.search.max(other.search),
             lists: self.lists.saturating_add(other.lists),
-            codes: self.codes.saturating_add(other.codes),
+            rows: self.rows.saturating_add(other.rows),
         }
     }
 

@@ -40,7 +40,7 @@ pub fn profile(
         None => scanned,
         Some(work) => Reply::Map(vec![
             entry("Type", Reply::Simple("VECTOR")),
-            entry("Counter", Reply::Integer(work.codes as i64)),
+            entry("Counter", Reply::Integer(work.rows as i64)),
             entry("Vector search mode", Reply::Simple(work.mode())),
             entry("Lists scanned", Reply::Integer(work.lists as i64)),
             entry("Child iterator", scanned),

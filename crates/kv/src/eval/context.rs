@@ -129,7 +129,7 @@ pub struct Features {
     pub has_documents: bool,
     /// The stored sections of indexes, suggestions and dictionaries.
     pub has_sections: bool,
-    /// Vector sets, lists of vectors in segments, and FT.HYBRID.
+    /// Vector sets and FT.HYBRID.
     pub has_vector_sets: bool,
 }
 

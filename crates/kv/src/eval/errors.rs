@@ -19,6 +19,7 @@ pub(crate) const NO_STREAMS: &str =
 pub const NO_REDIS_8: &str =
     "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it";
 pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
+pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";
 pub(crate) const SYNTAX: &str = "ERR syntax error";
 pub(crate) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 pub(crate) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";

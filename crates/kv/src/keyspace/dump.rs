@@ -30,7 +30,6 @@ use crate::types::zset::place::END;
 use crate::types::{json, suggestions, vector_set};
 
 const BAD_PAYLOAD: &str = "ERR DUMP payload version or checksum are wrong";
-const BAD_FORMAT: &str = "ERR Bad data format";
 const BINARY_JSON: &str =
     "ERR DUMP payload holds JSON in an unknown binary encoding; copy it with JSON.GET and JSON.SET";
 const OTHER_TYPE: &str = "ERR DUMP payload holds a module's value, which is not kept here";
@@ -196,7 +195,7 @@ fn refuse(error: RdbError) -> Stop {
     Stop::error(match error {
         RdbError::Version | RdbError::Checksum => BAD_PAYLOAD,
         RdbError::TooLong(_) => errors::STRING_TOO_LONG,
-        _ => BAD_FORMAT,
+        _ => errors::BAD_FORMAT,
     })
 }
 
@@ -210,7 +209,7 @@ fn put(
     match payload.kind() {
         Kind::String => {
             let Some(Element::String(string)) = payload.next().map_err(refuse)? else {
-                return Err(Stop::error(BAD_FORMAT));
+                return Err(Stop::error(errors::BAD_FORMAT));
             };
             let string = string.text();
             // A short payload may decompress to a long value.
@@ -233,7 +232,7 @@ fn put(
             while let Some(Element::Member(member)) = payload.next().map_err(refuse)? {
                 evaluation.spend(member.text().len())?;
                 if !set.add(evaluation, &member.text())? {
-                    return Err(Stop::error(BAD_FORMAT));
+                    return Err(Stop::error(errors::BAD_FORMAT));
                 }
             }
             refuse_empty(set.len())?;
@@ -246,7 +245,7 @@ fn put(
             while let Some(Element::Scored { member, score }) = payload.next().map_err(refuse)? {
                 evaluation.spend(member.text().len())?;
                 if members.insert(Bytes::copy_from_slice(&member.text()), score).is_some() {
-                    return Err(Stop::error(BAD_FORMAT));
+                    return Err(Stop::error(errors::BAD_FORMAT));
                 }
             }
             set.fill(evaluation, members)?;
@@ -294,7 +293,7 @@ fn put_hash(
         let before = hash.len();
         hash.put(evaluation, &name.text(), &value.text(), deadline_ms)?;
         if hash.len() == before {
-            return Err(Stop::error(BAD_FORMAT));
+            return Err(Stop::error(errors::BAD_FORMAT));
         }
     }
     if !has_expired {
@@ -316,15 +315,15 @@ fn put_stream(
             evaluation.spend(node.as_listpack().as_bytes().len())?;
         }
         if !stream.take(evaluation, part)? {
-            return Err(Stop::error(BAD_FORMAT));
+            return Err(Stop::error(errors::BAD_FORMAT));
         }
     }
-    if stream.end(evaluation, payload.take_stream_extras())? { Ok(()) } else { Err(Stop::error(BAD_FORMAT)) }
+    if stream.end(evaluation, payload.take_stream_extras())? { Ok(()) } else { Err(Stop::error(errors::BAD_FORMAT)) }
 }
 
 /// An empty collection is not a valid value.
 fn refuse_empty(len: u64) -> Result<(), Stop> {
-    if len == 0 { Err(Stop::error(BAD_FORMAT)) } else { Ok(()) }
+    if len == 0 { Err(Stop::error(errors::BAD_FORMAT)) } else { Ok(()) }
 }
 
 /// The options of RESTORE. IDLETIME and FREQ are validated and then ignored: neither is tracked.

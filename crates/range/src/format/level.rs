@@ -14,7 +14,7 @@
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
-//! level 14   vector sets; lists of vectors in segments; FT.HYBRID
+//! level 14   vector sets; FT.HYBRID
 //! ```
 
 use bytes::Bytes;
@@ -67,7 +67,7 @@ pub const DOCUMENTS: u32 = 12;
 /// The level that adds the stored sections of indexes, suggestions and dictionaries.
 pub(crate) const SECTIONS: u32 = 13;
 
-/// The level that adds vector sets, lists of vectors in segments, and FT.HYBRID.
+/// The level that adds vector sets and FT.HYBRID.
 pub(crate) const VECTOR_SETS: u32 = 14;
 
 /// The features that commands may use at a level.

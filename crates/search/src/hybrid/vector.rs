@@ -96,6 +96,9 @@ impl<'a> VectorHalf<'a> {
         }
         let attributes = self.attributes()?;
         if let Some(radius) = self.settings.number("RADIUS", 0.0)? {
+            if FILTER_SETTINGS.iter().any(|name| self.settings.get(name).is_some()) {
+                return refuse("POLICY and BATCH_SIZE require KNN");
+            }
             return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
         }
         // The parser allows a policy only after a filter.

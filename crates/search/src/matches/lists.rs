@@ -34,7 +34,7 @@ pub(super) fn take_candidates(
     let (mut groups, mut matches) = (Vec::new(), 0);
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let before = groups.len();
-        groups.extend(Segment::groups(*segment, clause.field, documents).map(|group| (at, group)));
+        groups.extend(segment.groups(clause.field, documents).map(|group| (at, group)));
         matches += if groups.len() > before { rows.len() } else { 0 };
     }
     let wanted = match goal {

@@ -126,7 +126,10 @@ fn find_hopefuls(
         }
     }
     let is_filtered = !matches!(judge.query.root.condition, Condition::Everything);
-    documents.note(VectorWork::of(if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn }, compared));
+    documents.note(VectorWork::of(
+        if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn },
+        compared + listed.len() as u64,
+    ));
     hopefuls.sort_unstable();
     Ok(hopefuls)
 }

@@ -12,7 +12,6 @@ use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
 
-const BAD_FORMAT: &str = "ERR Bad data format";
 const MODULE_TYPE: u8 = 7;
 const ENCODING_VERSION: u16 = 1;
 const RDB_VERSION: u16 = 10;
@@ -65,7 +64,7 @@ pub(crate) fn restore(
         let payload = string(&mut parts)?;
         let text = checked(&text)?;
         if text.is_empty() || suggestions.get(text)?.is_some() {
-            return Err(Stop::error(BAD_FORMAT));
+            return Err(Stop::error(errors::BAD_FORMAT));
         }
         evaluation.spend(text.len() + payload.len())?;
         room.take(text.len() + payload.len())?;
@@ -84,5 +83,5 @@ fn string(parts: &mut ModuleParts<'_>) -> Result<Vec<u8>, Stop> {
 }
 
 fn refuse(error: RdbError) -> Stop {
-    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { BAD_FORMAT })
+    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { errors::BAD_FORMAT })
 }

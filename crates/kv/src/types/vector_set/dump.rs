@@ -14,7 +14,6 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 
-const BAD_FORMAT: &str = "ERR Bad data format";
 /// A reply of KV.VDUMP ends when it has so many elements, or these have so many bytes.
 const PART_ELEMENTS_MAX: usize = 1024;
 const PART_BYTES: usize = 1 << 20;
@@ -156,9 +155,9 @@ fn load(
         let embedding = Embedding { raw: element.vector.into(), norm: element.norm, range: element.range };
         set.load(&element.name, &embedding, &element.attributes)?;
     }
-    if set.len() == 0 { Err(Stop::error(BAD_FORMAT)) } else { Ok(()) }
+    if set.len() == 0 { Err(Stop::error(errors::BAD_FORMAT)) } else { Ok(()) }
 }
 
 fn refuse(error: RdbError) -> Stop {
-    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { BAD_FORMAT })
+    Stop::error(if matches!(error, RdbError::TooLong(_)) { errors::STRING_TOO_LONG } else { errors::BAD_FORMAT })
 }

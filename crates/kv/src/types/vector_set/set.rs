@@ -16,6 +16,7 @@ use super::index::Index;
 use super::projection::{self, MATRIX_NUMBERS_MAX};
 use super::search::{Found, Query};
 use super::{Embedding, Settings};
+use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::layer::Bounds;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
@@ -27,8 +28,6 @@ use crate::types::collection::records::{Records, Table};
 const NAME_BYTES_MAX: usize = 64 << 10;
 /// Ids have 32 bits.
 const ELEMENTS_MAX: u32 = i32::MAX as u32;
-
-const BAD_FORMAT: &str = "ERR Bad data format";
 
 #[derive(Default)]
 struct Totals {
@@ -98,7 +97,7 @@ impl<'a> VectorSet<'a> {
     ) -> Result<VectorSet<'a>, Stop> {
         evaluation.check_key(&slot)?;
         if !settings.is_valid() {
-            return Err(Stop::error(BAD_FORMAT));
+            return Err(Stop::error(errors::BAD_FORMAT));
         }
         if settings.dim * settings.input_dim.unwrap_or(0) > MATRIX_NUMBERS_MAX {
             let text = format!("ERR with REDUCE, the product of both dimensions is limited to {MATRIX_NUMBERS_MAX}");
@@ -186,7 +185,7 @@ impl<'a> VectorSet<'a> {
 
     /// Gives a new set the matrix of REDUCE.
     pub(super) fn set_matrix(&mut self, matrix: &[f32]) -> Result<(), Stop> {
-        if projection::set_matrix(&mut self.elements, matrix) { Ok(()) } else { Err(Stop::error(BAD_FORMAT)) }
+        if projection::set_matrix(&mut self.elements, matrix) { Ok(()) } else { Err(Stop::error(errors::BAD_FORMAT)) }
     }
 
     /// Adds an element, or replaces its vector. Returns its id.
@@ -250,7 +249,7 @@ impl<'a> VectorSet<'a> {
     pub(super) fn load(&mut self, name: &[u8], embedding: &Embedding<'_>, attributes: &[u8]) -> Result<(), Stop> {
         let id = self.len();
         if !embedding.is_valid(self.settings()) || self.put(name, embedding)? != id {
-            return Err(Stop::error(BAD_FORMAT));
+            return Err(Stop::error(errors::BAD_FORMAT));
         }
         self.set_attributes(id, attributes)?;
         // The index reads earlier vectors all the time, so nothing spills before the end.

@@ -12,7 +12,7 @@ use super::contender::{Client, Connection, Contender, Search};
 use super::data::{Data, NEAREST, bucket};
 
 /// pgvector accepts at most 1,000.
-const EFS: [usize; 9] = [10, 16, 25, 40, 70, 120, 250, 500, 1000];
+const EFS: [usize; 11] = [2, 5, 10, 16, 25, 40, 70, 120, 250, 500, 1000];
 const CONNECTIONS_PER_CORE: usize = 4;
 const POINT_MS: usize = 400;
 /// A sweep begins no further point after the time of so many.
@@ -121,7 +121,7 @@ impl<'a> Searchers<'a> {
 
     /// Runs a search without a measurement, to fill the server's caches.
     pub(super) fn warm_up(&mut self, percent: usize) -> anyhow::Result<()> {
-        let requests = self.prepare(Search { percent, ef: Some(EFS[0]) }, "")?;
+        let requests = self.prepare(Search { percent, ef: Some(NEAREST) }, "")?;
         self.send(&requests, percent).map(drop)
     }
 

@@ -77,5 +77,5 @@ pub(super) fn embed(set: &VectorSet<'_>, numbers: &[f32]) -> Result<Embedding<'s
 /// Rounds a vector that has the stored dimension.
 pub(super) fn round(set: &VectorSet<'_>, numbers: &[f32]) -> Result<Embedding<'static>, Stop> {
     Embedding::of(numbers, set.settings().quantization)
-        .ok_or_else(|| Stop::error("ERR invalid vector specification: its length is not a finite float"))
+        .ok_or_else(|| Stop::error("ERR invalid vector specification: it has NaN, infinity or too large values"))
 }

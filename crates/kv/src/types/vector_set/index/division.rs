@@ -14,7 +14,7 @@ use crate::types::vector_set::elements::Elements;
 
 /// Elements move between the new lists and so many others, which are the nearest among so many.
 const NEIGHBOURS: usize = 32;
-const COMPARED_LISTS: usize = 2048;
+const NEIGHBOUR_CANDIDATES: usize = 2048;
 /// With long vectors there are fewer neighbours, since one log entry may rewrite them all: their number times the dimension stays below this.
 const NEIGHBOUR_DIMS_MAX: usize = 1 << 17;
 /// So many elements of the neighbours are tested for each new list.
@@ -65,7 +65,7 @@ pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u3
 
 fn neighbours(tree: &Tree, elements: &Elements<'_>, centre: &[u8]) -> Result<Vec<Cell>, Stop> {
     let mut walk = tree.walk(&decode(centre));
-    let mut lists = Vec::from_iter(walk.next_leaves(elements, COMPARED_LISTS)?.iter().flat_map(Node::children));
+    let mut lists = Vec::from_iter(walk.next_leaves(elements, NEIGHBOUR_CANDIDATES)?.iter().flat_map(Node::children));
     lists.sort_by_cached_key(|list| walk.rank(&list.centre));
     lists.truncate(NEIGHBOURS.min(NEIGHBOUR_DIMS_MAX / elements.settings.dim));
     lists.into_iter().map(|list| Cell::read(elements, list)).collect()

@@ -23,8 +23,8 @@ const ID_BYTES: usize = 4;
 /// The record cache takes no larger node.
 const NODE_BYTES: usize = 64 << 10;
 /// Above the leaves, a walk has compared so many centres of a level before it takes one, and so many more for each that it took.
-const COMPARED_MIN: usize = 256;
-const COMPARED_EACH: usize = 8;
+const UPPER_CENTRES_MIN: usize = 256;
+const UPPER_CENTRES_EACH: usize = 8;
 
 /// A node with more children is divided.
 fn children_max(dim: usize) -> usize {
@@ -253,7 +253,7 @@ impl Walk {
 
     fn next_node(&mut self, elements: &Elements<'_>, level: usize) -> Result<Option<Node>, Stop> {
         let Some(&Level { taken, .. }) = self.levels.get(level) else { return Ok(None) };
-        while self.levels[level].waiting.len() < COMPARED_MIN + COMPARED_EACH * taken
+        while self.levels[level].waiting.len() < UPPER_CENTRES_MIN + UPPER_CENTRES_EACH * taken
             && let Some(parent) = self.next_node(elements, level + 1)?
         {
             for (id, centre) in parent.entries() {
