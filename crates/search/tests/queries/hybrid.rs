@@ -148,7 +148,7 @@ fn invalid_requests_are_refused() {
         ("KNN 0 RANGE 2 RADIUS 1", "Unknown argument `RANGE`"),
         ("RANGE 0", "RADIUS: Expected an argument"),
         ("RANGE 2 RADIUS -1", "RADIUS: Value is outside"),
-        ("RANGE 2 RADIUS 1 FILTER dog POLICY BATCHES", "non-hybrid query"),
+        ("RANGE 2 RADIUS 1 FILTER dog POLICY BATCHES", "POLICY and BATCH_SIZE require KNN"),
         ("FILTER 0", "FILTER: Expected an argument"),
         ("FILTER dog)|(cat", "Syntax error at offset 3"),
         ("FILTER -@v:[VECTOR_RANGE,1,$v]", "not allowed in FT.HYBRID FILTER"),
