@@ -40,9 +40,15 @@ pub(super) fn run(settings: &Settings, results: &mut Results) -> anyhow::Result<
             settings.corpus.package(number).write_in_section(output, &key(number), &section);
         })?;
         println!("fill to {documents:<18}{}", shown(&[filled]));
-        rates.push(search_rate(&side, documents, settings)?);
+        let measure =
+            |(name, sections, options)| search_rate(&side, name, sections, options, settings).map(|rate| (name, rate));
+        let all = documents / MATCHES;
+        let ways = [("selective", all, ""), ("keys", all, "NOCONTENT"), ("same", sections, "")];
+        rates.push(ways.into_iter().map(measure).collect::<anyhow::Result<Vec<_>>>()?);
     }
-    results.ratios.push(("search-million-selective".to_owned(), rates[1] / rates[0]));
+    for ((name, few), (_, many)) in rates[0].iter().zip(&rates[1]) {
+        results.ratios.push((format!("search-million-{name}"), many / few));
+    }
 
     // The kill comes before these are indexed.
     let late = keys / 100;
@@ -60,14 +66,14 @@ fn query(text: &str, options: &str) -> Vec<u8> {
     request
 }
 
-fn in_section(section: &str) -> Vec<u8> {
-    query(&format!("@section:{{{section}}}"), "SORTBY size DESC")
+fn in_section(section: &str, options: &str) -> Vec<u8> {
+    query(&format!("@section:{{{section}}}"), &format!("SORTBY size DESC {options}"))
 }
 
-/// Searches of one client for random sections, in a second.
-fn search_rate(side: &Side, documents: usize, settings: &Settings) -> anyhow::Result<f64> {
+/// Searches of one client for random ones of the first so many sections, in a second.
+fn search_rate(side: &Side, name: &str, sections: usize, options: &str, settings: &Settings) -> anyhow::Result<f64> {
     let (mut random, mut runs) = (Seeded::new(0), Vec::new());
-    let mut request = || in_section(&format!("s{}", random.choose(documents / MATCHES)));
+    let mut request = || in_section(&format!("s{}", random.choose(sections)), options);
     // Both sizes are measured with warm caches.
     let mut warming = 0..WARMING_SEARCHES;
     side.measure(|| {
@@ -81,7 +87,7 @@ fn search_rate(side: &Side, documents: usize, settings: &Settings) -> anyhow::Re
         let requests = lasting(settings.during, |output| output.extend(request()));
         runs.push(side.measure(|| side.load(Clients { connections: 1, ..CLIENTS }, false, requests))?);
     }
-    println!("find {MATCHES} of {documents:<15}{}", shown(&runs));
+    println!("find {MATCHES}, {name:<17}{}", shown(&runs));
     Ok(middle(&Vec::from_iter(runs.iter().map(|run| run.figures.rate))))
 }
 
@@ -95,7 +101,7 @@ fn restart(
     let (peak_mib, killed_at) = (usage::peak_memory_mib(server.pid()), Instant::now());
     server.kill();
     let (side, server) = Side::dstore(scratch, &FLAGS)?;
-    let found = count(&until("a search is answered", || side.ask(&in_section("late")).ok()));
+    let found = count(&until("a search is answered", || side.ask(&in_section("late", "")).ok()));
     let seconds = killed_at.elapsed().as_secs_f64();
     let all = count(&side.ask(&query("*", "LIMIT 0 0"))?);
     if (found, all) != (Some(late), Some(keys + late)) {
