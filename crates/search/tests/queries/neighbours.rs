@@ -193,6 +193,8 @@ fn neighbours_are_found_in_a_region_that_is_denser_than_the_codes() {
         for origin in QUERIES.take(3).map(near) {
             let exact = space.keys("*=>[KNN 10 @v $v EF_RUNTIME 1000000000]", &origin);
             assert_eq!(space.keys("*=>[KNN 10 @v $v]", &origin), exact, "{metric} {spread}");
+            // The default effort reads most lists of so few documents anyway.
+            assert_eq!(space.keys("*=>[KNN 10 @v $v EF_RUNTIME 1]", &origin), exact, "{metric} {spread}");
         }
     }
 }
