@@ -12,6 +12,7 @@ use crate::error::{Error, refuse};
 use crate::findings::{Counts, Findings, VectorWork};
 use crate::index::Index;
 use crate::segment::{Pages, Segment, SegmentCache};
+use crate::{aggregate, hybrid};
 
 /// FT.PROFILE, in the shape of Redis 8.
 ///
@@ -28,8 +29,9 @@ pub fn profile(
     let counted = Counted::new(documents);
     let command = match id {
         CommandId::FtSearch => crate::search::search,
-        CommandId::FtHybrid => crate::hybrid::without_cursor,
-        _ => crate::aggregate::without_cursor,
+        CommandId::FtHybrid if hybrid::hybrid_cursor_options(args).is_none() => hybrid::hybrid,
+        CommandId::FtAggregate if aggregate::cursor_options(args).is_none() => aggregate::aggregate,
+        _ => return refuse("FT.PROFILE does not support cursor"),
     };
     let results = command(index, args, protocol, &counted)?;
     let entry = |name, value| (Reply::Simple(name), value);

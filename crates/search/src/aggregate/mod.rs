@@ -32,7 +32,7 @@ pub(crate) use request::{Request, check_count};
 
 use crate::budget::Scope;
 use crate::documents::Documents;
-use crate::error::{Error, refuse};
+use crate::error::Error;
 use crate::index::Index;
 use crate::matches::for_each_match;
 use crate::query::Query;
@@ -58,19 +58,6 @@ pub fn aggregate(
 pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     args.iter().find(|word| word.eq_ignore_ascii_case(b"WITHCURSOR"))?;
     Request::parse(args).ok()?.cursor
-}
-
-/// The aggregation of FT.PROFILE.
-pub(crate) fn without_cursor(
-    index: &Index,
-    args: &[Bytes],
-    protocol: ProtocolVersion,
-    documents: &dyn Documents,
-) -> Result<Reply, Error> {
-    if cursor_options(args).is_some() {
-        return refuse("FT.PROFILE does not support cursor");
-    }
-    aggregate(index, args, protocol, documents)
 }
 
 /// The query of an aggregation, and whether it needs scores.

@@ -21,7 +21,7 @@ use self::halves::Halves;
 use self::request::Request;
 use crate::aggregate::{self, CursorOptions, RankedPlan};
 use crate::documents::Documents;
-use crate::error::{Error, refuse};
+use crate::error::Error;
 use crate::findings::Findings;
 use crate::index::Index;
 use crate::matcher::Detail;
@@ -67,19 +67,6 @@ pub fn hybrid(
 pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     args.iter().find(|word| word.eq_ignore_ascii_case(b"WITHCURSOR"))?;
     Request::parse(args).ok()?.steps.cursor
-}
-
-/// The hybrid search of FT.PROFILE.
-pub(crate) fn without_cursor(
-    index: &Index,
-    args: &[Bytes],
-    protocol: ProtocolVersion,
-    documents: &dyn Documents,
-) -> Result<Reply, Error> {
-    if hybrid_cursor_options(args).is_some() {
-        return refuse("FT.PROFILE does not support cursor");
-    }
-    hybrid(index, args, protocol, documents)
 }
 
 /// The keys among some documents that may be in a ranking of the whole index.
