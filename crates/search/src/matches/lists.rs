@@ -13,12 +13,12 @@ use crate::findings::VectorWork;
 use crate::query::{Plan, VectorClause};
 use crate::segment::{Group, Segment};
 
-/// Lists save no time for so few matches, and for so many more with each neighbour or unit of effort.
+/// The plan is exact for up to `EXACT_ROWS + EXACT_ROWS_FOR_EACH * max(K, effort)` matches. Lists would save no time there.
 const EXACT_ROWS: u64 = 2_000;
 const EXACT_ROWS_FOR_EACH: u64 = 8;
 /// The blocks in a list of the usual length.
 const USUAL_BLOCKS: usize = 7;
-/// Larger lists come from the main memory, which takes so many times as long.
+/// If all lists together exceed this size, they miss the processor's cache, and their work counts `MEMORY_SLOWNESS` times.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const MEMORY_SLOWNESS: usize = 3;
 
@@ -83,7 +83,7 @@ fn scan(
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
         blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(USUAL_BLOCKS * lists);
     }
-    // A search that is too long for the loop should end before it has used its time there.
+    // The expected work is paid in advance, so that a long search moves to another thread before it has held up the loop.
     let block_bytes = block_bytes(numbers.len());
     let slowness = if lists * USUAL_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { MEMORY_SLOWNESS } else { 1 };
     let mut prepaid = slowness * Scan::work(blocks * block_bytes);
