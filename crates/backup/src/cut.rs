@@ -14,6 +14,7 @@ use siphasher::sip::SipHasher13;
 use crate::chunk::ChunkId;
 use crate::error::StoreError;
 use crate::files::lock;
+use crate::manifest::start_text;
 use crate::store::Store;
 
 /// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
@@ -25,6 +26,8 @@ const CHUNK_BYTES_MAX: usize = 8 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Cut {
     pub(crate) chunks: Vec<ChunkId>,
+    /// The first key of each chunk, for the manifest.
+    pub(crate) starts: Vec<String>,
     /// Bytes read, uncompressed.
     pub(crate) read_bytes: u64,
     /// Bytes written to the store.
@@ -91,6 +94,9 @@ impl Stage for Cutter {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
         self.count(key, value);
         let before = self.records.len();
+        if before == 0 {
+            lock(&self.cut).starts.push(start_text(key));
+        }
         Records::push(&mut self.records, key, value);
         if self.records.len() >= CHUNK_BYTES_MAX || ends_chunk(key, self.records.len() - before) {
             return self.store_chunk();

@@ -87,6 +87,7 @@ impl Download {
             bytes: sum.bytes,
             crc32c: sum.crc32c,
             chunks: std::mem::take(&mut cut.chunks),
+            starts: std::mem::take(&mut cut.starts),
         })
     }
 

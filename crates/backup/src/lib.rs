@@ -28,6 +28,8 @@
 //! | `ledger` | the transactions that are open where the archived logs end, and their [`Settlement`] |
 //! | `archive` | the files of the archived log |
 //! | `read` | reads the records of a backup, and checks them |
+//! | `spans` | reads only the chunks of some keys |
+//! | `exact` | replays the archive up to a stamp between two points |
 //! | `remove` | removes backups, and what only they need |
 //!
 //! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
@@ -42,6 +44,7 @@ mod cut;
 mod directory;
 mod download;
 mod error;
+mod exact;
 mod files;
 mod follow;
 mod follow_ranges;
@@ -54,6 +57,7 @@ mod place;
 mod point;
 mod read;
 mod remove;
+mod spans;
 mod standby;
 mod store;
 mod take;
@@ -61,6 +65,7 @@ mod take;
 pub use self::archive::Route;
 pub use self::chunk::ChunkId;
 pub use self::error::StoreError;
+pub use self::exact::{Effects, Replayed};
 pub use self::files::Use;
 pub use self::follow::{Followed, Resumption, follow};
 pub use self::hash::hash;

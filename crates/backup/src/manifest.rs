@@ -60,6 +60,17 @@ pub struct RangeBackup {
     pub crc32c: u32,
     /// The chunks with the records, in order.
     pub chunks: Vec<ChunkId>,
+    /// The beginning of the first key of each chunk, in hexadecimal digits. Older releases neither write nor read it.
+    #[serde(default)]
+    pub starts: Vec<String>,
+}
+
+/// So many bytes of a chunk's first key are in the manifest.
+pub(crate) const START_BYTES_MAX: usize = 48;
+
+/// What the manifest has of a chunk's first key.
+pub(crate) fn start_text(key: &[u8]) -> String {
+    digits(&key[..key.len().min(START_BYTES_MAX)])
 }
 
 /// The ends of a span, in hexadecimal digits.
@@ -116,7 +127,7 @@ impl Manifest {
     }
 
     /// The id of the cluster, as its nodes tell it.
-    pub(crate) fn cluster_id(&self) -> &str {
+    pub fn cluster_id(&self) -> &str {
         self.cluster.split_once(EPOCH).map_or(&self.cluster, |(id, _)| id)
     }
 
@@ -226,6 +237,7 @@ mod tests {
             bytes: 3,
             crc32c: 4,
             chunks: vec![ChunkId::of(b"records")],
+            starts: vec![start_text(b"key")],
         };
         Manifest { format: FORMAT, began_ms: 5, cluster: "c".to_owned(), ranges: vec![range] }
     }

@@ -24,7 +24,7 @@ pub struct Verified {
 }
 
 /// No chunk of a range is larger than all its records with their lengths. Compression may add a little.
-fn chunk_bytes_max(range: &RangeBackup) -> u64 {
+pub(crate) fn chunk_bytes_max(range: &RangeBackup) -> u64 {
     let bytes = range.records.saturating_mul(8).saturating_add(range.bytes);
     bytes.saturating_add(bytes / 128).min(FILE_BYTES_MAX)
 }
@@ -60,7 +60,7 @@ impl Store {
         Ok(())
     }
 
-    fn records<'a>(&self, id: &ChunkId, chunk: &'a [u8]) -> Result<Records<'a>, StoreError> {
+    pub(crate) fn records<'a>(&self, id: &ChunkId, chunk: &'a [u8]) -> Result<Records<'a>, StoreError> {
         Records::parse(chunk).map_err(|why| self.damaged("", format!("chunk {id} has {why}")))
     }
 

@@ -145,7 +145,15 @@ impl Store {
                 self.get(id)?;
             }
         }
-        let (file, text) = (file_of(name), manifest.encode());
+        let (file, mut text) = (file_of(name), manifest.encode());
+        if text.len() as u64 > MANIFEST_BYTES_MAX {
+            // The first keys only save reads.
+            let mut short = manifest.clone();
+            for range in &mut short.ranges {
+                range.starts.clear();
+            }
+            text = short.encode();
+        }
         check_size(text.len() as u64, MANIFEST_BYTES_MAX).map_err(at("write", &self.files.shown(&file)))?;
         self.check_claim()?;
         self.files.write(&file, text)?;

@@ -1,0 +1,240 @@
+//! Replays the archive up to an exact stamp, which need not be a point.
+//!
+//! An entry counts by its first stamp. A transaction across ranges counts as a whole, by the stamp of its evaluation: that is above all
+//! that it has read, and each Prepare moves its range beyond it. So the writes before any stamp are a consistent state.
+//!
+//! Only a Finish proves a commit, and it may come much later than the reply. So the replay reads on, up to a complete point.
+
+use std::collections::BTreeMap;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_range::{Entry, Shape};
+use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::messages::{Part, Record, WireChange};
+use prost::Message as _;
+
+use crate::archive::Route;
+use crate::error::StoreError;
+use crate::ledger::Settlement;
+use crate::manifest::Manifest;
+use crate::store::Store;
+
+/// The first search for a complete point goes so far behind the stamp.
+const LOOK_AHEAD_MS: u64 = 1000;
+
+/// What one log entry does to the data and to the feature level.
+#[derive(Debug, Default)]
+pub struct Effects {
+    /// The stamp of the entry.
+    pub stamp: Stamp,
+    /// The writes that belong to the state.
+    pub earlier: Vec<WriteOp>,
+    /// The writes of an entry behind the stamp. They include the records that an earlier transaction stages.
+    pub later: Vec<WriteOp>,
+}
+
+/// Where a replay has ended.
+#[derive(Debug)]
+pub struct Replayed {
+    /// The time until which it has read the archive, in milliseconds since the Unix epoch.
+    pub end_ms: u64,
+    /// What the state lacks, if no complete point follows the stamp.
+    pub settlement: Option<Settlement>,
+}
+
+/// Divides the logs of several ranges at a stamp.
+struct Divider {
+    end: Stamp,
+    spans: BTreeMap<RangeId, Range<Bytes>>,
+    /// The prepared parts of the transactions before `end`, by the keys of their records.
+    prepared: BTreeMap<Bytes, Part>,
+}
+
+impl Divider {
+    fn divide(&mut self, range: RangeId, entry: Entry) -> Result<Effects, String> {
+        let finished = self.follow_transactions(&entry)?;
+        let (Entry { stamp, mut ops, .. }, span) = (entry, self.span(range)?);
+        if let Some(shape) = ops.last().and_then(Shape::written_by) {
+            self.spans.extend(shape.child().map(|(child, shape)| (child, shape.span)));
+            self.spans.insert(range, shape.span);
+        }
+        ops.retain(|(WriteOp::Put { key, .. } | WriteOp::Delete { key } | WriteOp::DeleteRange { start: key, .. })| {
+            span.contains(key) || local::is_level(key)
+        });
+        if stamp < self.end {
+            return Ok(Effects { stamp, earlier: ops, later: Vec::new() });
+        }
+        Ok(Effects { stamp, earlier: finished.iter().flat_map(|part| writes(part, &span)).collect(), later: ops })
+    }
+
+    fn span(&self, range: RangeId) -> Result<Range<Bytes>, String> {
+        self.spans.get(&range).cloned().ok_or_else(|| format!("it has no range {range}"))
+    }
+
+    /// Returns the parts from before `end` that an entry commits, oldest first.
+    fn follow_transactions(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
+        let mut finished = Vec::new();
+        for op in &entry.ops {
+            let Some(key) = op.key().filter(|key| local::decode_transaction(key).is_some()) else { continue };
+            let prepared = self.prepared.remove(&key[..]);
+            let WriteOp::Put { value, .. } = op else { continue };
+            // A slice would keep the whole frame in memory.
+            let record = Record::decode(Bytes::copy_from_slice(value))
+                .map_err(|error| format!("a transaction is malformed: {error}"))?;
+            if record.is_committed {
+                finished.extend(prepared);
+            } else if record.part.assumptions.stamp < self.end.as_u64() {
+                self.prepared.insert(Bytes::copy_from_slice(key), record.part);
+            }
+        }
+        finished.sort_by_key(|part| part.assumptions.stamp);
+        Ok(finished)
+    }
+}
+
+/// What the Finish of a part writes to the keys of its range.
+fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
+    let write = |WireChange { key, record, .. }| match record {
+        Some(value) => Some(WriteOp::Put { key, value }),
+        None if key::is_users(&key) && key.len() <= 2 => {
+            let end = owned.end.clone().min(key::prefix_successor(&key)?.into());
+            let start = owned.start.clone().max(key);
+            (start < end).then_some(WriteOp::DeleteRange { start, end })
+        }
+        None => Some(WriteOp::Delete { key }),
+    };
+    part.changes.iter().cloned().filter_map(write).collect()
+}
+
+impl Store {
+    /// Passes the effects of the entries behind a backup to `take`, divided at the stamp `end`. It reads as far as the earlier ones need, or
+    /// with `reads_all` to the end of the archive. A gap ends it too, so the caller must check [`Replayed::end_ms`].
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read or is damaged, or `take` has failed.
+    pub fn replay_around<E: From<StoreError>>(
+        &self,
+        backup: &Manifest,
+        end: Stamp,
+        reads_all: bool,
+        mut take: impl FnMut(Effects) -> Result<(), E>,
+    ) -> Result<Replayed, E> {
+        if !backup.has_points() {
+            return self.replay_only_range(backup, end, reads_all, take);
+        }
+        let damaged = |why: String| self.damaged("", why);
+        backup.check_covers_all_keys().map_err(damaged)?;
+        let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
+        let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
+        let mut divider = Divider { end, spans, prepared: BTreeMap::new() };
+        let route = self.route_beyond(backup, if reads_all { u64::MAX } else { end.ms() })?;
+        self.replay::<E>((backup, &route), |range, entry| take(divider.divide(range, entry).map_err(damaged)?))?;
+        let settlement = self.settlement((backup, &route))?;
+        for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
+            let stamp = Stamp::from_u64(part.assumptions.stamp);
+            if stamp < end {
+                take(Effects {
+                    stamp,
+                    earlier: writes(part, &divider.span(*range).map_err(damaged)?),
+                    later: Vec::new(),
+                })?;
+            }
+        }
+        let settlement = settlement.filter(|settlement| settlement.complete_ms.saturating_add(1) < end.ms());
+        Ok(Replayed { end_ms: route.end_ms().unwrap_or(0).max(backup.state_ms()), settlement })
+    }
+
+    /// The route to a complete point soon after a time. Without such a point, it is the whole route.
+    fn route_beyond(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
+        let whole = self.route_until_gap(backup, u64::MAX)?;
+        let Some(last_ms) = whole.complete_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
+        let mut ahead_ms = LOOK_AHEAD_MS;
+        while ahead_ms < last_ms - time_ms {
+            let route = self.route_until_gap(backup, time_ms + ahead_ms)?;
+            if route.complete_ms() > Some(time_ms) {
+                return Ok(route);
+            }
+            ahead_ms = ahead_ms.saturating_mul(4);
+        }
+        self.route_until_gap(backup, last_ms)
+    }
+
+    fn replay_only_range<E: From<StoreError>>(
+        &self,
+        backup: &Manifest,
+        end: Stamp,
+        reads_all: bool,
+        mut take: impl FnMut(Effects) -> Result<(), E>,
+    ) -> Result<Replayed, E> {
+        let [range] = &backup.ranges[..] else { return Err(self.damaged("", "it does not have one range").into()) };
+        let (mut seen_ms, mut taken) = (backup.state_ms(), Ok(()));
+        let read = self.read_log::<StoreError>((backup, range), u64::MAX, |payload| {
+            if payload.is_empty() {
+                return Ok(ControlFlow::Continue(()));
+            }
+            let entry = Entry::decode(&Bytes::copy_from_slice(payload));
+            let Entry { stamp, ops, .. } = entry.map_err(|error| self.damaged("", error.to_string()))?;
+            let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (Vec::new(), ops) };
+            seen_ms = seen_ms.max(stamp.ms());
+            taken = take(Effects { stamp, earlier, later });
+            Ok(if taken.is_ok() && (reads_all || stamp < end) {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            })
+        });
+        taken?;
+        match read {
+            Ok(covered_ms) | Err(StoreError::NotArchived { covered_ms, .. }) => {
+                Ok(Replayed { end_ms: covered_ms.max(seen_ms), settlement: None })
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RANGE: RangeId = RangeId(1);
+
+    fn name(name: &str) -> Bytes {
+        key::encode(0, name.as_bytes())
+    }
+
+    fn delete(key: &str) -> WriteOp {
+        WriteOp::Delete { key: name(key) }
+    }
+
+    /// The record of the transaction with this stamp: prepared with the removal of a key, or else committed.
+    fn record(stamp: u64, removed: Option<Bytes>) -> WriteOp {
+        let mut record = Record { is_committed: removed.is_none(), ..Record::default() };
+        record.part.assumptions.stamp = stamp;
+        record.part.changes.extend(removed.map(|key| WireChange { key, ..WireChange::default() }));
+        WriteOp::Put { key: local::transaction_key(RANGE, [1, 1, stamp]), value: record.encode_to_vec().into() }
+    }
+
+    #[test]
+    fn a_transaction_counts_by_its_evaluation_and_only_if_it_commits() {
+        let spans = [(RANGE, name("a")..name("m"))].into();
+        let mut divider = Divider { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
+        let flush = WriteOp::DeleteRange { start: name("a"), end: name("m") };
+        let abort = WriteOp::Delete { key: local::transaction_key(RANGE, [1, 1, 3]) };
+        for (stamp, ops, expected) in [
+            (5, vec![record(1, Some(name("a"))), record(2, Some(name("b"))), record(3, Some(name("c")))], vec![]),
+            (9, vec![delete("a"), record(1, None), delete("x")], vec![delete("a")]),
+            (10, vec![delete("d"), record(9, Some(name("e"))), record(10, Some(name("f"))), abort], vec![]),
+            (20, vec![delete("f"), record(10, None), record(9, None), record(2, None)], vec![delete("b"), delete("e")]),
+            (21, vec![record(8, Some(key::db_span(0).start.into()))], vec![]),
+            (22, vec![flush.clone(), record(8, None)], vec![flush]),
+        ] {
+            let stamp = Stamp::from_u64(stamp);
+            assert_eq!(divider.divide(RANGE, Entry { stamp, last_stamp: stamp, ops }).unwrap().earlier, expected);
+        }
+        assert!(divider.prepared.is_empty());
+    }
+}

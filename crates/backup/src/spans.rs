@@ -1,0 +1,129 @@
+//! Reads some key spans of a backup, and only the chunks that hold them.
+//!
+//! A manifest has the beginning of each chunk's first key. Those of older releases do not, so their chunks are found by bisection.
+
+use std::collections::BTreeSet;
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+
+use crate::ahead::files_in_order;
+use crate::error::StoreError;
+use crate::hash::undigits;
+use crate::manifest::{RangeBackup, START_BYTES_MAX};
+use crate::read::chunk_bytes_max;
+use crate::store::Store;
+
+/// The first keys of a range's chunks.
+struct Starts<'a> {
+    store: &'a Store,
+    range: &'a RangeBackup,
+    known: Vec<Option<Vec<u8>>>,
+    read_bytes: u64,
+}
+
+impl Starts<'_> {
+    /// The number of chunks that begin before a key.
+    fn count_before(&mut self, key: &[u8]) -> Result<usize, StoreError> {
+        let (mut low, mut high) = (0, self.known.len());
+        while low < high {
+            let middle = low.midpoint(high);
+            if self.begins_before(middle, key)? { low = middle + 1 } else { high = middle }
+        }
+        Ok(low)
+    }
+
+    fn begins_before(&mut self, at: usize, key: &[u8]) -> Result<bool, StoreError> {
+        let decides = |start: &&Vec<u8>| start.len() != START_BYTES_MAX || !key.starts_with(start);
+        if let Some(start) = self.known[at].as_ref().filter(decides) {
+            return Ok(start[..] < *key);
+        }
+        let id = &self.range.chunks[at];
+        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range))?;
+        let mut first = None;
+        for (key, value) in self.store.records(id, &chunk)? {
+            self.read_bytes += (key.len() + value.len()) as u64;
+            first = first.or(Some(key));
+        }
+        Ok(self.known[at].insert(first.unwrap_or_default().to_vec())[..] < *key)
+    }
+}
+
+impl Store {
+    /// Passes the records of a range that are in these spans to `take`, in order. Returns the bytes of all records that it had to read.
+    ///
+    /// # Errors
+    ///
+    /// A chunk is missing or damaged, or `take` has failed.
+    pub fn read_spans<E: From<StoreError>>(
+        &self,
+        range: &RangeBackup,
+        spans: &[Range<Bytes>],
+        mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
+    ) -> Result<u64, E> {
+        let own = range.spans().map_err(|why| self.damaged("", why))?;
+        let known = (0..range.chunks.len()).map(|at| undigits(range.starts.get(at)?)).collect();
+        let (mut starts, mut needed) = (Starts { store: self, range, known, read_bytes: 0 }, BTreeSet::new());
+        let spans = Vec::from_iter(
+            spans.iter().filter(|span| own.iter().any(|own| own.start < span.end && span.start < own.end)),
+        );
+        for span in &spans {
+            needed.extend(starts.count_before(&span.start)?.saturating_sub(1)..starts.count_before(&span.end)?);
+        }
+        let mut read_bytes = starts.read_bytes;
+        files_in_order(
+            &Vec::from_iter(needed.into_iter().map(|at| range.chunks[at])),
+            chunk_bytes_max(range),
+            |id, bytes_max| self.get_at_most(id, bytes_max),
+            |id, chunk| {
+                for (key, value) in self.records(id, &chunk)? {
+                    read_bytes += (key.len() + value.len()) as u64;
+                    if spans.iter().any(|span| span.start <= *key && *key < span.end) {
+                        take(key, value)?;
+                    }
+                }
+                Ok::<_, E>(ControlFlow::Continue(()))
+            },
+        )?;
+        Ok(read_bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_storage::snapshot::Records;
+
+    use super::*;
+    use crate::files::Use;
+    use crate::manifest::start_text;
+    use crate::place::Place;
+
+    #[test]
+    fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {
+        let scratch = tempfile::tempdir().unwrap();
+        let store = Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap();
+        for (prefix_bytes, has_starts, extra_chunks_max) in [(1, true, 2), (START_BYTES_MAX, true, 13), (1, false, 13)]
+        {
+            let key = |number: u8| Bytes::from([vec![3; prefix_bytes], vec![number]].concat());
+            let mut range =
+                RangeBackup { spans: vec![["03", "04"].map(str::to_owned)], bytes: 1 << 20, ..RangeBackup::default() };
+            for first in (0..200).step_by(4) {
+                let mut chunk = Vec::new();
+                for number in first..first + 4 {
+                    Records::push(&mut chunk, &key(number), b"");
+                }
+                range.chunks.push(store.put(&chunk).unwrap().0);
+                range.starts.extend(has_starts.then(|| start_text(&key(first))));
+            }
+            for (start, end) in [(0, 1), (3, 5), (4, 8), (77, 130), (199, 255), (200, 255)] {
+                let mut found = Vec::new();
+                let read = store.read_spans::<StoreError>(&range, &[key(start)..key(end)], |key, _| {
+                    found.push(key[prefix_bytes]);
+                    Ok(())
+                });
+                assert_eq!(found, Vec::from_iter(start..end.min(200)));
+                assert!(read.unwrap() as usize / (prefix_bytes + 1) <= found.len() + 4 * extra_chunks_max);
+            }
+        }
+    }
+}
