@@ -71,7 +71,7 @@ enum Deadline {
 }
 
 /// A key on one side.
-struct Seen {
+pub(crate) struct Seen {
     digest: Digest,
     deadline_ms: Option<i64>,
     /// The error that DUMP was answered with.
@@ -110,7 +110,8 @@ impl Sides {
             }
         })?;
         let deadline: fn(i64) -> i64 = if allows_postponed { |ms| real(ms).unwrap_or(ms) } else { |ms| ms };
-        let ours = self.look_at_cluster(database, names, &theirs, (now_ms, deadline))?;
+        let keys = names.iter().cloned().zip(theirs.iter().map(|seen| seen.digest.vectors() <= DUMPED_VECTORS_MAX));
+        let ours = look_at_cluster(&mut self.cluster, database, &Vec::from_iter(keys), (now_ms, deadline), limit)?;
         let key = |name: &Bytes| Key { database, name: name.clone() };
         let vector_sets = names
             .iter()
@@ -139,42 +140,6 @@ impl Sides {
         }
         let differences = differences_at(source_ms.max(self.cluster.run(database, cluster_time_ms)?));
         Ok(Comparison { differences, vector_sets })
-    }
-
-    /// Reads the cluster's side of the keys that were seen at the source.
-    fn look_at_cluster(
-        &mut self,
-        database: u64,
-        names: &[Bytes],
-        theirs: &[Seen],
-        (now_ms, deadline): (i64, fn(i64) -> i64),
-    ) -> anyhow::Result<Vec<Seen>> {
-        let keys = names.iter().zip(theirs.iter().map(|seen| seen.digest.vectors() <= DUMPED_VECTORS_MAX));
-        let dumped = Vec::from_iter(keys.clone().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
-        let (lookup, limit) = (Lookup { names: &dumped, is_asking: false }, self.string_bytes_max);
-        let mut dumps =
-            self.cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), limit))?.into_iter();
-        let mut ours = Vec::new();
-        for (name, is_dumped) in keys {
-            let key = Key { database, name: name.clone() };
-            let mut pages = Pages::new(&mut self.cluster, &key);
-            let mut seen = if is_dumped {
-                dumps.next().flatten().context("the cluster has redirected a key")?
-            } else {
-                let ms = integer(&pages.call(&key.command("PEXPIRETIME", &[]))?)?;
-                Seen {
-                    digest: Digest::new(now_ms, deadline),
-                    deadline_ms: (ms >= 0).then(|| deadline(ms)),
-                    refusal: None,
-                    has_unsaved_attributes: false,
-                }
-            };
-            if !is_dumped || seen.refusal.is_some() {
-                pages.digest(&mut seen.digest)?;
-            }
-            ours.push(seen);
-        }
-        Ok(ours)
     }
 
     /// Writes the values of the source into `file`.
@@ -207,13 +172,47 @@ impl Sides {
     }
 }
 
+/// Reads keys in the cluster. Each name comes with whether DUMP is tried; otherwise the value is read in pages.
+pub(crate) fn look_at_cluster(
+    cluster: &mut Connection,
+    database: u64,
+    keys: &[(Bytes, bool)],
+    (now_ms, deadline): (i64, fn(i64) -> i64),
+    string_bytes_max: usize,
+) -> anyhow::Result<Vec<Seen>> {
+    let dumped = Vec::from_iter(keys.iter().filter(|(_, is_dumped)| *is_dumped).map(|(name, _)| name.clone()));
+    let lookup = Lookup { names: &dumped, is_asking: false };
+    let mut dumps =
+        cluster.run(database, |client| look(client, lookup, true, (now_ms, deadline), string_bytes_max))?.into_iter();
+    let mut ours = Vec::new();
+    for (name, is_dumped) in keys {
+        let key = Key { database, name: name.clone() };
+        let mut pages = Pages::new(cluster, &key);
+        let mut seen = if *is_dumped {
+            dumps.next().flatten().context("the cluster has redirected a key")?
+        } else {
+            let ms = integer(&pages.call(&key.command("PEXPIRETIME", &[]))?)?;
+            Seen::new(Digest::new(now_ms, deadline), (ms >= 0).then(|| deadline(ms)))
+        };
+        if !is_dumped || seen.refusal.is_some() {
+            pages.digest(&mut seen.digest)?;
+        }
+        ours.push(seen);
+    }
+    Ok(ours)
+}
+
 impl Seen {
+    pub(crate) fn new(digest: Digest, deadline_ms: Option<i64>) -> Seen {
+        Seen { digest, deadline_ms, refusal: None, has_unsaved_attributes: false }
+    }
+
     fn kind_at(&self, time_ms: i64) -> Option<Kind> {
         self.digest.kind_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
     }
 
     /// How the cluster's key differs from this one.
-    fn differs(&self, ours: &Seen, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
+    pub(crate) fn differs(&self, ours: &Seen, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
         let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
             (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
             (theirs, ours) => theirs == ours,

@@ -20,6 +20,7 @@
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, also when nodes fail or the import is interrupted; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
+//! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
@@ -64,6 +65,7 @@ mod spool;
 mod survey;
 mod target;
 mod translate;
+pub mod undo;
 mod unverified;
 mod upstream;
 mod value;

@@ -3,6 +3,8 @@
 use dstore_json::{Unlimited, text_of_cbor};
 use dstore_rdb::{ModuleName, ModuleParts, RdbError, json_cbor, json_text, may_be_json};
 
+use crate::command::{Command, Key};
+
 const MODULE_TYPE: u8 = 7;
 /// More than the bytes around the string of a document.
 const FRAME_BYTES: usize = 64;
@@ -18,6 +20,22 @@ pub(crate) struct Suggestion {
     text: Vec<u8>,
     score_bits: u32,
     payload: Vec<u8>,
+}
+
+impl Suggestion {
+    /// The commands that add it to a key.
+    pub(crate) fn commands(&self, key: &Key) -> Vec<Command> {
+        let text = self.text.strip_suffix(b"\0").unwrap_or(&self.text);
+        let add = |score: f32| {
+            key.command(
+                "FT.SUGADD",
+                &[text, format!("{:e}", f64::from(score)).as_bytes(), b"INCR", b"PAYLOAD", &self.payload],
+            )
+        };
+        // FT.SUGADD ignores the score 0, but increments can add up to it.
+        let score = f32::from_bits(self.score_bits);
+        if score == 0.0 { vec![add(1.0), add(-1.0)] } else { vec![add(score)] }
+    }
 }
 
 impl ModuleValue {

@@ -19,6 +19,7 @@ use crate::export::Export;
 use crate::import::Import;
 use crate::restore::Restore;
 use crate::tls::issue::issue;
+use crate::undo::Undo;
 use crate::{audit, demo, journal, private, run};
 
 /// A strongly consistent key-value store that speaks the Redis protocol.
@@ -129,6 +130,18 @@ enum Command {
             dstore restore /backup --nodes 6"
     )]
     Restore(Restore),
+
+    /// Bring deleted or changed keys back into a running cluster
+    #[command(
+        long_about = "Bring keys back into a running cluster, as they were at an earlier time.\n\n\
+            By default it only adds the keys that are missing. A write that arrives meanwhile always wins. Each key comes back whole or \
+            not at all. After an interruption, run the same command again. `dstore backup events` finds the time of a mistake.",
+        after_help = "Exit codes:\n  0  it is complete; the counts say which keys were left alone\n  1  it is not: the last lines say why\n\n\
+            Examples:\n  dstore undo /backup --connect 10.0.0.1:6379 --to '2026-12-23 16:29:04' --match 'tenant:42:*' --dry-run\n  \
+            dstore undo s3://company-backups/orders --to '2026-12-23 16:29:04.123#57' --db 0\n\n\
+            docs/manual/undo.md has the steps."
+    )]
+    Undo(Undo),
 
     /// Write a running cluster, or a backup, as an .rdb file, which Redis and Valkey load
     #[command(
@@ -253,6 +266,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Bench(bench) => bench.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Undo(undo) => undo.run(),
         Command::Export(export) => export.run(),
         Command::Convert { file } => {
             say(&RedisConf::read(&file)?.toml());

@@ -56,6 +56,7 @@ mod socket_file;
 mod space;
 mod tls;
 mod token;
+mod undo;
 mod workers;
 
 use std::process::ExitCode;

@@ -9,16 +9,19 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_call::Limits;
 use dstore_rdb::{
-    Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamPart,
-    ValueWriter, VectorSetReader, dump_json, dump_string, is_json, json_cbor, json_text, seal_payload,
+    Dialect, Element, Kind, Packing, PayloadReader, REDIS_FIELD_DEADLINE_MS_MAX, RdbError, Shape, StreamExtras,
+    StreamPart, ValueWriter, VectorSetReader, dump_json, dump_string, is_json, json_cbor, json_text, seal_payload,
 };
 use dstore_resp::Reply;
 use dstore_storage::layout::head;
 
+use crate::eval::context::Context;
+use crate::eval::error::ViewError;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
+use crate::eval::view::View;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::list::ends::End;
@@ -50,27 +53,19 @@ pub(crate) fn dump(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         head::Kind::List => {
             let list = List::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::List, list.len()))?;
-            list.each(0, false, &mut |item| {
-                out.push(Element::Item(item.into()))?;
-                Ok(ControlFlow::Continue(()))
-            })?;
+            each_item(&list, &mut |element| out.push(element))?;
             out.finish()
         }
         head::Kind::Set => {
             let set = Set::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::Set, set.len()))?;
-            set.each(&mut |member| {
-                out.push(Element::Member(member[..].into()))?;
-                Ok(ControlFlow::Continue(()))
-            })?;
+            each_member(&set, &mut |element| out.push(element))?;
             out.finish()
         }
         head::Kind::SortedSet => {
             let set = SortedSet::open(evaluation, key)?;
             let mut out = Payload::new(evaluation, Shape::new(Kind::SortedSet, set.len()))?;
-            set.each((&[], END), true, (0, u64::MAX), &mut |member, score| {
-                out.push(Element::Scored { member: member.into(), score })
-            })?;
+            each_scored(&set, &mut |element| out.push(element))?;
             out.finish()
         }
         head::Kind::Stream => {
@@ -102,12 +97,66 @@ fn dump_hash(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Option<Vec<
         return Ok(None);
     }
     let mut out = Payload::in_dialect(evaluation, shape, dialect)?;
+    each_field(evaluation, hash, &mut |element| out.push(element))?;
+    Ok(Some(out.finish()))
+}
+
+type Sink<'a> = dyn FnMut(Element<'_>) -> Result<(), Stop> + 'a;
+
+fn each_field(evaluation: &Evaluation<'_>, hash: &Hash<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
     hash.each(evaluation, &mut |name, field| {
         let (name, value) = (name[..].into(), field.value[..].into());
-        out.push(Element::Field { name, value, deadline_ms: field.deadline_ms })?;
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(Some(out.finish()))
+        sink(Element::Field { name, value, deadline_ms: field.deadline_ms }).map(ControlFlow::Continue)
+    })
+}
+
+fn each_item(list: &List<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
+    list.each(0, false, &mut |item| sink(Element::Item(item.into())).map(ControlFlow::Continue))
+}
+
+fn each_member(set: &Set<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
+    set.each(&mut |member| sink(Element::Member(member[..].into())).map(ControlFlow::Continue))
+}
+
+fn each_scored(set: &SortedSet<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
+    set.each((&[], END), true, (0, u64::MAX), &mut |member, score| {
+        sink(Element::Scored { member: member.into(), score })
+    })
+}
+
+/// Visits the elements that DUMP would encode of a hash, list, set, sorted set or stream, without keeping them. Returns the extras of a
+/// stream, if it has any; or none if not all elements were visited.
+///
+/// # Errors
+/// If the view fails.
+pub fn each_element(
+    key: &[u8],
+    view: &dyn View,
+    mut context: Context<'_>,
+    visit: &mut dyn FnMut(Element<'_>) -> ControlFlow<()>,
+) -> Result<Option<Option<StreamExtras>>, ViewError> {
+    let evaluation = &Evaluation::new(view, context.borrowed());
+    let sink: &mut Sink<'_> = &mut |element| visit(element).continue_value().ok_or(Stop::Reply(Reply::Null));
+    let walked = evaluation.read(key).and_then(|record| {
+        match record.map(|record| record.head.kind) {
+            None => {}
+            Some(head::Kind::Hash) => each_field(evaluation, &Hash::open(evaluation, key)?, sink)?,
+            Some(head::Kind::List) => each_item(&List::open(evaluation, key)?, sink)?,
+            Some(head::Kind::Set) => each_member(&Set::open(evaluation, key)?, sink)?,
+            Some(head::Kind::SortedSet) => each_scored(&SortedSet::open(evaluation, key)?, sink)?,
+            // Opening refuses the types that are no collections.
+            Some(_) => {
+                let stream = Stream::open(evaluation, key)?;
+                stream.each_part(&mut |part| sink(Element::Stream(part)))?;
+                return stream.extras(evaluation, &mut ReplyRoom::new(evaluation));
+            }
+        }
+        Ok(None)
+    });
+    match walked {
+        Err(Stop::View(error)) => Err(error),
+        walked => Ok(walked.ok()),
+    }
 }
 
 /// The payload of a collection being dumped.

@@ -1,7 +1,7 @@
 //! Key ranges for glob patterns. (Matching itself is in `dstore_resp`.)
 
 /// The literal prefix of a pattern, which every match starts with.
-pub(crate) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+pub fn literal_prefix(pattern: &[u8]) -> &[u8] {
     let end = pattern.iter().position(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\')).unwrap_or(pattern.len());
     &pattern[..end]
 }

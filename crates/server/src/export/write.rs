@@ -8,9 +8,7 @@ use std::path::Path;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_import::Listing;
-use dstore_kv::{
-    Context, Cursors, Direction, Limits, LuaDialect, Meter, Mode, View, ViewError, Visitor, evaluate, load_elsewhere,
-};
+use dstore_kv::{Direction, LuaDialect, evaluate, load_elsewhere};
 use dstore_node::DATABASES;
 use dstore_rdb::{
     Dialect, FileWriter, ModuleName, ModuleParts, Packing, REDIS_FIELD_DEADLINE_MS_MAX, has_field_deadlines, is_json,
@@ -18,15 +16,16 @@ use dstore_rdb::{
 };
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_search::{save_dictionaries, save_indexes};
+use dstore_storage::Reader;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::{Stamp, key};
-use dstore_storage::{RangeId, Reader};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanCount;
 
 use super::indexes::Catalog;
 use crate::progress::Line;
+use crate::restore::Data;
 
 /// Bytes of the file that gather before they are written.
 const PIECE_BYTES: usize = 1 << 20;
@@ -250,19 +249,8 @@ impl Writing<'_> {
 
     fn write_key(&mut self, db: u8, name: &Bytes, deadline_ms: Option<u64>, last: Stamp) -> anyhow::Result<()> {
         let spec = CommandSpec::of(CommandId::Dump);
-        let limits = Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
-        let context = Context {
-            db,
-            mode: Mode::Read { applied: last },
-            now_ms: last.ms(),
-            limits: &limits,
-            state: &dstore_kv::RangeState::default(),
-            cursors: &mut Cursors::new(0),
-            meter: &Meter::new(u64::MAX),
-            user: None,
-            spare: Vec::new(),
-        };
-        let outcome = evaluate(spec, &[Bytes::from_static(b"DUMP"), name.clone()], &Data(self.engine), context)?;
+        let args = [Bytes::from_static(b"DUMP"), name.clone()];
+        let outcome = Data(self.engine).read(db, last, |view, context| evaluate(spec, &args, view, context))?;
         let payload = match outcome.reply {
             Reply::Bulk(payload) => payload,
             Reply::Null => return Ok(()), // it had expired
@@ -303,38 +291,5 @@ impl Writing<'_> {
             }
             _ => Ok(Some(payload)),
         }
-    }
-}
-
-/// The restored records, for evaluation.
-struct Data<'a>(&'a RocksEngine);
-
-fn unreadable(error: dstore_storage::EngineError) -> ViewError {
-    ViewError::Unreadable(Box::new(error))
-}
-
-impl View for Data<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        self.0.get(key).map_err(unreadable)
-    }
-
-    fn scan(
-        &self,
-        span: std::ops::Range<&[u8]>,
-        direction: Direction,
-        visit: &mut Visitor<'_>,
-    ) -> Result<(), ViewError> {
-        let mut cursor = self.0.scan(span, direction).map_err(unreadable)?;
-        while let Some((key, value)) = cursor.entry() {
-            if visit(key, value).is_break() {
-                break;
-            }
-            cursor.advance().map_err(unreadable)?;
-        }
-        Ok(())
-    }
-
-    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
-        dstore_kv::key_count(self, RangeId(1), db)
     }
 }

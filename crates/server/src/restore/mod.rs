@@ -6,10 +6,12 @@
 //! Several ranges are replayed up to one point, and [merged](merge): the new cluster has one range. Or each of several nodes restores a
 //! [part] of them.
 
+mod data;
+mod definitions;
 mod merge;
 mod moment;
 mod part;
-mod partial;
+pub mod partial;
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -29,7 +31,10 @@ use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
+pub use self::data::Data;
+pub use self::definitions::Definitions;
 use self::merge::{Merged, key_count};
+pub use self::moment::Moment;
 use self::part::Part;
 use crate::console::say;
 use crate::data_dir::DataDir;
@@ -79,7 +84,7 @@ pub struct Source {
 
 /// Why records could not be restored.
 #[derive(Debug, thiserror::Error)]
-enum Failure {
+pub enum Failure {
     #[error(transparent)]
     Backup(#[from] StoreError),
     #[error(transparent)]
@@ -193,7 +198,8 @@ fn show_written(line: &mut Line, all: u64) -> impl FnMut(u64) {
     }
 }
 
-fn show_replayed(line: &mut Line, at: Stamp) {
+/// Shows how far a replay has come.
+pub fn show_replayed(line: &mut Line, at: Stamp) {
     line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
 }
 
@@ -346,39 +352,61 @@ impl Source {
     /// There is none, its manifest is damaged, or the state has torn transactions that the user has not accepted.
     pub fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
         let store = Store::open(place, Use::Reads)?;
-        let choice = self.choose(&store, place)?;
+        let choice = self.choose(&store)?;
         if let Some(settlement) = &choice.settlement {
             partial::check(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
     }
 
-    fn choose(&self, store: &Store, shown: &Place) -> anyhow::Result<Choice> {
-        let mut names = store.names()?;
-        names.reverse();
-        if let Some(until_ms) = self.to {
-            let mut resumes_ms = None;
-            for name in names {
-                let manifest = store.manifest(&name)?;
-                // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
-                if manifest.state_ms() <= until_ms {
-                    check_archived(store, &manifest, until_ms, resumes_ms)?;
-                    return Choice::new(store, name, manifest, Some(until_ms));
-                }
-                resumes_ms = Some(manifest.state_ms().min(resumes_ms.unwrap_or(u64::MAX)));
-            }
-            bail!("there is no backup in {shown} from before {} UTC", time(until_ms));
-        }
-        // Names have other separators than dates.
-        let beginning = self.at.as_deref().unwrap_or_default().replace(' ', "T").replace(':', "-");
-        let name = names.into_iter().find(|name| name.starts_with(&beginning));
-        let name = name.with_context(|| match &beginning[..] {
-            "" => format!("there is no backup in {shown}"),
-            _ => format!("there is no backup {beginning} in {shown}"),
-        })?;
-        let manifest = store.manifest(&name)?;
-        Choice::new(store, name, manifest, self.at.is_none().then_some(u64::MAX))
+    fn choose(&self, store: &Store) -> anyhow::Result<Choice> {
+        let (name, manifest) = match self.to {
+            Some(until_ms) => backup_before(store, until_ms, |_| true)?,
+            None => backup_named(store, self.at.as_deref().unwrap_or_default())?,
+        };
+        Choice::new(store, name, manifest, self.at.is_none().then_some(self.to.unwrap_or(u64::MAX)))
     }
+}
+
+/// The newest backup until a time that `fits`, with its name.
+///
+/// # Errors
+///
+/// There is none, or its archive does not reach the time.
+pub fn backup_before(
+    store: &Store,
+    until_ms: u64,
+    fits: impl Fn(&Manifest) -> bool,
+) -> anyhow::Result<(String, Manifest)> {
+    let mut resumes_ms = None;
+    for name in store.names()?.into_iter().rev() {
+        let manifest = store.manifest(&name)?;
+        // A restored cluster may have taken a backup here: its data is older than the backup, and follows another history.
+        if manifest.state_ms() > until_ms {
+            resumes_ms = Some(manifest.state_ms().min(resumes_ms.unwrap_or(u64::MAX)));
+        } else if fits(&manifest) {
+            check_archived(store, &manifest, until_ms, resumes_ms)?;
+            return Ok((name, manifest));
+        }
+    }
+    bail!("there is no backup in {} from before {} UTC", store.place(), time(until_ms))
+}
+
+/// The newest backup whose name has this beginning, with its whole name.
+///
+/// # Errors
+///
+/// There is none, or its manifest is damaged.
+pub fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
+    // Names have other separators than dates.
+    let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.place());
+    let name = store.names()?.into_iter().rfind(|name| name.starts_with(&beginning));
+    let name = name.with_context(|| match &beginning[..] {
+        "" => format!("there is no backup in {shown}"),
+        _ => format!("there is no backup {beginning} in {shown}"),
+    })?;
+    let manifest = store.manifest(&name)?;
+    Ok((name, manifest))
 }
 
 /// Checks that the archived log goes on until a time, before anything is written. `resumes_ms` is the time of the next backup.

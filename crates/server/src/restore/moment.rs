@@ -1,11 +1,68 @@
 //! Reads the time of `--to`, as people type it or copy it from a log. A wrong guess would restore the wrong state, so it makes none.
 
+use std::fmt;
+use std::str::FromStr;
+
 use dstore_storage::date::{parse_time, time};
+use dstore_storage::layout::Stamp;
 
 const NO_TIME: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-23T17:29:04.5+01:00";
 
-/// Milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
+/// A place between two stamps. A time stands for the end of its millisecond. `TIME#N` is within it: just before the stamp with the counter N.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Moment {
+    /// The first stamp that is later.
+    pub end: Stamp,
+}
+
+impl Moment {
+    /// The moment just before a stamp.
+    pub fn before(end: Stamp) -> Moment {
+        Moment { end }
+    }
+
+    /// The millisecond of the last stamp before it.
+    pub fn ms(self) -> u64 {
+        Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
+    }
+}
+
+impl fmt::Display for Moment {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.end.as_u64() % (1 << Stamp::LOGICAL_BITS) {
+            0 => f.write_str(&time(self.ms())),
+            counter => write!(f, "{}#{counter}", time(self.ms())),
+        }
+    }
+}
+
+impl FromStr for Moment {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Moment, String> {
+        let whole = 1 << Stamp::LOGICAL_BITS;
+        let (text, counter) = split_counter(text).unwrap_or((text, whole));
+        let ms = Some(parse_ms(text)?).filter(|ms| *ms < Stamp::MS_MAX && counter <= whole).ok_or(NO_TIME)?;
+        Ok(Moment::before(Stamp::from_u64(Stamp::from_ms(ms).as_u64() + counter)))
+    }
+}
+
+/// A `#` in the rest of a log line is no counter.
+fn split_counter(text: &str) -> Option<(&str, u64)> {
+    let (time, counter) = text.split_once('#').filter(|(time, _)| !time.contains("Z "))?;
+    Some((time, counter.trim_end_matches("UTC").trim().parse().unwrap_or(u64::MAX)))
+}
+
+/// The last millisecond that is completely before a [`Moment`].
 pub(super) fn parse(text: &str) -> Result<u64, String> {
+    match split_counter(text) {
+        Some(_) => Ok(text.parse::<Moment>()?.end.ms().saturating_sub(1)),
+        None => parse_ms(text),
+    }
+}
+
+/// Milliseconds since the Unix epoch. The time is in UTC unless it has an offset.
+fn parse_ms(text: &str) -> Result<u64, String> {
     let text = text.to_ascii_uppercase().replace("UTC", "").replace("GMT", "");
     // The rest of a log line may follow.
     let text = text.split_once("Z ").map_or(&*text, |(time, _)| time);
@@ -58,6 +115,17 @@ mod tests {
             ("2026-12-23", "00:00:00.000"),
         ] {
             assert_eq!(parse(text).map(time), Ok(format!("2026-12-23 {expected}")), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_counter_names_a_place_within_a_millisecond() {
+        for (counter, text) in [(0, "1970-01-01 00:00:01.999"), (7, "1970-01-01 00:00:02.000#7")] {
+            let moment = Moment::before(Stamp::from_u64(Stamp::from_ms(2000).as_u64() + counter));
+            assert_eq!((moment.to_string(), text.parse(), parse(text)), (text.to_owned(), Ok(moment), Ok(1999)));
+        }
+        for text in ["2026-12-23 16:29#", "2026-12-23 16:29#x", "2026-12-23 16:29#9999999", "9999-01-01"] {
+            assert!(text.parse::<Moment>().is_err(), "{text}");
         }
     }
 

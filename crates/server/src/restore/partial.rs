@@ -27,7 +27,7 @@ pub(super) fn finish(settlement: &Settlement, merged: &mut Merged<'_>) -> Result
 }
 
 /// Refuses a state with torn transactions, unless the user accepts them.
-pub(super) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Result<()> {
+pub(crate) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Result<()> {
     ensure!(
         accepts_torn || settlement.torn.is_empty(),
         "the archive has only a part of at least one transaction, so nothing was restored.\n{}\n\
@@ -38,7 +38,7 @@ pub(super) fn check(settlement: &Settlement, accepts_torn: bool) -> anyhow::Resu
 }
 
 /// Says what the state lacks. `span_of` gives the keys of a range, if they are known.
-pub(super) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
+pub(crate) fn report(settlement: &Settlement, span_of: impl Fn(RangeId) -> Option<Range<Bytes>>) -> String {
     let mut lines = vec!["The ranges of this state do not end at one moment.".to_owned()];
     for (&range, &end_ms) in &settlement.behind {
         let keys = match span_of(RangeId(range)) {

@@ -1,0 +1,120 @@
+//! Writes that the cluster executes only if their keys are as they were seen. Each is sent once.
+
+use anyhow::{Context as _, ensure};
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use crate::client::Client;
+use crate::command::{Command, number};
+use crate::connection::{Connection, string};
+use crate::target::is_final;
+
+/// What has become of a write.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Written {
+    Yes,
+    /// Nothing was written. Another look says what to do.
+    No,
+    /// It may have been executed.
+    Unknown,
+    Refused(String),
+}
+
+impl Written {
+    /// Reads the reply to a write. A full cluster ends the undo.
+    pub(super) fn of(reply: Option<&Reply>) -> anyhow::Result<Written> {
+        let error = match reply {
+            None => return Ok(Written::Unknown),
+            Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => return Ok(Written::No),
+            Some(Reply::Error(error)) => String::from_utf8_lossy(error),
+            Some(_) => return Ok(Written::Yes),
+        };
+        ensure!(!error.starts_with("OOM ") && !error.contains(": OOM "), "the cluster is full: {error}");
+        Ok(if error.starts_with("BUSYKEY ") || error == "ERR no such key" {
+            Written::No
+        } else if is_final(error.as_bytes()) || error.starts_with("EXECABORT ") {
+            Written::Refused(error.into_owned())
+        } else {
+            Written::Unknown
+        })
+    }
+}
+
+/// Runs a dialogue that must not be repeated. None if the connection was lost.
+fn once<T>(
+    cluster: &mut Connection,
+    database: u64,
+    dialogue: impl FnOnce(&mut Client) -> anyhow::Result<T>,
+) -> anyhow::Result<Option<T>> {
+    let mut dialogue = Some(dialogue);
+    cluster.run(database, |client| dialogue.take().map(|dialogue| dialogue(client)).transpose())
+}
+
+/// The versions of keys; 0 for a missing one.
+pub(super) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
+    // An older cluster refuses it, or the user may lack the right: that only costs time.
+    client.put(&["KV.ORDER", "KEY"]);
+    for name in names {
+        client.put(&[&b"KV.VERSION"[..], name]);
+    }
+    client.reply()?;
+    names.iter().map(|_| number(&string(&client.reply()?)?).context("ERR a version is no number")).collect()
+}
+
+/// Sends commands that fail by themselves if their keys exist.
+pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Written>> {
+    let Some(first) = commands.first() else { return Ok(Vec::new()) };
+    let mut replies = Vec::new();
+    once(cluster, first.database, |client| {
+        for command in commands {
+            client.put(&command.args);
+        }
+        commands.iter().try_for_each(|_| client.reply().map(|reply| replies.push(reply)))
+    })?;
+    (0..commands.len()).map(|at| Written::of(replies.get(at))).collect()
+}
+
+/// Executes each command if its key still has the version at the same place in `seen`.
+pub(super) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Written>> {
+    if commands.is_empty() {
+        return Ok(Vec::new());
+    }
+    let names = Vec::from_iter(commands.iter().map(|command| &command.args[1]));
+    match transaction(cluster, (&names, seen), commands)? {
+        Ok(replies) => (0..commands.len()).map(|at| Written::of(replies.get(at))).collect(),
+        Err(Written::No | Written::Refused(_)) if commands.len() > 1 => {
+            let half = commands.len() / 2;
+            Ok([change(cluster, &commands[..half], &seen[..half])?, change(cluster, &commands[half..], &seen[half..])?]
+                .concat())
+        }
+        Err(written) => Ok(vec![written; commands.len()]),
+    }
+}
+
+/// Executes commands together if some keys still have the versions that were seen. Returns their replies, or why there are none.
+pub(super) fn transaction(
+    cluster: &mut Connection,
+    (names, seen): (&[&Bytes], &[u64]),
+    commands: &[Command],
+) -> anyhow::Result<Result<Vec<Reply>, Written>> {
+    let reply = once(cluster, commands[0].database, |client| {
+        if !names.is_empty() {
+            client.call(&[&[&Bytes::from_static(b"WATCH")], names].concat())?;
+            if versions(client, names)? != seen {
+                return client.call(&["UNWATCH"]).map(|_| Reply::Null);
+            }
+        }
+        // Behind a refused MULTI, the commands would run without their condition.
+        client.call(&["MULTI"])?;
+        for command in commands {
+            client.put(&command.args);
+        }
+        client.put(&["EXEC"]);
+        let queued = commands.iter().map(|_| client.reply()).collect::<anyhow::Result<Vec<_>>>()?;
+        Ok(queued.into_iter().find(|reply| matches!(reply, Reply::Error(_))).unwrap_or(client.reply()?))
+    })?;
+    match reply {
+        Some(Reply::Array(replies)) => Ok(Ok(replies)),
+        other => Written::of(other.as_ref()).map(Err),
+    }
+}

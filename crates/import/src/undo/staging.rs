@@ -1,0 +1,119 @@
+//! [`Staging`]: builds a large value under a temporary name, and then renames it in one step.
+//!
+//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or a reply is
+//! lost, the attempt is given up. The next one has another name, so no late command can reach it.
+
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::Ordering;
+
+use anyhow::{bail, ensure};
+use dstore_resp::Reply;
+
+use super::guarded::{Written, transaction};
+use super::old_value::OldValue;
+use super::{Rules, TEMPORARY_PREFIX};
+use crate::command::{Command, Key};
+use crate::connection::Connection;
+
+/// A temporary key expires so many seconds after its last piece.
+const LIFETIME_S: &[u8] = b"3600";
+/// The size of one transaction, unless a single command is larger.
+const PORTION_BYTES: usize = 256 << 10;
+
+/// See the [module](self).
+pub(super) struct Staging<'a> {
+    cluster: &'a mut Connection,
+    rules: &'a Rules,
+    temporary: Key,
+    queued: Vec<Command>,
+    queued_bytes: usize,
+    /// Whether the key existed after the last transaction.
+    exists: bool,
+    /// Why the attempt was given up.
+    failure: Option<Written>,
+}
+
+/// The refusal of a command that is too long to be sent: a node would close the connection.
+pub(super) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Written> {
+    let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
+    is_too_long.then(|| Written::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
+}
+
+impl<'a> Staging<'a> {
+    pub(super) fn new(cluster: &'a mut Connection, rules: &'a Rules, database: u64) -> Staging<'a> {
+        let name = format!("{TEMPORARY_PREFIX}{}:{:016x}", rules.id, RandomState::new().hash_one(std::process::id()));
+        let temporary = Key { database, name: name.into() };
+        Staging { cluster, rules, temporary, queued: Vec::new(), queued_bytes: 0, exists: false, failure: None }
+    }
+
+    /// Writes a value if its key still has the version `seen`. None if nothing is left of the value.
+    pub(super) fn write(
+        mut self,
+        value: &OldValue<'_>,
+        seen: u64,
+        value_bytes_max: usize,
+    ) -> anyhow::Result<Option<Written>> {
+        let (temporary, rules) = (self.temporary.clone(), self.rules);
+        let built =
+            value.pieces(&temporary, &rules.directory, &mut |command| match oversized(&command, value_bytes_max) {
+                Some(refusal) => self.give_up(refusal),
+                None => self.put(command),
+            });
+        let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
+            (_, Some(refusal @ Written::Refused(_))) => Ok(Some(refusal)),
+            (_, Some(_)) => Ok(Some(Written::No)),
+            (Ok(()), None) if self.exists => self.rename(value, seen).map(Some),
+            (built, None) => built.map(|()| None),
+        };
+        if !matches!(written, Ok(Some(Written::Yes))) {
+            // The user may lack the right to the key. Otherwise the end of the undo tries again.
+            let _ = self.cluster.run(temporary.database, |client| client.call(&temporary.command("DEL", &[]).args));
+        }
+        written
+    }
+
+    fn give_up(&mut self, why: Written) -> anyhow::Result<()> {
+        self.failure = Some(why);
+        bail!("the attempt is given up")
+    }
+
+    fn put(&mut self, command: Command) -> anyhow::Result<()> {
+        if self.queued_bytes + command.bytes() > PORTION_BYTES {
+            self.flush()?;
+        }
+        self.queued_bytes += command.bytes();
+        self.queued.push(command);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> anyhow::Result<()> {
+        ensure!(!self.rules.is_stopped.load(Ordering::Relaxed), "interrupted");
+        let mut commands = vec![self.temporary.command("EXISTS", &[])];
+        commands.append(&mut self.queued);
+        commands.push(self.temporary.command("EXPIRE", &[LIFETIME_S]));
+        self.queued_bytes = 0;
+        let replies = match transaction(self.cluster, (&[], &[]), &commands)? {
+            Ok(replies) => replies,
+            Err(why) => return self.give_up(why),
+        };
+        if replies.first() != Some(&Reply::Integer(self.exists.into())) {
+            return self.give_up(Written::No);
+        } else if let error @ Some(_) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
+            return self.give_up(Written::of(error)?);
+        }
+        self.exists = replies.last() == Some(&Reply::Integer(1));
+        Ok(())
+    }
+
+    fn rename(&mut self, value: &OldValue<'_>, seen: u64) -> anyhow::Result<Written> {
+        let (temporary, name) = (&self.temporary, &value.key.name);
+        let deadline = match value.old.deadline_ms {
+            Some(ms) => temporary.command("PEXPIREAT", &[ms.to_string().as_bytes()]),
+            None => temporary.command("PERSIST", &[]),
+        };
+        let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
+        let commands = [deadline, temporary.command(rename, &[name]), temporary.command("DEL", &[])];
+        transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?
+            .map_or_else(Ok, |replies| Written::of(replies.get(1)))
+    }
+}

@@ -1,0 +1,296 @@
+//! [`Writer`]: looks at keys in the cluster, decides, and writes, until the fate of each is known.
+
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use anyhow::ensure;
+use bytes::Bytes;
+use dstore_resp::Reply;
+
+use super::guarded::{self, Written};
+use super::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
+use super::staging::{Staging, oversized};
+use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX, ValueType};
+use crate::command::{Command, Key, number};
+use crate::compare::{Seen, look_at_cluster};
+use crate::connection::{Connection, array, strings};
+use crate::survey::cluster_time_ms;
+use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
+
+/// A larger value is written in pieces, so that it does not hold other clients up.
+const PAYLOAD_BYTES_MAX: usize = 4 << 20;
+
+/// One connection of an undo.
+pub struct Writer<'a> {
+    cluster: Connection,
+    past: &'a dyn Past,
+    rules: &'a Rules,
+    /// The longest argument that the cluster accepts, if it tells.
+    value_bytes_max: Option<usize>,
+}
+
+/// A key whose fate is being decided.
+struct Task {
+    key: Key,
+    old: Option<OldKey>,
+    /// Its version at the last look; 0 if it was missing.
+    version: u64,
+    /// Whether it has changed since the first look.
+    has_moved: bool,
+    /// Whether it had its old value at the last look.
+    is_same: bool,
+    /// What a write has done whose reply was lost, if it was executed.
+    unconfirmed: Option<Fate>,
+    fate: Option<Fate>,
+}
+
+impl Task {
+    fn has_expired(&self, now_ms: i64) -> bool {
+        self.old.and_then(|old| old.deadline_ms).is_some_and(|ms| ms <= now_ms)
+    }
+
+    /// Its fate; none if it must be written.
+    fn decide(&self, rules: &Rules, now_ms: i64) -> Option<Fate> {
+        let stays_deleted = self.version == 0 && self.old.is_some_and(|old| old.stays_deleted);
+        if self.has_expired(now_ms) {
+            Some(Fate::Expired)
+        } else if self.is_same {
+            Some(self.unconfirmed.clone().unwrap_or(Fate::Same))
+        } else if self.has_moved || self.version >= rules.protected_version || stays_deleted {
+            Some(Fate::Protected)
+        } else {
+            (self.version != 0 && self.old.is_some() && !rules.overwrites).then_some(Fate::Differs)
+        }
+    }
+
+    fn note(&mut self, written: Written) {
+        let fate = match (self.old, self.version) {
+            (None, _) => Fate::Removed,
+            (Some(_), 0) => Fate::Added,
+            (Some(_), _) => Fate::Replaced,
+        };
+        match written {
+            Written::Yes => self.fate = Some(fate),
+            Written::Refused(why) => self.fate = Some(Fate::Failed(why)),
+            Written::Unknown => self.unconfirmed = Some(fate),
+            Written::No => {}
+        }
+    }
+}
+
+impl<'a> Writer<'a> {
+    /// The number of names in a full page of [`Writer::names`].
+    pub const PAGE_KEYS: usize = 512;
+
+    /// Connects.
+    ///
+    /// # Errors
+    ///
+    /// The cluster cannot be reached for minutes.
+    pub fn new(target: &Target, past: &'a dyn Past, rules: &'a Rules) -> anyhow::Result<Writer<'a>> {
+        let mut cluster = Connection::to_cluster(target);
+        let value_bytes_max = cluster.setting("proto-max-bulk-len")?.and_then(|limit| number(&limit));
+        Ok(Writer { cluster, past, rules, value_bytes_max })
+    }
+
+    /// Gives some keys their old state as far as the rules allow; a key without one is deleted. `report` gets each fate that is known,
+    /// also if it fails.
+    ///
+    /// # Errors
+    ///
+    /// The cluster is full, denies a look, or cannot be reached for minutes; or the undo is stopped.
+    pub fn set_back(
+        &mut self,
+        database: u64,
+        keys: Vec<(Bytes, Option<OldKey>)>,
+        report: &mut dyn FnMut(&[u8], Fate),
+    ) -> anyhow::Result<()> {
+        let task = |(name, old)| Task {
+            key: Key { database, name },
+            old,
+            version: 0,
+            has_moved: false,
+            is_same: false,
+            unconfirmed: None,
+            fate: None,
+        };
+        let (mut tasks, mut failed_at) = (Vec::from_iter(keys.into_iter().map(task)), None::<Instant>);
+        while !tasks.is_empty() {
+            ensure!(!self.rules.is_stopped.load(Ordering::Relaxed), "interrupted");
+            if let Some(since) = failed_at {
+                ensure!(since.elapsed() < PATIENCE, "the cluster does not take the key {}", tasks[0].key);
+                std::thread::sleep(RETRY_INTERVAL);
+            }
+            let result = self.look(database, &mut tasks, failed_at.is_none()).and_then(|()| self.write(&mut tasks));
+            tasks.retain_mut(|task| task.fate.take().map(|fate| report(&task.key.name, fate)).is_none());
+            result?;
+            failed_at = failed_at.or(Some(Instant::now()));
+        }
+        Ok(())
+    }
+
+    fn payload_bytes_max(&self) -> usize {
+        PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_BYTES_MIN) / 2)
+    }
+
+    /// Decides the fate of the keys that need no write.
+    fn look(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
+        let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
+        let (versions, mut now_ms) =
+            self.cluster.run(database, |client| Ok((guarded::versions(client, &names)?, cluster_time_ms(client)?)))?;
+        let (mut compared, mut asked) = (Vec::new(), Vec::new());
+        for (task, version) in tasks.iter_mut().zip(versions) {
+            task.has_moved |= !is_first && task.version != version;
+            task.version = version;
+            task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
+            if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
+                let value = OldValue { past: self.past, key: &task.key, old };
+                // No command reads suggestions in pages.
+                asked.push((
+                    task.key.name.clone(),
+                    old.value_type == ValueType::Suggestions || !value.is_large(PAYLOAD_BYTES_MAX),
+                ));
+                compared.push((Seen::new(value.digest(now_ms)?, old.deadline_ms), task));
+            }
+        }
+        if !asked.is_empty() {
+            let current = look_at_cluster(&mut self.cluster, database, &asked, (now_ms, |ms| ms), STRING_BYTES_MAX)?;
+            now_ms = self.cluster.run(database, cluster_time_ms)?;
+            for ((old, task), current) in compared.into_iter().zip(current) {
+                task.is_same = old.differs(&current, now_ms, 0).is_none();
+            }
+        }
+        for task in tasks {
+            task.fate = task.decide(self.rules, now_ms);
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, tasks: &mut [Task]) -> anyhow::Result<()> {
+        let (mut additions, mut changes) = (Vec::new(), Vec::new());
+        for task in tasks.iter_mut().filter(|task| task.fate.is_none()) {
+            if let Some(command) = self.prepare(task)? {
+                if task.version == 0 { &mut additions } else { &mut changes }.push((task, command));
+            }
+        }
+        let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
+        for (task, written) in tasks.into_iter().zip(guarded::add(&mut self.cluster, &commands)?) {
+            // A client has created the key. If it deletes the key before the next look, that wins too.
+            task.has_moved |= written == Written::No;
+            task.note(written);
+        }
+        let (tasks, commands): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
+        let seen = Vec::from_iter(tasks.iter().map(|task| task.version));
+        for (task, written) in tasks.into_iter().zip(guarded::change(&mut self.cluster, &commands, &seen)?) {
+            task.note(written);
+        }
+        Ok(())
+    }
+
+    /// The one command that a key needs. Any other key is dealt with at once.
+    fn prepare(&mut self, task: &mut Task) -> anyhow::Result<Option<Command>> {
+        let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
+        let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
+            _ if self.rules.is_dry => Some(Written::Yes),
+            None => return Ok(Some(task.key.command("DEL", &[]))),
+            Some(value) if value.is_large(self.payload_bytes_max()) => {
+                Staging::new(&mut self.cluster, self.rules, task.key.database).write(&value, task.version, limit)?
+            }
+            Some(value) => match value.payload()? {
+                Some(payload) => {
+                    let mut command =
+                        task.key.command("RESTORE", &[value.old.deadline_ms.unwrap_or(0).to_string().as_bytes()]);
+                    command.args.extend([payload, "ABSTTL".into()]);
+                    command.args.extend((task.version != 0).then(|| "REPLACE".into()));
+                    let Some(refusal) = oversized(&command, limit) else { return Ok(Some(command)) };
+                    Some(refusal)
+                }
+                None => None,
+            },
+        };
+        match written {
+            Some(written) => task.note(written),
+            None => task.fate = Some(Fate::Expired),
+        }
+        Ok(None)
+    }
+
+    /// The first names of the cluster's keys from `start` on, and before `end` unless that is empty.
+    ///
+    /// # Errors
+    ///
+    /// The cluster denies it, or cannot be reached for minutes.
+    pub fn names(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
+        let limit = Self::PAGE_KEYS.to_string();
+        self.cluster.run(database, |client| {
+            strings(&client.call(&[b"KV.RANGE", start, end, b"LIMIT", limit.as_bytes(), b"KEYSONLY"])?)
+        })
+    }
+
+    /// Deletes the temporary keys of all runs of this undo.
+    ///
+    /// # Errors
+    ///
+    /// The cluster cannot be reached for minutes.
+    pub fn remove_temporary_keys(&mut self, database: u64) -> anyhow::Result<()> {
+        let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_PREFIX}{}{last}", self.rules.id));
+        loop {
+            let names = match self.names(database, start.as_bytes(), end.as_bytes()) {
+                // Such a user has not made any.
+                Err(error) if is_final(error.root_cause().to_string().as_bytes()) => return Ok(()),
+                Ok(names) if names.is_empty() => return Ok(()),
+                names => names?,
+            };
+            self.cluster.run(database, |client| client.call(&[&["DEL".into()], &names[..]].concat()))?;
+        }
+    }
+
+    /// Creates an index, an alias or a dictionary with these commands, unless `probe` finds it. None if it is missing, but not `is_wanted`.
+    ///
+    /// # Errors
+    ///
+    /// The cluster is full, or cannot be reached for minutes.
+    pub fn define(
+        &mut self,
+        probe: &[Bytes],
+        commands: &[Vec<Bytes>],
+        is_wanted: bool,
+    ) -> anyhow::Result<Option<Fate>> {
+        let commands = Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone() }));
+        let (began, mut if_found) = (Instant::now(), Fate::Same);
+        loop {
+            let found = self.cluster.run(0, |client| {
+                client.put(probe);
+                match client.reply()? {
+                    Reply::Error(text) if text.starts_with(b"NOPERM ") => {
+                        Ok(Err(String::from_utf8_lossy(&text).into_owned()))
+                    }
+                    // The errors of search commands have no common code.
+                    Reply::Error(text) if !text.starts_with(b"NOQUORUM") && !text.starts_with(b"LOADING") => {
+                        Ok(Ok(false))
+                    }
+                    reply => Ok(Ok(!array(&reply)?.is_empty())),
+                }
+            })?;
+            match found {
+                Ok(true) => return Ok(Some(if_found)),
+                Err(why) => return Ok(Some(if is_wanted { Fate::Failed(why) } else { Fate::Same })),
+                Ok(false) if self.rules.is_dry || !is_wanted => return Ok(is_wanted.then_some(Fate::Added)),
+                Ok(false) => {}
+            }
+            match guarded::transaction(&mut self.cluster, (&[], &[]), &commands)? {
+                Ok(replies) => {
+                    let error =
+                        replies.iter().find_map(|reply| if let Reply::Error(text) = reply { Some(text) } else { None });
+                    return Ok(Some(
+                        error.map_or(Fate::Added, |text| Fate::Failed(String::from_utf8_lossy(text).into_owned())),
+                    ));
+                }
+                Err(Written::Refused(why)) => return Ok(Some(Fate::Failed(why))),
+                Err(_) => if_found = Fate::Added,
+            }
+            ensure!(began.elapsed() < PATIENCE, "the cluster does not take {}", commands[0]);
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+}

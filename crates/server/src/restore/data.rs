@@ -1,0 +1,58 @@
+//! [`Data`]: evaluates reads over restored records, without a node.
+
+use bytes::Bytes;
+use dstore_kv::{Context, Cursors, Direction, Limits, Meter, Mode, RangeState, View, ViewError, Visitor};
+use dstore_storage::layout::Stamp;
+use dstore_storage::{RangeId, Reader};
+use dstore_storage_rocksdb::RocksEngine;
+
+/// The restored records, for evaluation.
+pub struct Data<'a>(pub &'a RocksEngine);
+
+impl Data<'_> {
+    /// Calls `read` with the context for a read of any size at this time.
+    pub fn read<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
+        thread_local! {
+            /// It has a cache and the users, which need not be made for each key.
+            static STATE: RangeState = RangeState::default();
+        }
+        let limits = &Limits { reply_bytes_max: usize::MAX, ..Limits::default() };
+        let (mode, cursors, meter) = (Mode::Read { applied: at }, &mut Cursors::new(0), &Meter::new(u64::MAX));
+        STATE.with(|state| {
+            read(
+                self,
+                Context { db, mode, now_ms: at.ms(), limits, state, cursors, meter, user: None, spare: Vec::new() },
+            )
+        })
+    }
+}
+
+fn unreadable(error: dstore_storage::EngineError) -> ViewError {
+    ViewError::Unreadable(Box::new(error))
+}
+
+impl View for Data<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        self.0.get(key).map_err(unreadable)
+    }
+
+    fn scan(
+        &self,
+        span: std::ops::Range<&[u8]>,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let mut cursor = self.0.scan(span, direction).map_err(unreadable)?;
+        while let Some((key, value)) = cursor.entry() {
+            if visit(key, value).is_break() {
+                break;
+            }
+            cursor.advance().map_err(unreadable)?;
+        }
+        Ok(())
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        dstore_kv::key_count(self, RangeId(1), db)
+    }
+}

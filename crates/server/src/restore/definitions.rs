@@ -1,0 +1,55 @@
+//! [`Definitions`]: the search indexes and dictionaries in restored records.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use dstore_search::{Dictionary, Index};
+use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SPAN};
+use dstore_storage::{Direction, Reader};
+
+/// See the [module](self).
+pub struct Definitions {
+    /// Each index with its aliases.
+    pub indexes: Vec<(Index, Vec<Bytes>)>,
+    /// Each dictionary behind its name.
+    pub dictionaries: Vec<(Bytes, Dictionary)>,
+}
+
+impl Definitions {
+    /// Reads them.
+    ///
+    /// # Errors
+    ///
+    /// The engine has failed, or a definition is damaged.
+    pub fn read(data: &dyn Reader) -> anyhow::Result<Definitions> {
+        let (mut indexes, mut aliases) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for (name, record) in records(data, SPAN)? {
+            if record.starts_with(&[ALIAS]) {
+                aliases.entry(record.slice(1..)).or_default().push(name);
+            } else {
+                let index = record.strip_prefix(&[INDEX]).and_then(|definition| Index::decode(definition).ok());
+                indexes.push(index.ok_or_else(|| anyhow!("the index {} is damaged", name.escape_ascii()))?);
+            }
+        }
+        let indexes = indexes.into_iter().map(|index| {
+            let aliases = aliases.remove(index.name()).unwrap_or_default();
+            (index, aliases)
+        });
+        let dictionaries =
+            records(data, DICTIONARY_SPAN)?.into_iter().map(|(name, record)| (name, Dictionary::from_record(record)));
+        Ok(Definitions { indexes: indexes.collect(), dictionaries: dictionaries.collect() })
+    }
+}
+
+/// The names and records of one table.
+fn records(data: &dyn Reader, span: Range<[u8; 3]>) -> anyhow::Result<Vec<(Bytes, Bytes)>> {
+    let mut records = Vec::new();
+    let mut cursor = data.scan(&span.start[..]..&span.end[..], Direction::Forward)?;
+    while let Some((key, record)) = cursor.entry() {
+        records.push((Bytes::copy_from_slice(&key[span.start.len()..]), Bytes::copy_from_slice(record)));
+        cursor.advance()?;
+    }
+    Ok(records)
+}

@@ -1,0 +1,180 @@
+//! [`Apply`]: takes the old state to the cluster, over several connections.
+
+use std::panic::resume_unwind;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anyhow::ensure;
+use bytes::Bytes;
+use dstore_import::Target;
+use dstore_import::undo::{Fate, OldKey, Rules, Writer};
+use dstore_storage::layout::key::prefix_successor;
+use indicatif::HumanCount;
+
+use super::old_state::OldState;
+use super::scope::Scope;
+use super::tally::Tally;
+use crate::console::say;
+use crate::debug::describe::quoted;
+use crate::restore::Definitions;
+
+/// A batch ends with so many keys, or with the key that gives it so many bytes.
+const BATCH_KEYS: usize = 512;
+const BATCH_BYTES: u64 = 256 << 10;
+
+/// Keys of one database, each with its old state if it has one.
+type Batch = (u8, Vec<(Bytes, Option<OldKey>)>);
+type BatchSink<'a> = dyn FnMut(Batch) -> anyhow::Result<()> + 'a;
+
+/// See the [module](self).
+pub(super) struct Apply<'a> {
+    pub(super) target: &'a Target,
+    pub(super) state: &'a OldState,
+    pub(super) scope: &'a Scope,
+    pub(super) rules: &'a Rules,
+    pub(super) connections: usize,
+    pub(super) tally: &'a Mutex<Tally>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Apply<'_> {
+    pub(super) fn run(&self, removes_newer: bool) -> anyhow::Result<()> {
+        let mut writer = Writer::new(self.target, self.state, self.rules)?;
+        self.remove_temporary_keys(&mut writer)?;
+        self.in_parallel(|send| self.send_old_keys(send))?;
+        // After a RENAME, the newer key may be the only copy of a value that has not come back.
+        if removes_newer && lock(self.tally).failures() == 0 {
+            self.in_parallel(|send| self.send_newer_keys(&mut writer, send))?;
+        }
+        self.remove_temporary_keys(&mut writer)?;
+        let (are_defined, failures) = (self.define(&mut writer)?, lock(self.tally).failures());
+        ensure!(failures == 0, "the cluster has refused {} of the keys", HumanCount(failures));
+        ensure!(are_defined, "the cluster has refused an index, an alias or a dictionary");
+        Ok(())
+    }
+
+    fn remove_temporary_keys(&self, writer: &mut Writer<'_>) -> anyhow::Result<()> {
+        self.scope
+            .databases
+            .clone()
+            .filter(|_| !self.rules.is_dry)
+            .try_for_each(|db| writer.remove_temporary_keys(db.into()))
+    }
+
+    fn send_old_keys(&self, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
+        for db in self.scope.databases.clone() {
+            let (mut keys, mut bytes) = (Vec::new(), 0);
+            self.state.each_key(self.scope, db, |name, old| {
+                keys.push((name, Some(old)));
+                bytes += old.bytes;
+                if keys.len() < BATCH_KEYS && bytes < BATCH_BYTES {
+                    return Ok(());
+                }
+                bytes = 0;
+                send((db, std::mem::take(&mut keys)))
+            })?;
+            send((db, keys))?;
+        }
+        Ok(())
+    }
+
+    fn send_newer_keys(&self, writer: &mut Writer<'_>, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
+        let end = prefix_successor(self.scope.prefix()).unwrap_or_default();
+        for db in self.scope.databases.clone() {
+            let mut start = self.scope.prefix().to_vec();
+            while let names @ [.., last] = &writer.names(db.into(), &start, &end)?[..] {
+                let mut keys = Vec::new();
+                for name in names {
+                    if self.scope.has(name) && !self.state.had(db, name)? {
+                        keys.push((name.clone(), None));
+                    }
+                }
+                send((db, keys))?;
+                // Asking until a page is empty might never end while clients add keys.
+                if names.len() < Writer::PAGE_KEYS {
+                    break;
+                }
+                start = [&last[..], &[0]].concat();
+            }
+        }
+        Ok(())
+    }
+
+    /// Has all connections work on the batches that `produce` sends. The first error stops them.
+    fn in_parallel(&self, produce: impl FnOnce(&mut BatchSink<'_>) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        let ((queue, batches), failure) = (sync_channel(self.connections), Mutex::new(None));
+        // The last worker drops the receiver, so that the producer does not wait for ever.
+        let batches = Arc::new(Mutex::new(batches));
+        let note = &|result: anyhow::Result<()>| {
+            if let Err(error) = result {
+                lock(&failure).get_or_insert(error);
+                self.rules.is_stopped.store(true, Ordering::Relaxed);
+            }
+        };
+        std::thread::scope(|threads| {
+            let workers = std::iter::repeat_n(batches, self.connections).enumerate();
+            let workers = Vec::from_iter(
+                workers.map(|(number, batches)| threads.spawn(move || note(self.work(number, &batches)))),
+            );
+            note(produce(&mut |batch| {
+                ensure!(!self.rules.is_stopped.load(Ordering::Relaxed) && queue.send(batch).is_ok(), "interrupted");
+                Ok(())
+            }));
+            drop(queue);
+            for worker in workers {
+                worker.join().unwrap_or_else(|panic| resume_unwind(panic));
+            }
+        });
+        lock(&failure).take().map_or(Ok(()), Err)
+    }
+
+    fn work(&self, number: usize, batches: &Mutex<Receiver<Batch>>) -> anyhow::Result<()> {
+        let mut target = self.target.clone();
+        target.addresses.rotate_left(number % self.target.addresses.len());
+        let mut writer = Writer::new(&target, self.state, self.rules)?;
+        loop {
+            let Ok((db, keys)) = lock(batches).recv() else { return Ok(()) };
+            writer.set_back(db.into(), keys, &mut |name, fate| lock(self.tally).add(db, name, &fate))?;
+        }
+    }
+
+    /// Creates the missing indexes, aliases and dictionaries, unless a pattern limits the undo. False if one is refused.
+    fn define(&self, writer: &mut Writer<'_>) -> anyhow::Result<bool> {
+        let (Definitions { indexes, dictionaries }, mut all) = (Definitions::read(&self.state.engine)?, Vec::new());
+        for (index, aliases) in indexes {
+            let name = Bytes::copy_from_slice(index.name());
+            all.push(("index", ["FT.INFO".into(), name.clone()], index.commands()));
+            for alias in aliases {
+                all.push((
+                    "alias",
+                    ["FT.INFO".into(), alias.clone()],
+                    vec![vec!["FT.ALIASADD".into(), alias, name.clone()]],
+                ));
+            }
+        }
+        for (name, dictionary) in dictionaries {
+            let add =
+                ["FT.DICTADD".into(), name.clone()].into_iter().chain(dictionary.terms().map(Bytes::copy_from_slice));
+            all.push(("dictionary", ["FT.DICTDUMP".into(), name], vec![add.collect()]));
+        }
+        let mut are_defined = true;
+        for (what, probe, commands) in all {
+            let outcome = match writer.define(&probe, &commands, self.scope.pattern.is_none())? {
+                None => "is missing too. Only an undo without --match creates it".to_owned(),
+                Some(Fate::Added) if self.rules.is_dry => "would be created again".to_owned(),
+                Some(Fate::Added) => "is created again".to_owned(),
+                Some(Fate::Failed(why)) => {
+                    are_defined = false;
+                    format!("FAILED: {why}")
+                }
+                Some(_) => continue,
+            };
+            say(&format!("The {what} {} {outcome}.\n", quoted(&probe[1], usize::MAX)));
+        }
+        Ok(are_defined)
+    }
+}

@@ -1,0 +1,260 @@
+//! `dstore undo`: brings keys back into a running cluster, as they were at an earlier moment.
+//!
+//! ```text
+//! backup, archive ──load──> OldState, in a WorkDir ──apply──> dstore_import::undo::Writer ──> cluster
+//! ```
+//!
+//! Nothing is written to the cluster until the old state is complete.
+
+mod apply;
+mod load;
+mod old_state;
+mod scope;
+mod tally;
+mod work_dir;
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use dstore_backup::{Manifest, Place, Store, Use, hash};
+use dstore_import::Target;
+use dstore_import::undo::{Rules, identify};
+use dstore_node::DATABASES;
+use dstore_storage::date::time;
+use dstore_storage::layout::Stamp;
+use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
+use indicatif::{HumanBytes, HumanCount};
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+use self::apply::Apply;
+use self::load::Loader;
+use self::old_state::OldState;
+use self::scope::Scope;
+use self::tally::Tally;
+use self::work_dir::WorkDir;
+use crate::cluster::access::ConnectArgs;
+use crate::cluster::link::Link;
+use crate::console::say;
+use crate::restore::{Moment, backup_before, backup_named, partial};
+
+#[derive(Args)]
+pub struct Undo {
+    /// Directory or s3://BUCKET/PREFIX with backups
+    #[arg(value_name = "PLACE")]
+    place: Place,
+
+    /// Bring keys back as they were at this time, in UTC unless it has an offset. `dstore backup events` prints exact values
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS", required_unless_present = "at")]
+    to: Option<Moment>,
+
+    /// Or as they are in this backup: its name, or the beginning of it, for the newest of these
+    #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
+    at: Option<String>,
+
+    /// Only the keys of this database [default: all databases]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: Option<u8>,
+
+    /// Only the keys that match this pattern, as in SCAN: 'tenant:42:*'
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+
+    /// Also set back the keys that have changed since
+    #[arg(long)]
+    overwrite: bool,
+
+    /// Also delete the keys that were created since
+    #[arg(long)]
+    remove_newer: bool,
+
+    /// Leave every key alone that was written or deleted after this time [default: when the undo began]
+    #[arg(long, value_name = "YYYY-MM-DD HH:MM:SS")]
+    keep_after: Option<Moment>,
+
+    /// Change nothing, and list what would happen
+    #[arg(long)]
+    dry_run: bool,
+
+    /// List what happens to each key
+    #[arg(long)]
+    list: bool,
+
+    #[command(flatten)]
+    connect: ConnectArgs,
+
+    /// Connections that write keys
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=64))]
+    connections: u8,
+
+    /// Directory for a copy of the old keys [default: the one for temporary files]
+    #[arg(long, value_name = "DIR")]
+    work_dir: Option<PathBuf>,
+
+    /// Accept a backup of another cluster
+    #[arg(long)]
+    other_cluster: bool,
+
+    /// Go on even if some ranges end earlier in the archive, and lack their parts of transactions
+    #[arg(long)]
+    i_know_that_transactions_are_torn: bool,
+}
+
+/// Where the old state comes from.
+struct Origin {
+    store: Store,
+    name: String,
+    backup: Manifest,
+    moment: Moment,
+}
+
+fn end_of(ms: u64) -> Moment {
+    Moment::before(Stamp::from_ms(ms.saturating_add(1).min(Stamp::MS_MAX)))
+}
+
+/// A flag that the first signal sets. The second one ends the program at once.
+fn stop_flag() -> std::io::Result<Arc<AtomicBool>> {
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    for signal in [SIGINT, SIGTERM] {
+        signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
+        signal_hook::flag::register(signal, is_stopped.clone())?;
+    }
+    Ok(is_stopped)
+}
+
+impl Undo {
+    /// Brings the keys back.
+    ///
+    /// # Errors
+    ///
+    /// The time is not archived, the backup is damaged, or the cluster refuses.
+    pub fn run(self) -> anyhow::Result<ExitCode> {
+        let target = self.connect.target()?;
+        // Later steps would try a wrong address or password for minutes.
+        Link::connect(target.clone())?.ask(&[b"PING"], false)?;
+        let (cluster, now_ms) = identify(&target)?;
+        let origin = self.origin(&cluster)?;
+        let scope = Scope::new(self.db, self.pattern.clone().map(OsString::into_vec));
+        let sum = hash(format!("{cluster} {} {scope:?}", origin.moment).as_bytes());
+        let id = format!("{:016x}", u64::from_be_bytes(sum.as_chunks().0[0]));
+        let (parent, is_stopped) = (self.work_dir.clone().unwrap_or_else(std::env::temp_dir), stop_flag()?);
+        let work = WorkDir::create(&parent, &id)
+            .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
+
+        let (now, earlier) = (end_of(now_ms), self.keep_after.or_else(|| work.began()));
+        let keep_after = earlier.map_or(now, |earlier| earlier.min(now));
+        let why = if self.keep_after.is_none() && earlier.is_some() {
+            ", when an unfinished run of this undo began"
+        } else {
+            ""
+        };
+        if !self.dry_run {
+            work.begin(keep_after)?;
+        }
+        say(&format!("Writes after {keep_after} UTC are kept{why}.\n"));
+        let rules = Rules {
+            overwrites: self.overwrite,
+            is_dry: self.dry_run,
+            protected_version: keep_after.end.as_u64(),
+            id,
+            directory: work.path.clone(),
+            is_stopped,
+        };
+        let is_same_cluster = origin.backup.cluster_id() == cluster;
+        let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
+        let mut state = OldState::new(engine, origin.moment, Stamp::from_ms(now.ms()), is_same_cluster);
+        let loader = Loader::new(&origin.store, &scope, &rules.is_stopped);
+        self.load(&origin, loader, earlier.filter(|_| is_same_cluster), &mut state)?;
+        self.apply(&target, &scope, &state, &rules)?;
+        if !self.dry_run {
+            work.finish();
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    fn origin(&self, cluster: &str) -> anyhow::Result<Origin> {
+        let store = Store::open(&self.place, Use::Reads)?;
+        let (name, backup) = match self.to {
+            Some(moment) => {
+                let is_earlier =
+                    |backup: &Manifest| backup.ranges.iter().all(|range| range.stamp < moment.end.as_u64());
+                // Several clusters may share the place.
+                backup_before(&store, moment.ms(), |backup| is_earlier(backup) && backup.cluster_id() == cluster)
+                    .or_else(|_| backup_before(&store, moment.ms(), is_earlier))?
+            }
+            None => backup_named(&store, self.at.as_deref().unwrap_or_default())?,
+        };
+        ensure!(
+            self.other_cluster || backup.cluster_id() == cluster,
+            "the backup {name} is of cluster {}, but --connect names cluster {cluster}. If that is meant, add --other-cluster",
+            backup.cluster_id()
+        );
+        let moment = self.to.unwrap_or_else(|| end_of(backup.state_ms()));
+        if self.keep_after.is_some_and(|after| after <= moment) {
+            bail!("--keep-after must be later than {moment} UTC, and later than the mistake");
+        }
+        Ok(Origin { store, name, backup, moment })
+    }
+
+    /// Fills the state, and notes the archived deletions after `keep_after`.
+    fn load(
+        &self,
+        origin: &Origin,
+        mut loader: Loader<'_>,
+        keep_after: Option<Moment>,
+        state: &mut OldState,
+    ) -> anyhow::Result<()> {
+        let Origin { name, backup, moment, .. } = origin;
+        let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
+        if self.to.is_some()
+            && let Some(settlement) = loader.replay(backup, *moment, &state.engine)?.settlement
+        {
+            partial::check(&settlement, self.i_know_that_transactions_are_torn)?;
+            notes += &format!("{}\n", partial::report(&settlement, |_| None));
+        }
+        let entries = loader.entries;
+        if let Some(after) = keep_after {
+            // A later backup shortens the way, and may lead over a gap.
+            let later = backup_before(&origin.store, after.ms(), |later| later.cluster_id() == backup.cluster_id());
+            let end_ms = loader.add_deletions(later.as_ref().map_or(backup, |(_, later)| later), after, state)?;
+            notes += &format!("Deletions are kept as far as they are archived: until {} UTC.\n", time(end_ms));
+        }
+        drop(loader);
+        say(&format!(
+            "Read {} of {} ({:.1} %) of the backup {name}, and {} log entries.\n{notes}",
+            HumanBytes(read_bytes),
+            HumanBytes(backup.bytes()),
+            read_bytes as f64 * 100.0 / backup.bytes().max(1) as f64,
+            HumanCount(entries)
+        ));
+        Ok(())
+    }
+
+    fn apply(&self, target: &Target, scope: &Scope, state: &OldState, rules: &Rules) -> anyhow::Result<()> {
+        let mut old_keys = 0;
+        for db in scope.databases.clone() {
+            state.each_key(scope, db, |_, _| {
+                old_keys += 1;
+                Ok(())
+            })?;
+        }
+        say(&match old_keys {
+            0 => format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment),
+            _ => format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)),
+        });
+        let tally = Mutex::new(Tally::new(old_keys, self.list || self.dry_run));
+        let result = Apply { target, state, scope, rules, connections: self.connections.into(), tally: &tally }
+            .run(self.remove_newer);
+        tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
+            _ if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
+            Ok(()) => "Done:",
+            Err(_) => "NOT complete; the same command goes on. Confirmed so far:",
+        });
+        result
+    }
+}

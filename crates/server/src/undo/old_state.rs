@@ -1,0 +1,169 @@
+//! [`OldState`]: the keys as they were, in a scratch engine.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use dstore_import::undo::{ElementSink, OldKey, Past, ValueType};
+use dstore_rdb::StreamExtras;
+use dstore_resp::{CommandSpec, Reply};
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::{Stamp, key};
+use dstore_storage::{Direction, Reader, WriteOp};
+use dstore_storage_rocksdb::RocksEngine;
+
+use super::scope::Scope;
+use crate::debug::recover::write;
+use crate::restore::{Data, Moment};
+
+/// Stands before the data key in the note that a key was deleted later. No record of a node begins with it.
+const DELETED_TAG: &[u8] = &[0xfe];
+
+/// See the [module](self).
+pub(super) struct OldState {
+    pub(super) engine: RocksEngine,
+    pub(super) moment: Moment,
+    /// Values are read as of this time, so they lack the fields that have expired since the moment.
+    now: Stamp,
+    /// Whether its versions are those of the running cluster.
+    is_same_cluster: bool,
+    /// The spans of the flushes that must stay.
+    flushed: BTreeSet<(Bytes, Bytes)>,
+    has_deletions: bool,
+}
+
+fn value_type(kind: Kind) -> ValueType {
+    match kind {
+        Kind::String => ValueType::String,
+        Kind::Hash => ValueType::Collection(dstore_rdb::Kind::Hash),
+        Kind::List => ValueType::Collection(dstore_rdb::Kind::List),
+        Kind::Set => ValueType::Collection(dstore_rdb::Kind::Set),
+        Kind::SortedSet => ValueType::Collection(dstore_rdb::Kind::SortedSet),
+        Kind::Stream => ValueType::Collection(dstore_rdb::Kind::Stream),
+        Kind::Json => ValueType::Document,
+        Kind::Suggestions => ValueType::Suggestions,
+        Kind::VectorSet => ValueType::VectorSet,
+    }
+}
+
+impl OldState {
+    pub(super) fn new(engine: RocksEngine, moment: Moment, now: Stamp, is_same_cluster: bool) -> OldState {
+        OldState { engine, moment, now, is_same_cluster, flushed: BTreeSet::new(), has_deletions: false }
+    }
+
+    /// Takes in a later write that must stay. Only a deletion leaves no trace in the cluster.
+    pub(super) fn note_later(&mut self, op: &WriteOp) -> anyhow::Result<()> {
+        match op {
+            WriteOp::Delete { key } if key::is_users(key) && key::is_head(key)? => {
+                self.has_deletions = true;
+                write(&self.engine, &[WriteOp::Put { key: [DELETED_TAG, key].concat().into(), value: Bytes::new() }])?;
+            }
+            WriteOp::DeleteRange { start, end } if key::is_head(start) != Ok(false) => {
+                self.flushed.insert((Bytes::copy_from_slice(start), Bytes::copy_from_slice(end)));
+            }
+            WriteOp::Put { .. } | WriteOp::Delete { .. } | WriteOp::DeleteRange { .. } => {}
+        }
+        Ok(())
+    }
+
+    fn was_live(&self, head: &Head) -> bool {
+        head.expires_at_ms.is_none_or(|ms| ms > self.moment.ms())
+    }
+
+    /// Whether a key existed at the moment.
+    pub(super) fn had(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
+        let head = self.engine.get(&key::encode(db, name))?.map(|record| Head::decode(&record)).transpose()?;
+        Ok(head.is_some_and(|head| self.was_live(&head)))
+    }
+
+    /// Visits the keys of a scope that existed in a database, in order.
+    pub(super) fn each_key(
+        &self,
+        scope: &Scope,
+        db: u8,
+        mut visit: impl FnMut(Bytes, OldKey) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        let span = scope.span(db);
+        let mut cursor = self.engine.scan(&span.start..&span.end, Direction::Forward)?;
+        while let Some((data_key, record)) = cursor.entry() {
+            if key::is_head(data_key)? {
+                let (name, head) = (key::decode(data_key)?.key, Head::decode(record)?);
+                if scope.has(&name) && self.was_live(&head) {
+                    let mut old = self.describe(data_key, &head)?;
+                    old.bytes += record.len() as u64;
+                    if head.members_expire_from_ms.is_some_and(|ms| ms <= self.now.ms()) && self.is_empty(db, &name)? {
+                        old.deadline_ms = Some(0);
+                    }
+                    visit(name.into(), old)?;
+                }
+            }
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    /// Whether all fields of a hash have expired.
+    fn is_empty(&self, db: u8, name: &[u8]) -> anyhow::Result<bool> {
+        let mut is_empty = true;
+        Data(&self.engine).read(db, self.now, |view, context| {
+            dstore_kv::each_element(name, view, context, &mut |_| {
+                is_empty = false;
+                ControlFlow::Break(())
+            })
+        })?;
+        Ok(is_empty)
+    }
+
+    fn describe(&self, data_key: &[u8], head: &Head) -> anyhow::Result<OldKey> {
+        let mut bytes = data_key.len() as u64;
+        if let Some(chunked) = head.chunked {
+            bytes += chunked.len;
+        } else if let Some(members) = head.sub_records().map(|generation| generation.span(data_key)) {
+            let mut cursor = self.engine.scan(&members.start..&members.end, Direction::Forward)?;
+            while let Some((key, value)) = cursor.entry() {
+                bytes += (key.len() + value.len()) as u64;
+                cursor.advance()?;
+            }
+        }
+        let is_flushed = self.flushed.iter().any(|(start, end)| *start <= *data_key && *data_key < *end);
+        Ok(OldKey {
+            value_type: value_type(head.kind),
+            // Consumer groups do not change the version of a stream.
+            version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
+            deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
+            bytes,
+            stays_deleted: is_flushed
+                || (self.has_deletions && self.engine.get(&[DELETED_TAG, data_key].concat())?.is_some()),
+        })
+    }
+}
+
+impl Past for OldState {
+    fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply> {
+        let spec = CommandSpec::find(args).context("there is no such command")?;
+        let outcome = Data(&self.engine)
+            .read(database.try_into()?, self.now, |view, context| dstore_kv::evaluate(spec, args, view, context))?;
+        match outcome.reply {
+            Reply::Error(text) => bail!("key {} cannot be read: {}", args[1].escape_ascii(), text.escape_ascii()),
+            reply => Ok(reply),
+        }
+    }
+
+    fn each_element(
+        &self,
+        database: u64,
+        name: &[u8],
+        sink: &mut ElementSink<'_>,
+    ) -> anyhow::Result<Option<StreamExtras>> {
+        let mut taken = Ok(());
+        let walked = Data(&self.engine).read(database.try_into()?, self.now, |view, context| {
+            dstore_kv::each_element(name, view, context, &mut |element| {
+                taken = sink(element);
+                if taken.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            })
+        })?;
+        taken?;
+        walked.with_context(|| format!("key {} cannot be read", name.escape_ascii()))
+    }
+}
