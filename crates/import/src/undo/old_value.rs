@@ -35,6 +35,7 @@ impl OldValue<'_> {
     fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
         match self.past.call(self.key.database, &self.key.command(name, args).args)? {
             Reply::Null => Ok(None),
+            Reply::Parts(parts) => Ok(Some(parts.concat().into())),
             reply => string(&reply).map(Some),
         }
     }
