@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use dstore_kv::Wait;
 use dstore_raft::Time;
+use dstore_resp::CommandId;
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
@@ -32,7 +33,7 @@ pub(super) struct Router {
 
 impl Router {
     /// The range that has all keys that a piece of work names; else the coordinator. A search counts with the prefixes of its index.
-    /// Other commands without keys may concern any range.
+    /// KV.SIZES goes to the range of its start, where most calls also end. Other commands without keys may concern any range.
     #[inline]
     pub(super) fn target_of(&self, work: &Work) -> Target {
         if let [only] = self.ranges.ids()[..] {
@@ -115,6 +116,9 @@ impl Router {
                     let mut names = command.spec.keys(&command.args).peekable();
                     if names.peek().is_some() {
                         return names.all(|name| is_with_others(place(command.db, name)));
+                    }
+                    if let (CommandId::KvSizes, Some(start)) = (command.spec.id, command.args.get(1)) {
+                        return is_with_others(place(command.db, start));
                     }
                     searched_index(command)
                         .and_then(|name| self.ranges.place_of_index(name))

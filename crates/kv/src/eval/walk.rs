@@ -20,7 +20,7 @@ pub(crate) struct Entry<'a> {
     pub(crate) user_key: Vec<u8>,
     pub(crate) head: Head,
     pub(crate) data_key: &'a [u8],
-    stored: &'a [u8],
+    pub(crate) stored: &'a [u8],
 }
 
 impl Entry<'_> {

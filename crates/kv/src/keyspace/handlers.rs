@@ -2,7 +2,7 @@
 
 use dstore_resp::CommandId;
 
-use super::{administer, dump, expiry, feed, keys, object, random, rename, scan, sort, versions, waiting};
+use super::{administer, dump, expiry, feed, keys, object, random, rename, scan, sizes, sort, versions, waiting};
 use crate::eval::evaluation::Handler;
 
 /// The implementation of a command that is not about one type.
@@ -47,6 +47,7 @@ pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
         CommandId::Scan => scan::scan,
         CommandId::Keys => scan::keys,
         CommandId::KvRange => scan::range,
+        CommandId::KvSizes => sizes::sizes,
         CommandId::BLPop => waiting::blpop,
         CommandId::BRPop => waiting::brpop,
         CommandId::BLMove => waiting::blmove,

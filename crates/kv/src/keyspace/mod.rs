@@ -14,6 +14,7 @@ pub(crate) mod position;
 pub(crate) mod random;
 pub(crate) mod rename;
 pub(crate) mod scan;
+mod sizes;
 pub(crate) mod sort;
 pub(crate) mod sweep;
 pub(crate) mod versions;

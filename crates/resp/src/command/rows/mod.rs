@@ -34,4 +34,5 @@ groups! {
     search_extras,
     vector_sets,
     hybrid,
+    sizes,
 }
