@@ -4,6 +4,7 @@ mod access;
 mod backup;
 mod backup_ranges;
 mod backup_spread;
+mod browse;
 mod bucket;
 mod cli;
 mod clients;

@@ -67,6 +67,19 @@ impl Browser {
         while self.receive()["method"] != "Page.loadEventFired" {}
     }
 
+    /// Makes the window so many pixels wide.
+    pub fn set_width(&mut self, width: u32) {
+        let metrics = json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", metrics);
+    }
+
+    /// Presses a key of the keyboard, such as `Enter` or `ArrowDown`.
+    pub fn press(&mut self, key: &str) {
+        for event in ["keyDown", "keyUp"] {
+            self.call("Input.dispatchKeyEvent", json!({ "type": event, "key": key }));
+        }
+    }
+
     /// Evaluates an expression in the page. If it is a promise, waits for it.
     ///
     /// # Panics

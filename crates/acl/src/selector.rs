@@ -281,6 +281,15 @@ impl Selector {
         self.all_keys || self.allows_key(key, READ)
     }
 
+    /// The patterns of the keys that it may read with a command in `db`; none if that is all keys.
+    pub(crate) fn readable_patterns(&self, spec: &CommandSpec, db: u8) -> Option<Vec<Bytes>> {
+        if !self.commands.has(spec.id) || self.databases.check(spec, &[], db).is_err() {
+            return Some(Vec::new());
+        }
+        let readable = self.keys.iter().filter(|known| known.rights & READ != 0);
+        (!self.all_keys).then(|| readable.map(|known| known.pattern.clone()).collect())
+    }
+
     /// Whether it may read and write every key that begins with a prefix.
     pub(crate) fn owns_prefix(&self, prefix: &Bytes) -> bool {
         self.all_keys || self.allows_span(std::slice::from_ref(prefix), READ | WRITE)

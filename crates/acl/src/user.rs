@@ -242,6 +242,13 @@ impl User {
         self.all_selectors().any(|selector| selector.reads_key(key) && selector.check(spec, args, db).is_ok())
     }
 
+    /// The patterns of the keys that it may read with a command in `db`; none if that is all keys.
+    pub fn readable_patterns(&self, spec: &CommandSpec, db: u8) -> Option<Vec<Bytes>> {
+        let patterns: Option<Vec<_>> =
+            self.all_selectors().map(|selector| selector.readable_patterns(spec, db)).collect();
+        patterns.map(|patterns| patterns.concat())
+    }
+
     /// Whether a request may read and write all keys with these prefixes.
     pub fn owns_prefixes(&self, spec: &CommandSpec, args: &[Bytes], db: u8, prefixes: &[Bytes]) -> bool {
         let mut allowing = self.all_selectors().filter(|selector| selector.check(spec, args, db).is_ok());

@@ -198,7 +198,7 @@ impl RangeCache {
     }
 
     /// The range that gets the requests for a data key.
-    pub(crate) fn range_at(&self, data_key: &[u8]) -> RangeId {
+    pub fn range_at(&self, data_key: &[u8]) -> RangeId {
         self.owners[self.place_at(data_key)]
     }
 

@@ -22,6 +22,7 @@
 //! | `log` | submissions to the log, the schedule of flushes, the progress of the replay |
 //! | `snapshots` | snapshot transfers in both directions |
 //! | `status` | the overviews that the web console collects from all nodes |
+//! | `visits` | the commands by which the web console reads data |
 //! | `shutdown` | the phases of an orderly shutdown, and the first fatal error |
 //!
 //! The server and the simulator run the same driver: the server on epoll, RocksDB, threads and the machine's clocks,
@@ -44,6 +45,7 @@ pub mod ports;
 mod shutdown;
 mod snapshots;
 mod status;
+mod visits;
 
 pub use clients::{ClientLimits, KEEPALIVE};
 pub use driver::{
@@ -58,3 +60,4 @@ pub use platform::{Job, Mail, Platform, STEP_BYTES, Step};
 pub use shutdown::Fatal;
 pub use snapshots::{SnapshotDone, SnapshotJob, SnapshotLimits, Staging};
 pub use status::{Callback, ClusterOverview, DriverStatus, OverviewRequest};
+pub use visits::{Visit, Visited};

@@ -19,6 +19,7 @@ use crate::io::Events;
 use crate::log::flush;
 use crate::snapshots::{SnapshotDone, SnapshotJob};
 use crate::status::{Callback, DriverStatus, OverviewRequest};
+use crate::visits::Visit;
 
 /// Bytes of data per step of a checksum.
 pub const STEP_BYTES: usize = 1 << 20;
@@ -146,4 +147,6 @@ pub enum Mail {
     Overview(Box<OverviewRequest>),
     /// An attempt to log in to the web console.
     LogIn(Box<Attempt>, Callback<LogIn>),
+    /// The web console reads data.
+    Visit(Box<Visit>),
 }

@@ -41,7 +41,7 @@ mod settings;
 mod stats;
 mod tracking;
 
-pub use auth::{Attempt, LogIn, Viewer};
+pub use auth::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 pub use commands::connection::REDIS_VERSION;
 pub use env::{
     ClientCounts, ClientStats, ClusterNode, Env, LibraryContact, LocalNode, Replication, ServerInfo, Traffic, Witness,

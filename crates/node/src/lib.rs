@@ -74,7 +74,9 @@ pub use cluster::plans::MERGE_DECLINED;
 pub use cluster::rollback::{History, has_passed, next_incarnation, start_count};
 pub use cluster::snapshots::is_urgent_snapshot;
 pub use dstore_cache::{CacheStatus, DataInCache, WriteBack, preemption};
-pub use dstore_gateway::{Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, Viewer, check_setting};
+pub use dstore_gateway::{
+    Attempt, ClientAddress, LogIn, Permit, ServerInfo, Traffic, TurnedAway, Viewer, Visitor, check_setting,
+};
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
     Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL, METADATA_RANGE,
@@ -102,6 +104,7 @@ pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shorta
 pub use host::{Host, LogUse, Usage};
 pub use job::{ReadDone, Reading};
 pub use metadata::{USER_RANGE, all_ranges, applied, first_ranges, ranges_in};
+pub use node::console::KeyLocation;
 pub use node::threads::{SampledRead, ThreadReader};
 pub use node::{Node, NodeParts};
 pub use output::{Output, RolledBack};

@@ -237,6 +237,7 @@ fn ways_to_ask(node: Mailbox<Mail>, certificates: Option<Certificates>) -> admin
                 let done = Box::new(move |cluster| tell(News::Overview(Box::new(cluster))));
                 Mail::Overview(Box::new(OverviewRequest { after_s, users, done }))
             }
+            Question::Visit(visit) => Mail::Visit(visit),
             Question::LogIn(id, attempt) => {
                 Mail::LogIn(Box::new(attempt), Box::new(move |answer| tell(News::LogIn(id, answer))))
             }
@@ -250,7 +251,11 @@ fn open_admin(config: &Config, certificates: Option<&Certificates>) -> anyhow::R
     let Some(address) = config.admin_listen else { return Ok(None) };
     let has_tls = config.tls.as_ref().is_some_and(|tls| tls.admin);
     let tls = certificates.filter(|_| has_tls).map(Certificates::server);
-    let (watchers, _) = admin::open(address, tls).with_context(|| format!("cannot listen for metrics on {address}"))?;
+    // The console must not be a way around the certificates of clients, or the permissions of a Unix socket.
+    let shows_data = config.listen.is_some()
+        || config.tls.as_ref().is_some_and(|tls| tls.listen.is_some() && (tls.admin || !tls.authenticates_clients()));
+    let (watchers, _) =
+        admin::open(address, tls, shows_data).with_context(|| format!("cannot listen for metrics on {address}"))?;
     Ok(Some(watchers))
 }
 

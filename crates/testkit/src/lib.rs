@@ -9,6 +9,7 @@
 //! - [`requests`], [`collections`] and [`streams`]: random requests for comparisons; [`answer`]: the exact answers.
 //! - [`client`]: a small Redis client that exposes everything; [`ports`]: reusable ports for servers.
 //! - [`powerloss`]: puts the files of a killed process into a state that a power cut could have left.
+//! - [`console`]: sends the requests of the web console.
 //! - [`small_disk`]: a filesystem that a test can fill.
 //! - [`allocations`]: counts allocations.
 //! - [`seed`]: the seed of random tests.
@@ -26,6 +27,7 @@ pub mod babble;
 pub mod client;
 pub mod cluster;
 pub mod collections;
+pub mod console;
 pub mod namespaces;
 pub mod npm;
 pub mod ports;

@@ -73,9 +73,7 @@ pub struct Overview {
     /// The keys that its ranges used most, with commands per second.
     #[prost(message, repeated, tag = "16")]
     pub busy_keys: Vec<KeyFigure>,
-    /// The largest keys among those that its ranges used, with bytes.
-    #[prost(message, repeated, tag = "17")]
-    pub large_keys: Vec<KeyFigure>,
+    // Older releases send their largest keys with tag 17.
     /// Seconds since it began to serve.
     #[prost(uint64, tag = "18")]
     pub uptime_s: u64,

@@ -29,6 +29,7 @@ use crate::platform::{Job, Mail, Platform};
 use crate::shutdown::{Fatal, Shutdown, ShutdownStep};
 use crate::snapshots::{Action, SnapshotLimits, Snapshots};
 use crate::status::{ClusterOverview, DriverStatus, OVERVIEW_TIMEOUT, OverviewCollector, OverviewRequest};
+use crate::visits::{Visit, Visited, Visits};
 
 /// Maximum rounds of follow-up work in one turn. The rest is done in the next turn, without delay.
 const ROUNDS_MAX: usize = 16;
@@ -43,6 +44,7 @@ pub struct Driver<P: Platform> {
     peers: Peers<Self>,
     snapshots: Snapshots,
     overviews: OverviewCollector,
+    visits: Visits,
     shutdown: Shutdown,
     turn: Turn,
     started: Instant,
@@ -118,6 +120,7 @@ impl<P: Platform> Driver<P> {
             peers: Peers::new(parts.identity, parts.rpc, parts.admission),
             snapshots: Snapshots::new(parts.snapshot_limits),
             overviews: OverviewCollector::default(),
+            visits: Visits::default(),
             shutdown: Shutdown::default(),
             turn: Turn { has_input: true, requests: 0, read_time: None, timer: None },
             started: parts.now,
@@ -235,7 +238,11 @@ impl<P: Platform> Driver<P> {
         while let Some(mut output) = self.node.poll_output() {
             self.platform.see(&mut output);
             match output {
+                Output::Reply { session, reply, .. } if self.visits.has(session) => {
+                    self.answer_visit(session, Some(reply))
+                }
                 Output::Reply { session, reply, version } => self.reply(net, session, reply, version),
+                Output::Close { session } if self.visits.has(session) => self.answer_visit(session, None),
                 Output::Close { session } if has_threads => self.io.close(session),
                 Output::Pause { session } if has_threads => self.io.set_paused(session, true),
                 Output::Resume { session } if has_threads => self.io.set_paused(session, false),
@@ -307,6 +314,31 @@ impl<P: Platform> Driver<P> {
         if is_slow {
             // Until the client has caught up: see `Node::go_on`.
             self.node.stall(session);
+        }
+    }
+
+    fn begin_visit(&mut self, net: &mut Net<Self>, now: Now, Visit { visitor, key, commands, done }: Visit) {
+        let location = self.node.locate(visitor.db, &key);
+        let (session, viewer) = match self.node.connect_console(now, visitor) {
+            Ok(opened) => opened,
+            Err(why) => {
+                done(Err(why));
+                return self.drive(net, |_| ());
+            }
+        };
+        let visited = Visited { viewer, location, replies: Vec::new() };
+        if commands.is_empty() {
+            done(Ok(visited));
+            return self.drive(net, |node| node.disconnect(session));
+        }
+        self.visits.begin(session, visited, commands.len(), done);
+        self.try_drive(net, |node| commands.into_iter().try_for_each(|args| node.handle_request(now, session, args)));
+    }
+
+    #[cold]
+    fn answer_visit(&mut self, session: SessionId, reply: Option<Reply>) {
+        if self.visits.handle_reply(session, reply) {
+            self.node.disconnect(session);
         }
     }
 
@@ -461,6 +493,7 @@ impl<P: Platform> Application for Driver<P> {
             Mail::Status(done) => done(self.status(net.now())),
             Mail::Overview(request) => self.collect_overviews(net.now(), *request),
             Mail::LogIn(attempt, done) => done(self.node.log_in(now, &attempt)),
+            Mail::Visit(visit) => self.begin_visit(net, now, *visit),
             Mail::Password(password) => self.drive(net, |node| node.set_password(now, &password)),
             Mail::Read(done) => self.try_drive(net, |node| node.handle_read(now, done)),
             Mail::WrittenBack(result) => self.try_drive(net, |node| node.handle_written_back(now, result)),

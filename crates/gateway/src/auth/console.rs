@@ -43,6 +43,11 @@ impl Viewer {
         (0..DATABASES).all(|db| self.may_see(db.into(), key))
     }
 
+    /// The patterns of the keys that the console lists and counts for the user; none if that is all keys of the database.
+    pub fn listed_patterns(&self, db: u8) -> Option<Vec<Bytes>> {
+        self.0.readable_patterns(CommandSpec::of(CommandId::KvSizes), db)
+    }
+
     fn may(&self, command: CommandId, args: &[Bytes], db: u8) -> bool {
         self.0.check(CommandSpec::of(command), args, db).is_ok()
     }
@@ -72,6 +77,28 @@ pub enum LogIn {
     TooEarly,
     /// The user.
     Granted(Viewer),
+}
+
+/// On whose behalf the web console reads data.
+#[derive(Clone, Debug)]
+pub struct Visitor {
+    /// The user as at its login; none for a browser that has not logged in.
+    pub viewer: Option<Viewer>,
+    /// Where the browser is, `ip:port`.
+    pub address: String,
+    /// The database that it reads.
+    pub db: u8,
+}
+
+/// Why a [`Visitor`] gets no replies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TurnedAway {
+    /// The user was changed since its login, or needs a password.
+    MustLogIn,
+    /// No leader has confirmed this node's users.
+    UsersInDoubt,
+    /// The node has closed the session, as for CLIENT KILL.
+    Closed,
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ pub(crate) use self::admission::{CANNOT_LOG_IN, Gate, Unwelcome};
 pub(crate) use self::audit::{audit, redacted, text_of};
 use self::backoff::Backoff;
 pub(crate) use self::change::{password_change, settings_change, unpack_change, user_change};
-pub use self::console::{Attempt, LogIn, Viewer};
+pub use self::console::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 use self::currency::Currency;
 pub(crate) use self::currency::USERS_QUESTION;
 use crate::env::{Env, ServerInfo};

@@ -3,6 +3,7 @@
 //! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `local` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session.
 
+mod console;
 mod discovery;
 mod local;
 mod outcome;

@@ -133,7 +133,7 @@ impl Gateway {
 
     #[inline]
     fn finish_item(&mut self, env: Env<'_>, id: SessionId, item: &Item, outcome: Done, is_uncertain: bool) {
-        if let Some(session) = self.sessions.get(id).filter(|_| !is_uncertain) {
+        if let Some(session) = self.sessions.get(id).filter(|session| !is_uncertain && !session.client.is_console) {
             self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
             if self.hot_keys.is_active() {
                 self.hot_keys.record(env, item, &outcome);

@@ -75,7 +75,7 @@ impl Gateway {
         let Some(session) = self.sessions.get_mut(id) else { return };
         session.client.note_command(spec);
         session.begin_request();
-        self.stats.count_commands(1);
+        self.stats.count_commands(usize::from(!session.client.is_console));
         if session.transaction.is_open() && !spec.traits.has(Traits::CONTROLS) {
             let reply = if may_be_guessing(session, spec.id, &args) {
                 // EXEC would check them all at once, without the backoff after a wrong one.
@@ -140,7 +140,8 @@ impl Gateway {
             None => Err(unknown),
         })?;
         let in_multi = session.transaction.is_open();
-        if self.auth.admit(session, spec)? {
+        // The console filters the keys of KV.SIZES by `Viewer::listed_patterns`, which also works for patterns that are no spans.
+        if self.auth.admit(session, spec)? && !(session.client.is_console && spec.id == CommandId::KvSizes) {
             if let Err(denied) = session.user().check(spec, args, session.next_db()) {
                 let reply = denied.reply(session.user().name(), spec);
                 let refusal = Refusal::new(denied, (spec, args), session.user().name(), in_multi);

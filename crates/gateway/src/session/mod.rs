@@ -129,6 +129,8 @@ pub(crate) struct Client {
     pub(crate) no_evict: bool,
     /// CLIENT NO-TOUCH: its commands do not count as uses of keys, for eviction.
     pub(crate) no_touch: bool,
+    /// Whether the web console reads through it. Its commands are left out of the statistics.
+    pub(crate) is_console: bool,
     /// CLIENT CAPA REDIRECT. No node redirects, so only filters look at it.
     pub(crate) takes_redirects: bool,
     pub(crate) library: Library,

@@ -15,6 +15,7 @@ macro_rules! at {
 }
 
 mod clients;
+pub(crate) mod console;
 mod operator;
 mod peers;
 mod routes;

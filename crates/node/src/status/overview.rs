@@ -8,13 +8,13 @@ use super::transactions::TransactionStatus;
 use super::view::NodeView;
 use super::{MemberStatus, NodeStatus, RangeStatus};
 
-/// Keys of each kind in an overview.
+/// Busy keys in an overview.
 const KEYS_MAX: usize = 10;
 
 /// The overview, without the figures that the gateway adds.
 pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeStatus) -> Overview {
     let NodeStatus { ranges, members, removed, requests_held, clients, keys, usage, disk, transactions, .. } = status;
-    let (busy, large): (Vec<_>, Vec<_>) = node.ranges.user_ranges().map(|replica| replica.hot_keys(now)).unzip();
+    let busy = node.ranges.user_ranges().flat_map(|replica| replica.hot_keys(now)).collect();
     Overview {
         version: node.cluster.registry().own().version.clone(),
         clients: clients as u64,
@@ -30,8 +30,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         ranges: ranges.iter().map(range).collect(),
         members: members.into_iter().map(member).collect(),
         removed,
-        busy_keys: highest(busy.concat()),
-        large_keys: highest(large.concat()),
+        busy_keys: highest(busy),
         uptime_s: node.process.uptime_s(now),
         transactions: transactions.map(transaction_figures),
         ..Overview::default()

@@ -17,25 +17,24 @@ pub(crate) mod uses;
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use dstore_kv::{
     Changes, Cursors, DatabaseSet, Message, Meter, Mode, RangeState, ScriptCalls, Shared, UseRecorder, View, ViewError,
 };
 use dstore_raft::Time;
-use dstore_resp::{CommandId, CommandSpec, Reply};
+use dstore_resp::{CommandId, Reply};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::{Action, Step};
-use dstore_wire::{Batch, Command, Done, NodeLimits, Now, Request, Work, planted};
+use dstore_wire::{Batch, Done, NodeLimits, Now, Request, Work, planted};
 
-use self::hot_keys::{Estimate, HotKeySampler};
+use self::hot_keys::HotKeySampler;
 use self::load::{LoadMeter, Period};
 use self::preload::preload_for;
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
 use crate::eval::ownership::{Guarded, library_version};
-use crate::eval::view::{IoMode, OverlayView};
-use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter, unmetered};
+use crate::eval::view::IoMode;
+use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter};
 use crate::format::level;
 use crate::format::request_record::RECORD_BYTES_MAX;
 use crate::format::spans::METADATA_RANGE;
@@ -365,24 +364,13 @@ impl Executor {
         Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
     }
 
-    /// Counts work as load, and a command on its first key. Now and then it measures a key, unless that needs the disk.
+    /// Counts work as load, and a command on its first key.
     #[inline(never)]
     pub(crate) fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         self.load.count_work(now.mono, period_of(replica), work);
         let Work::One(command) = work else { return };
         let Some(name) = command.spec.keys(&command.args).next() else { return };
-        let Some((db, name)) = self.hot_keys.count(now.mono, (command.db, name)) else { return };
-        let args = vec![Bytes::from_static(b"MEMORY"), Bytes::from_static(b"USAGE"), name.clone()];
-        let usage = Command::new(CommandSpec::of(CommandId::MemoryUsage), args, db);
-        let (state, io) = (replica.state(), IoMode::NonBlocking);
-        let engine = &OverlayView { io, ..OverlayView::frozen(replica.id(), state.engine().inner()) };
-        let (view, mode) = (Estimate { view: &state.view(io), engine }, Mode::Read { applied: state.applied().stamp });
-        let outcome = self.evaluator(replica.date_ms(now), &unmetered()).one(&usage, &view, mode);
-        match outcome.ok().filter(|outcome| !outcome.needs_time).map(|outcome| outcome.reply) {
-            Some(Reply::Integer(bytes)) => self.hot_keys.measured((db, name), Some(bytes.cast_unsigned())),
-            Some(Reply::Null) => self.hot_keys.measured((db, name), None),
-            _ => {}
-        }
+        self.hot_keys.count(now.mono, (command.db, name));
     }
 }
 

@@ -387,10 +387,9 @@ impl<E: Engine> Range<E> {
         self.replica.commits().queueing()
     }
 
-    /// The most used keys with their commands per second, and the largest used keys with their sizes in bytes. Both in no order.
-    pub fn hot_keys(&self, now: Now) -> (Vec<KeyFigure>, Vec<KeyFigure>) {
-        let keys = self.executor.hot_keys();
-        (keys.busy(now.mono).map(key_figure).collect(), keys.large().map(key_figure).collect())
+    /// The most used keys with their commands per second, in no order.
+    pub fn hot_keys(&self, now: Now) -> Vec<KeyFigure> {
+        self.executor.hot_keys().busy(now.mono).map(key_figure).collect()
     }
 
     /// The parts of transactions that are prepared in this range, if this node leads it.

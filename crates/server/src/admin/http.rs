@@ -10,6 +10,12 @@ pub const HEAD_BYTES_MAX: usize = 8192;
 /// Maximum size of a request's body: a name and a password.
 pub const BODY_BYTES_MAX: usize = 4096;
 
+/// The same for a request about data. It holds the longest key, with five characters for each byte.
+pub const DATA_BODY_BYTES_MAX: usize = 384 << 10;
+
+/// The paths of the requests about data.
+pub const DATA_PREFIX: &str = "/console/data/";
+
 /// Where a `POST` may go.
 const POST_PREFIX: &str = "/console/";
 
@@ -19,7 +25,7 @@ pub enum Method {
     /// Reads something.
     #[default]
     Get,
-    /// Logs in or out.
+    /// Logs in or out, or asks for data.
     Post,
 }
 
@@ -120,7 +126,8 @@ fn decode_head(head: &str) -> Result<(Request, usize), Refusal> {
         "POST" if path.starts_with(POST_PREFIX) => Method::Post,
         _ => return Err(Refusal::Method),
     };
-    if body_bytes > BODY_BYTES_MAX { Err(Refusal::TooLarge) } else { Ok((request, body_bytes)) }
+    let bytes_max = if path.starts_with(DATA_PREFIX) { DATA_BODY_BYTES_MAX } else { BODY_BYTES_MAX };
+    if body_bytes > bytes_max { Err(Refusal::TooLarge) } else { Ok((request, body_bytes)) }
 }
 
 /// A response.
@@ -216,6 +223,9 @@ mod tests {
         );
         let long = head.replace("Length: 2", "Length: 5000");
         assert_eq!(decode(long.as_bytes()), Err(Refusal::TooLarge));
+        let data = long.replace("login", "data/value");
+        assert_eq!(decode(data.as_bytes()), Ok(None));
+        assert_eq!(decode(data.replace("5000", "500000").as_bytes()), Err(Refusal::TooLarge));
     }
 
     #[test]

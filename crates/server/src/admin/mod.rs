@@ -11,7 +11,7 @@
 //! The port has its own thread, which starts before the node opens its data. Once the node serves, the thread asks its loop for a
 //! [`Snapshot`], at most once per second however many requests there are. So every answer also proves that the loop works, at almost
 //! no cost to clients. These paths change nothing and tell no secrets, so they need no password. The
-//! console shows names of keys, so it does.
+//! console shows keys and values, so it does.
 
 mod console;
 mod http;
@@ -21,18 +21,19 @@ mod snapshot;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use dstore_driver::ClusterOverview;
+use dstore_driver::{ClusterOverview, Visit};
 use dstore_net::{
     Address, Application, ConnectionConfig, ConnectionId, Context, Decoded, ListenerConfig, LoopConfig, LoopThread,
     Mailbox, Net, Protocol, TimerId, TlsServer,
 };
-use dstore_node::{Attempt, LogIn};
+use dstore_node::{Attempt, LogIn, Viewer};
 
-use self::console::{Console, Step};
-use self::http::{BODY_BYTES_MAX, HEAD_BYTES_MAX, Refusal, Request, Response};
+use self::console::{Console, Data, Step};
+use self::http::{DATA_BODY_BYTES_MAX, HEAD_BYTES_MAX, Refusal, Request, Response};
 pub use self::snapshot::Snapshot;
 #[cfg(test)]
 pub use self::snapshot::sample;
@@ -60,6 +61,8 @@ pub enum Question {
     Overview(u64, Vec<Bytes>),
     /// Is this password right? Asked for this connection.
     LogIn(ConnectionId, Attempt),
+    /// Run these commands. The visit takes its answer itself.
+    Visit(Box<Visit>),
 }
 
 /// Asks a node's loop, which posts its answer to the mailbox. False if the loop has ended.
@@ -75,6 +78,10 @@ pub enum News {
     Overview(Box<ClusterOverview>),
     /// The answer to an attempt to log in.
     LogIn(ConnectionId, LogIn),
+    /// A thread of the console has commands for the node.
+    Visit(Box<Visit>),
+    /// Such a thread has answered the request of a connection.
+    Data(ConnectionId, Box<(Request, Response)>),
 }
 
 /// Timers of the admin loop.
@@ -87,15 +94,20 @@ enum Timer {
 }
 
 /// Starts the admin thread, listening at `address`, with TLS if `tls` is given. Returns its mailbox and the local address.
+/// The console shows values only if `shows_data`.
 ///
 /// # Errors
 ///
 /// The address cannot be listened on, or no thread could be started.
-pub fn open(address: SocketAddr, tls: Option<TlsServer>) -> std::io::Result<(Mailbox<News>, SocketAddr)> {
+pub fn open(
+    address: SocketAddr,
+    tls: Option<TlsServer>,
+    shows_data: bool,
+) -> std::io::Result<(Mailbox<News>, SocketAddr)> {
     let room = LoopConfig { accepts_per_turn_max: ACCEPTS_PER_TURN, ..LoopConfig::default() };
     let (thread, address) = LoopThread::spawn("admin", room, move |net| {
         let connection = ConnectionConfig {
-            input_bytes_max: HEAD_BYTES_MAX + BODY_BYTES_MAX,
+            input_bytes_max: HEAD_BYTES_MAX + DATA_BODY_BYTES_MAX,
             idle_timeout: Some(IDLE_TIMEOUT),
             close_timeout: Duration::from_secs(5),
             ..ConnectionConfig::default()
@@ -109,11 +121,13 @@ pub fn open(address: SocketAddr, tls: Option<TlsServer>) -> std::io::Result<(Mai
             Some(Watcher { from: peer.tcp().map_or(IpAddr::from([0, 0, 0, 0]), |peer| peer.ip()) })
         })?;
         let address = net.listener_address(id).and_then(Address::tcp).unwrap_or(address);
+        let mailbox = net.mailbox();
+        let data = Data::new(Arc::new(move |visit| drop(mailbox.post(News::Visit(Box::new(visit))))));
         let desk = Desk {
             mailbox: net.mailbox(),
             node: None,
             known: None,
-            console: Console::new(address.port(), has_tls),
+            console: Console::new(address.port(), has_tls, data, shows_data),
             waiting: [Line::default(), Line::default()],
             attempts: BTreeMap::new(),
         };
@@ -139,6 +153,7 @@ enum Topic {
 enum Needs {
     Status(Topic),
     Password(Attempt),
+    Data(Option<Viewer>),
 }
 
 /// Requests that wait for an answer of the node. It is asked once for all of them.
@@ -195,6 +210,8 @@ impl Application for Desk {
                 self.answer_waiting(net, Topic::Overview, None);
             }
             News::LogIn(id, answer) => self.let_in(net, id, answer),
+            News::Visit(visit) => _ = self.put(Question::Visit(visit)),
+            News::Data(id, answered) => answer_late(net, id, &answered.1, &answered.0),
         }
     }
 
@@ -225,6 +242,7 @@ impl Desk {
         let step = self.console.begin(now, request, *from);
         match step {
             Some(Step::Answer(response)) => return Ok(response),
+            Some(Step::Data(viewer)) => return Err(Needs::Data(viewer)),
             Some(Step::Overview) if self.node.is_some() => return Err(Needs::Status(Topic::Overview)),
             Some(Step::LogIn(attempt)) if self.node.is_some() => return Err(Needs::Password(attempt)),
             _ => {}
@@ -281,6 +299,15 @@ impl Desk {
                 (None, None) => Response::text(503, "nothing is known\n"),
             };
             answer_late(net, id, &response, &request);
+        }
+    }
+
+    /// Has another thread answer a request about data.
+    fn read_data(&self, net: &mut Net<Self>, id: ConnectionId, asked: Asked, viewer: Option<Viewer>) {
+        let (mailbox, request) = (self.mailbox.clone(), asked.0.clone());
+        let done = move |response| drop(mailbox.post(News::Data(id, Box::new((request, response)))));
+        if let Some(refusal) = self.console.data.begin(asked.clone(), viewer, done) {
+            answer_late(net, id, &refusal, &asked.0);
         }
     }
 
@@ -349,6 +376,10 @@ impl Protocol<Desk> for Watcher {
                     Err(Needs::Password(attempt)) => {
                         cx.pause();
                         desk.try_log_in(cx.net, id, asked, attempt);
+                    }
+                    Err(Needs::Data(viewer)) => {
+                        cx.pause();
+                        desk.read_data(cx.net, id, asked, viewer);
                     }
                     Err(Needs::Status(topic)) => {
                         cx.pause();

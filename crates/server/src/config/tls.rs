@@ -70,7 +70,7 @@ impl TlsConfig {
     }
 
     /// Whether only clients with a certificate can reach the data through this port.
-    pub(super) fn authenticates_clients(&self) -> bool {
+    pub fn authenticates_clients(&self) -> bool {
         self.files.auth_clients == AuthClients::Yes
     }
 }

@@ -5,6 +5,7 @@
 
 #![allow(clippy::print_stdout)] // it is a program that prints
 
+mod browse;
 mod cache;
 mod capacity;
 mod cluster;
@@ -28,7 +29,7 @@ mod vectors;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 17] = [
+const BENCHMARKS: [(&str, Benchmark); 18] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
@@ -39,6 +40,7 @@ const BENCHMARKS: [(&str, Benchmark); 17] = [
     ("cache", cache::run),
     ("search", search::run),
     ("vectors", vectors::run),
+    ("browse", browse::run),
     ("cluster", cluster::run),
     ("spread", spread::run),
     ("capacity", capacity::run),

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `/` | the page; `/console.css`, `/console.js`, `/chart.js` and `/icon.svg` belong to it |
 //! | `/console/state?after=S` | everything on it as JSON, with the points of its charts after this second |
+//! | `/data` | the page that shows keys and values; the files below `/data/` belong to it |
+//! | `/console/data/...` | `POST`: what that page asks, see [`data`] |
 //! | `/console/login` | `POST` of `{"name": ..., "password": ...}`: begins a session |
 //! | `/console/logout` | `POST`: ends it |
 //!
@@ -13,6 +15,7 @@
 //! Against other web sites in the same browser: the session's cookie is `SameSite=Strict`; a `POST` must contain JSON, which no form can
 //! send; a page without a login is only served under a numeric address or `localhost`, so no name can be pointed at it later.
 
+mod data;
 mod databases;
 mod history;
 mod page;
@@ -25,12 +28,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use dstore_driver::ClusterOverview;
 use dstore_node::{Attempt, LogIn, Viewer};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 
+pub(super) use self::data::Data;
+use self::data::Largest;
 use self::history::History;
 use self::page::Page;
 use self::sessions::Sessions;
-use super::http::{Method, Request, Response};
+use super::http::{DATA_PREFIX, Method, Request, Response};
 use crate::cluster::stalls::Stalls;
 use crate::cluster::status::judge;
 use crate::random;
@@ -45,6 +50,18 @@ const NO_PASSWORD: &str = "Clients need no password here, so this page is only s
 
 const NO_USERS: &str = "This node does not know the users yet. Try again.";
 
+const NO_DATA: &str = "This console shows no data, because clients of this node need a certificate or its Unix socket, and this port \
+                       asks for less. With certificates, set admin_tls.";
+
+/// The answer to `/console/state`.
+#[derive(Serialize)]
+struct State {
+    #[serde(flatten)]
+    page: Page,
+    #[serde(flatten)]
+    largest: Largest,
+}
+
 /// What to do with a request.
 pub(super) enum Step {
     /// Send this.
@@ -53,6 +70,8 @@ pub(super) enum Step {
     Overview,
     /// Check this password, then call [`Console::let_in`].
     LogIn(Attempt),
+    /// Call [`Data::begin`] with the user of the session, if there is one.
+    Data(Option<Viewer>),
 }
 
 /// The body of a login.
@@ -67,6 +86,8 @@ pub(super) struct Console {
     /// Browsers do not tell ports apart, so each node on a machine has a cookie of its own.
     cookie: String,
     has_tls: bool,
+    pub(super) data: Data,
+    shows_data: bool,
     sessions: Sessions,
     history: History,
     stalls: Stalls,
@@ -75,11 +96,13 @@ pub(super) struct Console {
 
 impl Console {
     /// A console on this port.
-    pub(super) fn new(port: u16, has_tls: bool) -> Console {
+    pub(super) fn new(port: u16, has_tls: bool, data: Data, shows_data: bool) -> Console {
         let cookie = format!("dstore-{port}");
         Console {
             cookie,
             has_tls,
+            data,
+            shows_data,
             sessions: Sessions::default(),
             history: History::default(),
             stalls: Stalls::default(),
@@ -116,7 +139,19 @@ impl Console {
                 self.token(request).into_iter().for_each(|token| self.sessions.end(token));
                 Some(Step::Answer(Response::new(200, JSON, "{}")))
             }
+            (Method::Post, path) if path.starts_with(DATA_PREFIX) => Some(self.admit_to_data(now, request, from)),
+            (Method::Get, path) => data::file(path).and_then(|(content_type, text)| file(content_type, text)),
             _ => None,
+        }
+    }
+
+    /// Checks where a request about data comes from. The node checks its user, for each command.
+    fn admit_to_data(&mut self, now: Instant, request: &Request, from: IpAddr) -> Step {
+        match self.token(request).and_then(|token| self.sessions.look_up(now, token)) {
+            _ if !request.is_json => Step::Answer(error(400, "a request about data is JSON")),
+            _ if !self.shows_data => Step::Answer(error(403, NO_DATA)),
+            viewer if viewer.is_none_or(Viewer::is_open) && !is_local(request, from) => Step::Answer(error(401, "")),
+            viewer => Step::Data(viewer.cloned()),
         }
     }
 
@@ -166,7 +201,8 @@ impl Console {
                 let mut status = judge(&asked);
                 status.note_stalls(*surveyed_at, &mut self.stalls);
                 let page = Page::new(cluster, &asked, status, &self.history, (viewer, has_session), after_s);
-                Response::new(200, JSON, serde_json::to_vec(&page).expect("plain data has a JSON form"))
+                let state = State { page, largest: self.data.largest(viewer, from) };
+                Response::new(200, JSON, serde_json::to_vec(&state).expect("plain data has a JSON form"))
             }
             _ => error(401, ""),
         }

@@ -46,7 +46,6 @@ pub(super) struct Page {
     points: Vec<Point>,
     slow: Vec<Slow>,
     busy_keys: Vec<Key>,
-    large_keys: Vec<Key>,
 }
 
 #[derive(Serialize)]
@@ -170,8 +169,7 @@ impl Page {
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
             points: history.after(after_s),
             slow,
-            busy_keys: keys(answers().flat_map(|(_, overview)| &overview.busy_keys), viewer, |a, b| a + b),
-            large_keys: keys(answers().flat_map(|(_, overview)| &overview.large_keys), viewer, u64::max),
+            busy_keys: keys(answers().flat_map(|(_, overview)| &overview.busy_keys), viewer),
         }
     }
 }
@@ -331,12 +329,12 @@ fn slow_commands<'a>(overview: &'a Overview, viewer: &'a Viewer) -> impl Iterato
 /// Stands for the name of a key that the user has no right to read.
 const HIDDEN: &str = "(hidden from you)";
 
-/// Joins the figures that several nodes have for a key.
-fn keys<'a>(all: impl Iterator<Item = &'a KeyFigure>, viewer: &Viewer, join: fn(u64, u64) -> u64) -> Vec<Key> {
+/// Adds up the figures that several nodes have for a key.
+fn keys<'a>(all: impl Iterator<Item = &'a KeyFigure>, viewer: &Viewer) -> Vec<Key> {
     let mut joined: Vec<KeyFigure> = Vec::new();
     for key in all {
         match joined.iter_mut().find(|known| (known.db, &known.name) == (key.db, &key.name)) {
-            Some(known) => known.figure = join(known.figure, key.figure),
+            Some(known) => known.figure = known.figure.saturating_add(key.figure),
             None => joined.push(key.clone()),
         }
     }

@@ -57,7 +57,6 @@ pub fn cluster() -> ClusterOverview {
             members: (1..=3).map(member).collect(),
             samples: vec![Sample { at_s: 1000, reads: vec![0, 20], writes: vec![] }],
             busy_keys: vec![key("app:<b>\u{202e}", 7), key("other", 9)],
-            large_keys: vec![key("app:1", 100 * node)],
             slow: vec![SlowCommand { command: "GET".to_owned(), key: Some("other".into()), ..SlowCommand::default() }],
             ..Overview::default()
         }
@@ -85,7 +84,7 @@ pub fn log_in(attempt: &Attempt) -> LogIn {
 }
 
 fn console(cluster: ClusterOverview) -> (Console, Instant) {
-    let (mut console, now) = (Console::new(7201, true), Instant::now());
+    let (mut console, now) = (Console::new(7201, true, Data::new(Arc::new(drop)), true), Instant::now());
     console.learn(now, cluster);
     (console, now)
 }
@@ -118,7 +117,7 @@ fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
     );
     assert_eq!(page["points"], serde_json::json!([[1000, 4.0, 0.0, 2, null]]));
     let keys = serde_json::json!([{ "db": 0, "name": "app:<b>\\u{202e}", "figure": 14 }]);
-    assert_eq!((&page["busy_keys"], &page["large_keys"][0]["figure"]), (&keys, &200.into()));
+    assert_eq!(page["busy_keys"], keys);
     assert_eq!(page["slow"][0]["key"], HIDDEN_KEY);
     let later = Request { query: "after=1000".to_owned(), ..request };
     assert_eq!(json(&console.show(now, &later, SOMEBODY))["points"], serde_json::json!([]));

@@ -2,6 +2,7 @@
 // text: nothing here makes HTML of strings.
 
 import { chart } from "/chart.js";
+import { showLargest } from "/data/largest.js";
 
 const HOUR = 3600;
 /// Rows of the table of moves.
@@ -241,7 +242,7 @@ function showPlacement({ ranges, placement }) {
   );
 }
 
-function showLists({ slow, busy_keys, large_keys }) {
+function showLists({ slow, busy_keys }) {
   show("slow", slow, () =>
     table(slow, [
       ["Command", (row) => h("span", {}, row.command, " ", row.key === null ? null : h("code", {}, row.key)), "name"],
@@ -251,7 +252,6 @@ function showLists({ slow, busy_keys, large_keys }) {
     ], "None yet."),
   );
   show("busy", busy_keys, () => table(busy_keys, [["Key", key, "name"], ["Commands/s", (row) => count(row.figure), "number"]], "None yet."));
-  show("large", large_keys, () => table(large_keys, [["Key", key, "name"], ["Size", (row) => bytes(row.figure), "number"]], "None yet."));
 }
 
 function showRanges({ ranges, transactions }) {
@@ -317,6 +317,7 @@ function showState(state) {
   showIndexes(state);
   showPlacement(state);
   showLists(state);
+  showLargest(state);
   showRanges(state);
   $("about").textContent = `as node ${short(state.here)} sees it at ${clock(new Date())}`;
   $("logout").hidden = !state.has_session;

@@ -1,0 +1,41 @@
+//! The sessions through which the web console reads data.
+
+use bytes::Bytes;
+use dstore_wire::SessionId;
+
+use super::Gateway;
+use crate::auth::{TurnedAway, Viewer, Visitor};
+use crate::env::Env;
+use crate::session::ClientAddress;
+
+impl Gateway {
+    /// Opens a session that has the rights of a visitor, and whose reads do not count as uses of keys.
+    ///
+    /// # Errors
+    ///
+    /// The visitor's user is not certain to be as it was at the login.
+    pub fn connect_console(&mut self, env: Env<'_>, visitor: Visitor) -> Result<(SessionId, Viewer), TurnedAway> {
+        self.load_users(env);
+        if self.auth.is_in_doubt(env.now.mono) {
+            return Err(TurnedAway::UsersInDoubt);
+        }
+        let user = match &visitor.viewer {
+            Some(viewer) => self.auth.user(viewer.name()),
+            None => Some(self.auth.default_user()).filter(|user| user.is_open()),
+        };
+        let user = user.ok_or(TurnedAway::MustLogIn)?;
+        let viewer = Viewer::from(user.clone());
+        if !viewer.may_look() || visitor.viewer.is_some_and(|at_login| at_login != viewer) {
+            return Err(TurnedAway::MustLogIn);
+        }
+        let address = ClientAddress { remote: visitor.address, local: "console:0".to_owned() };
+        let id = self.sessions.open(env.now, address, user, &mut self.out);
+        let session = self.sessions.get_mut(id).expect("it was just opened");
+        session.set_user(user, true);
+        session.client.db = visitor.db;
+        session.client.name = Bytes::from_static(b"web-console");
+        session.client.no_touch = true;
+        session.client.is_console = true;
+        Ok((id, viewer))
+    }
+}

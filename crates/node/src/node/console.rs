@@ -1,0 +1,39 @@
+//! What the web console needs to show data: a session, and the range of a key.
+
+use dstore_gateway::{TurnedAway, Viewer, Visitor};
+use dstore_rpc::NodeId;
+use dstore_storage::layout::key;
+use dstore_storage::{Engine, RangeId};
+use dstore_wire::{Now, SessionId};
+
+use super::Node;
+
+/// Where a key belongs, as far as this node knows.
+#[derive(Clone, Debug)]
+pub struct KeyLocation {
+    /// The range of the key.
+    pub range: RangeId,
+    /// The leader of that range.
+    pub leader: Option<NodeId>,
+    /// The name at which the next range begins, if that is in the same database.
+    pub end: Option<Vec<u8>>,
+}
+
+impl<E: Engine> Node<E> {
+    /// Opens a session for the web console. [`Node::disconnect`] ends it.
+    pub fn connect_console(&mut self, now: Now, visitor: Visitor) -> Result<(SessionId, Viewer), TurnedAway> {
+        let opened = self.gateway.connect_console(at!(self, now), visitor);
+        self.drain_gateway(now);
+        opened
+    }
+
+    /// Where a key belongs. It need not exist.
+    pub fn locate(&self, db: u8, name: &[u8]) -> KeyLocation {
+        let ranges = self.gateway.dispatcher.ranges();
+        let range = ranges.range_at(&key::encode_buf(db, name));
+        let bound = ranges.span(range).map(|span| key::named_like(&span.end));
+        let end = bound.as_ref().and_then(|bound| key::decode(bound).ok());
+        let end = end.filter(|end| end.db == db && end.key[..] > *name).map(|end| end.key);
+        KeyLocation { range, leader: ranges.leader(range), end }
+    }
+}

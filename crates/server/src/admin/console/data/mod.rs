@@ -1,0 +1,191 @@
+//! The console's view of the data. It only reads, and only what its user may read.
+//!
+//! Each request is a `POST` of JSON with the number of a database, `db`:
+//!
+//! | `/console/data/` | answer |
+//! |---|---|
+//! | `start` | the user, its databases, and the indexes |
+//! | `keys` | a [`listing`] as far as it has come; the browser repeats the request until it is counted |
+//! | `forget` | nothing: the user's listings begin again |
+//! | `value` | a page of a key's [`value`] |
+//! | `search` | a page of a [`search`] |
+//!
+//! A request runs on a thread of its own, which sends commands to the node's loop and waits for them. So the admin thread stays free for
+//! metrics and health checks.
+
+mod client;
+mod excerpt;
+mod largest;
+mod listing;
+mod search;
+mod table;
+mod tally;
+mod text;
+mod value;
+mod walk;
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use dstore_node::{Viewer, Visitor};
+use dstore_resp::DATABASES;
+use serde::Deserialize;
+use serde_json::json;
+
+pub use self::client::SendVisit;
+use self::client::{Client, Failure};
+pub use self::largest::Largest;
+use self::largest::LargestByUser;
+use self::listing::{Listings, Scope};
+use self::text::Text;
+use super::{JSON, error};
+use crate::admin::http::{DATA_PREFIX, Request, Response};
+
+/// Requests that run at a time. Further ones are refused, and the page repeats them.
+const REQUESTS_MAX: usize = 8;
+/// Threads that count for overviews. With one, the page that always asks first would keep others from counting.
+const BACKGROUND_MAX: usize = 4;
+/// How long a request works on a listing before it answers with what it has.
+const LISTING_TIME: Duration = Duration::from_millis(200);
+
+const MAY_NOT_LIST: &str = "You may not list the keys of this database. That needs the right to read keys, and to run KV.SIZES, \
+                            which is part of @read.";
+
+/// The type and the content of the page's file at a path.
+pub fn file(path: &str) -> Option<(&'static str, &'static str)> {
+    const SCRIPT: &str = "text/javascript; charset=utf-8";
+    Some(match path {
+        "/data" => ("text/html; charset=utf-8", include_str!("../web/data/data.html")),
+        "/data/data.css" => ("text/css; charset=utf-8", include_str!("../web/data/data.css")),
+        "/data/ask.js" => (SCRIPT, include_str!("../web/data/ask.js")),
+        "/data/format.js" => (SCRIPT, include_str!("../web/data/format.js")),
+        "/data/largest.js" => (SCRIPT, include_str!("../web/data/largest.js")),
+        "/data/main.js" => (SCRIPT, include_str!("../web/data/main.js")),
+        "/data/summary.js" => (SCRIPT, include_str!("../web/data/summary.js")),
+        "/data/tree.js" => (SCRIPT, include_str!("../web/data/tree.js")),
+        "/data/value.js" => (SCRIPT, include_str!("../web/data/value.js")),
+        _ => return None,
+    })
+}
+
+/// Limits a number of threads: each holds a reference.
+#[derive(Default)]
+struct Threads(Arc<()>);
+
+impl Threads {
+    /// Runs work on a new thread. False if there are `threads_max` already, or if the system has none.
+    fn spawn(&self, threads_max: usize, work: impl FnOnce() + Send + 'static) -> bool {
+        if Arc::strong_count(&self.0) > threads_max {
+            return false;
+        }
+        let place = self.0.clone();
+        let run = move || {
+            work();
+            drop(place);
+        };
+        std::thread::Builder::new().name("browse".to_owned()).spawn(run).is_ok()
+    }
+}
+
+/// See the [module](self).
+pub struct Data {
+    send: SendVisit,
+    /// A thread holds the lock while it works on a listing. So a console runs one KV.SIZES at a time, however many people browse.
+    listings: Arc<Mutex<Listings>>,
+    largest: Arc<Mutex<LargestByUser>>,
+    requests: Threads,
+    background: Threads,
+}
+
+impl Data {
+    /// A view that reaches the node through `send`.
+    pub fn new(send: SendVisit) -> Data {
+        let (requests, background) = (Threads::default(), Threads::default());
+        Data { send, listings: Arc::default(), largest: Arc::default(), requests, background }
+    }
+
+    /// Begins to answer a request, and calls `done` from another thread. If it cannot, it returns the response instead.
+    pub fn begin(
+        &self,
+        (request, from): (Request, IpAddr),
+        viewer: Option<Viewer>,
+        done: impl FnOnce(Response) + Send + 'static,
+    ) -> Option<Response> {
+        let (client, listings) = (self.client(viewer, from), self.listings.clone());
+        let work = move || {
+            done(match answer(client, &request, &listings) {
+                Ok(answer) => Response::new(200, JSON, answer.to_string()),
+                Err(Failure(status, text)) => error(status, &text),
+            });
+        };
+        (!self.requests.spawn(REQUESTS_MAX, work)).then(|| error(503, "This console is busy with other requests."))
+    }
+
+    /// The largest keys and prefixes of a user, as far as they are known. The count goes on for as long as this is called.
+    pub fn largest(&self, viewer: &Viewer, from: IpAddr) -> Largest {
+        let (largest, is_due) = lock(&self.largest).get(viewer);
+        if is_due {
+            let (client, viewer) = (self.client(Some(viewer.clone()), from), viewer.clone());
+            let (listings, by_user) = (self.listings.clone(), self.largest.clone());
+            self.background.spawn(BACKGROUND_MAX, move || {
+                let listed = lock(&listings).advance(&client, Scope::default(), LISTING_TIME);
+                lock(&by_user).report(viewer, listed);
+            });
+        }
+        largest
+    }
+
+    fn client(&self, viewer: Option<Viewer>, from: IpAddr) -> Client {
+        let visitor = Visitor { viewer, address: SocketAddr::new(from, 0).to_string(), db: 0 };
+        Client { send: self.send.clone(), visitor }
+    }
+}
+
+#[derive(Deserialize)]
+struct Database {
+    db: u8,
+}
+
+fn answer(mut client: Client, request: &Request, listings: &Mutex<Listings>) -> Result<serde_json::Value, Failure> {
+    let viewer = client.viewer()?;
+    // From here on, a change of `default` also ends the request of a browser without a login.
+    let has_session = client.visitor.viewer.replace(viewer.clone()).is_some();
+    let Database { db } = parse(request)?;
+    if db >= DATABASES {
+        return Err(Failure::new(400, "There is no such database."));
+    }
+    let may_list = |db: &u8| viewer.listed_patterns(*db).is_none_or(|patterns| !patterns.is_empty());
+    Ok(match request.path.strip_prefix(DATA_PREFIX).unwrap_or_default() {
+        "start" => json!({
+            "user": Text::of(viewer.name()),
+            "has_session": has_session,
+            "databases": Vec::from_iter((0..DATABASES).filter(may_list)),
+            "indexes": search::indexes(&client),
+        }),
+        "keys" if !may_list(&db) => return Err(Failure::new(403, MAY_NOT_LIST)),
+        "keys" => {
+            let scope: Scope = parse(request)?;
+            if scope.pattern.as_ref().is_some_and(|it| it.len() > dstore_kv::Limits::default().pattern_bytes_max) {
+                return Err(Failure::new(400, "The pattern is too long."));
+            }
+            let listed = lock(listings).advance(&client, scope, LISTING_TIME)?;
+            json!(listed)
+        }
+        "forget" => {
+            lock(listings).forget(&viewer);
+            json!({})
+        }
+        "value" => json!(value::read(&client.in_database(db), &parse(request)?)?),
+        "search" => json!(search::search(&client, &parse(request)?)?),
+        _ => return Err(Failure::new(404, "There is no such request.")),
+    })
+}
+
+fn parse<'a, T: Deserialize<'a>>(request: &'a Request) -> Result<T, Failure> {
+    serde_json::from_slice(&request.body).map_err(|_| Failure::new(400, "The request is not understood."))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,228 @@
+//! One page of a key's value. It is read with the commands that a client would use, so the user needs the rights for them.
+
+use bytes::Bytes;
+use dstore_driver::node_text;
+use dstore_storage::layout::head::Kind;
+use serde::{Deserialize, Serialize};
+
+use super::client::{Client, Failure, command};
+use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
+use super::table::{Cell, Table, cells, next_offset, offset};
+use super::text::{Text, whole_characters};
+use super::walk::kind_of;
+
+/// Members on a page.
+const MEMBERS_MAX: u64 = 50;
+/// A page has fewer members if their average size would make it larger than this.
+const PAGE_BYTES: u64 = 256 << 10;
+/// Components that are shown of a vector.
+const COMPONENTS_MAX: usize = 8;
+
+/// Which page of which key.
+#[derive(Deserialize)]
+pub(super) struct Wanted {
+    key: Text,
+    /// The `next` of the page before.
+    #[serde(default)]
+    from: Text,
+    /// A field of a hash, an index of a list, a path in a JSON document, or the beginning of suggestions.
+    part: Option<Text>,
+}
+
+/// A key with a page of its value.
+#[derive(Serialize)]
+pub(super) struct Value {
+    #[serde(rename = "type")]
+    kind: &'static str,
+    bytes: Option<u64>,
+    /// Members of a collection, or bytes of a string or a document.
+    len: Option<u64>,
+    /// In milliseconds since 1970; negative if there is none.
+    deadline: Cell,
+    range: u64,
+    leader: Option<String>,
+    #[serde(flatten)]
+    content: Content,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Content {
+    Table(Table),
+    /// The bytes from `start` to `end` of a text.
+    Text {
+        text: Text,
+        start: u64,
+        end: u64,
+        next: Option<Text>,
+    },
+    Refused {
+        refusal: String,
+    },
+}
+
+pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
+    let key = &wanted.key[..];
+    let kind = kind_of(&client.call(&[b"TYPE", key], Limits::PAGE)?);
+    let kind = kind.ok_or_else(|| Failure::new(404, "There is no such key. It may have expired, or been deleted."))?;
+    let facts = vec![command(&[b"MEMORY", b"USAGE", key]), length_command(kind, key), command(&[b"PEXPIRETIME", key])];
+    let facts = client.call_all(facts, Limits::PAGE)?;
+    let (bytes, len) = (facts.item(0).number(), facts.item(1).number());
+    let member_bytes = bytes.zip(len).map_or(0, |(bytes, len)| bytes / len.max(1));
+    let count = (PAGE_BYTES / member_bytes.max(1)).clamp(1, MEMBERS_MAX);
+    let pager = Pager { client, key, from: &wanted.from, count, len: len.unwrap_or(u64::MAX) };
+    let content = match pager.read(kind, wanted.part.as_deref()) {
+        Err(Failure(400 | 403 | 404, refusal)) => Content::Refused { refusal },
+        content => content?,
+    };
+    let location = client.locate(key)?;
+    let (range, leader) = (location.range.0, location.leader.map(node_text));
+    Ok(Value { kind: kind.name(), bytes, len, deadline: Cell::of(facts.item(2)), range, leader, content })
+}
+
+fn length_command(kind: Kind, key: &[u8]) -> Vec<Bytes> {
+    let name = match kind {
+        Kind::String => "STRLEN",
+        Kind::Hash => "HLEN",
+        Kind::List => "LLEN",
+        Kind::Set => "SCARD",
+        Kind::SortedSet => "ZCARD",
+        Kind::Stream => "XLEN",
+        Kind::Suggestions => "FT.SUGLEN",
+        Kind::VectorSet => "VCARD",
+        Kind::Json => return command(&[b"JSON.DEBUG", b"MEMORY", key]),
+    };
+    command(&[name.as_bytes(), key])
+}
+
+fn digits(number: u64) -> Vec<u8> {
+    number.to_string().into_bytes()
+}
+
+/// Reads one page.
+struct Pager<'a> {
+    client: &'a Client,
+    key: &'a [u8],
+    from: &'a [u8],
+    /// Members on the page, and in the collection.
+    count: u64,
+    len: u64,
+}
+
+impl Pager<'_> {
+    fn read(&self, kind: Kind, part: Option<&[u8]>) -> Result<Content, Failure> {
+        let key = self.key;
+        let table = match (kind, part) {
+            (Kind::String, _) => return self.string(),
+            (Kind::Hash, Some(field)) => return self.window(&[b"HGET", key, field]),
+            (Kind::List, Some(index)) => return self.window(&[b"LINDEX", key, index]),
+            (Kind::Json, path) => {
+                let path = path.unwrap_or(b".");
+                return self.window(&[b"JSON.GET", key, b"INDENT", b"  ", b"NEWLINE", b"\n", b"SPACE", b" ", path]);
+            }
+            (Kind::Hash, None) => self.hash(),
+            (Kind::List, None) => self.by_index(b"LRANGE", &[], &["Index", "Value"]),
+            (Kind::SortedSet, _) => self.by_index(b"ZRANGE", &[b"WITHSCORES"], &["Rank", "Member", "Score"]),
+            (Kind::Set, _) => self.set(),
+            (Kind::Stream, _) => self.stream(),
+            (Kind::VectorSet, _) => self.vector_set(),
+            (Kind::Suggestions, beginning) => self.suggestions(beginning.unwrap_or_default()),
+        };
+        table.map(Content::Table)
+    }
+
+    fn string(&self) -> Result<Content, Failure> {
+        // One byte more than a page tells whether another page follows.
+        let (first, last) = (offset(self.from), offset(self.from) + TEXT_BYTES_MAX as u64);
+        self.text(&self.client.call(&[b"GETRANGE", self.key, &digits(first), &digits(last)], Limits::PAGE)?, first)
+    }
+
+    /// A page of a text that no command reads in parts.
+    fn window(&self, words: &[&[u8]]) -> Result<Content, Failure> {
+        self.text(&self.client.call(words, Limits { skipped_bytes: offset(self.from) as usize, ..Limits::PAGE })?, 0)
+    }
+
+    /// The page of a reply that began at the byte `first` of its text.
+    fn text(&self, reply: &Excerpt, first: u64) -> Result<Content, Failure> {
+        let Excerpt::Text(text, len) = reply else { return Err(Failure::new(404, "There is nothing at this place.")) };
+        let (start, len) = (offset(self.from), first + *len as u64);
+        let text = if start + (text.len() as u64) < len { whole_characters(text) } else { text };
+        let end = start + text.len() as u64;
+        Ok(Content::Text { text: Text::of(text), start, end, next: next_offset(end, len) })
+    }
+
+    /// The reply of HSCAN or SSCAN, and its cursor unless that is the end.
+    fn scan(&self, name: &[u8]) -> Result<(Excerpt, Option<Text>), Failure> {
+        let (cursor, count) = (digits(offset(self.from)), digits(self.count));
+        let reply = self.client.call(&[name, self.key, &cursor, b"COUNT", &count], Limits::PAGE)?;
+        let next = reply.item(0).whole().filter(|cursor| *cursor != "0").cloned().map(Text);
+        Ok((reply, next))
+    }
+
+    fn set(&self) -> Result<Table, Failure> {
+        let (reply, next) = self.scan(b"SSCAN")?;
+        Ok(Table { columns: &["Member"], rows: reply.item(1).items().chunks(1).map(cells).collect(), next })
+    }
+
+    fn hash(&self) -> Result<Table, Failure> {
+        let (reply, next) = self.scan(b"HSCAN")?;
+        let pairs = reply.item(1).items().chunks_exact(2);
+        let mut ask = command(&[b"HPEXPIRETIME", self.key, b"FIELDS", &digits(pairs.len() as u64)]);
+        ask.extend(pairs.clone().map(|pair| pair[0].whole().cloned().unwrap_or_default()));
+        let deadlines = self.client.call_all(vec![ask], Limits::PAGE)?;
+        let row = |(at, pair): (usize, &[Excerpt])| {
+            let deadline = match deadlines.item(0) {
+                _ if pair[0].whole().is_none() => Cell::Unknown { error: "The name is too long.".to_owned() },
+                refusal @ Excerpt::Error(_) => Cell::of(refusal),
+                all => Cell::of(all.item(at)),
+            };
+            vec![Cell::of(&pair[0]), Cell::of(&pair[1]), deadline]
+        };
+        Ok(Table { columns: &["Field", "Value", "Expires"], rows: pairs.enumerate().map(row).collect(), next })
+    }
+
+    fn by_index(&self, name: &[u8], options: &[&[u8]], columns: &'static [&'static str]) -> Result<Table, Failure> {
+        let first = offset(self.from);
+        let ends = [digits(first), digits(first + self.count - 1)];
+        let reply = self.client.call(&[&[name, self.key, &ends[0], &ends[1]], options].concat(), Limits::PAGE)?;
+        let mut rows = Vec::from_iter(reply.items().chunks_exact(columns.len() - 1).map(cells));
+        for (row, index) in rows.iter_mut().zip(first..) {
+            row.insert(0, Cell::Number(index.cast_signed()));
+        }
+        let next = next_offset(first + self.count, self.len).filter(|_| rows.len() as u64 == self.count);
+        Ok(Table { columns, rows, next })
+    }
+
+    /// The newest entries come first.
+    fn stream(&self) -> Result<Table, Failure> {
+        let from = if self.from.is_empty() { b"+" } else { self.from };
+        let reply =
+            self.client.call(&[b"XREVRANGE", self.key, from, b"-", b"COUNT", &digits(self.count + 1)], Limits::PAGE)?;
+        let rows = reply.items().iter().take(self.count as usize).map(|entry| cells(entry.items())).collect();
+        let next = reply.item(self.count as usize).item(0).whole().cloned().map(Text);
+        Ok(Table { columns: &["ID", "Fields"], rows, next })
+    }
+
+    fn vector_set(&self) -> Result<Table, Failure> {
+        let from = if self.from.is_empty() { b"-".to_vec() } else { [b"[", self.from].concat() };
+        let reply = self.client.call(&[b"VRANGE", self.key, &from, b"+", &digits(self.count + 1)], Limits::NONE)?;
+        let mut rows = Vec::new();
+        // One call for each element keeps long vectors from adding up in one turn of the node's loop.
+        for name in reply.items().iter().take(self.count as usize) {
+            let element = name.whole().map_or(&[][..], |name| name);
+            let asks = vec![command(&[b"VEMB", self.key, element]), command(&[b"VGETATTR", self.key, element])];
+            let details = self.client.call_all(asks, Limits { items: [COMPONENTS_MAX, 0, 0], ..Limits::PAGE })?;
+            rows.push([name, details.item(0), details.item(1)].map(Cell::of).into());
+        }
+        let next = reply.item(self.count as usize).whole().cloned().map(Text);
+        Ok(Table { columns: &["Element", "Vector", "Attributes"], rows, next })
+    }
+
+    /// No command pages through suggestions, so these are the best ones with a beginning.
+    fn suggestions(&self, beginning: &[u8]) -> Result<Table, Failure> {
+        let count = digits(self.count);
+        let words: [&[u8]; 7] = [b"FT.SUGGET", self.key, beginning, b"MAX", &count, b"WITHSCORES", b"WITHPAYLOADS"];
+        let rows = self.client.call(&words, Limits::PAGE)?.items().chunks_exact(3).map(cells).collect();
+        Ok(Table { columns: &["Suggestion", "Score", "Payload"], rows, next: None })
+    }
+}

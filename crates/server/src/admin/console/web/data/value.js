@@ -1,0 +1,141 @@
+// A key with a page of its value, and the documents that a search has found.
+
+import { ask } from "/data/ask.js";
+import { address, badge, bytesOf, count, date, facts, h, heading, link, name, pager, period, pieces, plural, problem, raw, rowsOf, size, soft } from "/data/format.js";
+
+/// What the length of each type counts.
+const LENGTHS = { hash: "Fields", list: "Elements", set: "Members", zset: "Members", stream: "Entries", vectorset: "Elements", trietype0: "Suggestions" };
+const ORDERS = { zset: ", lowest score first", stream: ", newest first", trietype0: ", the best ones" };
+/// How a part of each type is chosen.
+const PARTS = { hash: "Name of a field", list: "Index, such as 0 or -1", "ReJSON-RL": "Path, such as $.items[0]", trietype0: "Beginning of a suggestion" };
+
+const unknown = ({ error }) => h("span", { class: "soft", title: error }, "unknown");
+const remaining = (ms) => `in ${period(Math.max(0, ms - Date.now()) / 1000)}`;
+
+/// A text that may be cut. `more` leads to all of it.
+function text(cell, more) {
+  if (cell === null) return null;
+  if (cell.error) return unknown(cell);
+  return [h("div", { class: "clip" }, raw(cell.text, true)), cell.is_cut && h("p", { class: "note" }, `Cut: it has ${size(cell.len)}. `, more)];
+}
+
+function fields(cell) {
+  if (!cell?.items) return null;
+  const list = h("dl", { class: "fields" }, cell.items.map((item, place) => h(place % 2 ? "dd" : "dt", {}, text(item))));
+  return [list, cell.len > cell.items.length && soft(`and ${plural((cell.len - cell.items.length) / 2, "more field")}`)];
+}
+
+function vector(cell) {
+  if (!cell?.items) return text(cell);
+  const components = cell.items.map((item) => Number(Number(item.text).toPrecision(3))).join(", ");
+  return [raw(components), cell.len > cell.items.length && soft(` … ${count(cell.len)} in all`)];
+}
+
+function entryId({ text }) {
+  const ms = parseInt(text, 10);
+  // Small ids are counters of the application, and no times.
+  return [h("code", {}, text), ms > 1e11 && h("div", {}, h("small", {}, date(ms)))];
+}
+
+/// How the cells of a column are shown, and their class. Other columns are plain text.
+const COLUMNS = {
+  Index: [count, "narrow"],
+  Rank: [count, "narrow"],
+  ID: [entryId, "narrow"],
+  Score: [(cell) => cell.text, "score"],
+  Expires: [(cell) => (cell?.error ? unknown(cell) : cell > 0 && h("span", { title: date(cell) ?? "" }, remaining(cell))), "number soft"],
+  Fields: [fields],
+  Vector: [vector],
+  Key: [(cell, view) => link(view, { db: 0, [cell.is_cut ? "prefix" : "key"]: cell.text }, name(cell.text))],
+  Value: [(cell, view, [first]) => text(cell, !first.is_cut && link(view, { key: view.key, part: first.text ?? first }, "Show all"))],
+};
+
+function table(view, { columns, rows }, nothing) {
+  const all = columns.map((heading, place) => {
+    const [render = (cell) => text(cell), style] = COLUMNS[heading] ?? [];
+    return [heading, (row) => render(row[place], view, row), style];
+  });
+  const used = all.filter(([heading], place) => heading !== "Expires" || rows.some((row) => row[place] !== -1));
+  const isWide = ["Field", "Fields", "Vector", "Payload"].some((heading) => columns.includes(heading));
+  return h("table", { class: isWide ? "stacked" : "" }, rowsOf(rows, used, nothing));
+}
+
+function hexDump(bytes, start) {
+  const hex = (number, digits) => number.toString(16).padStart(digits, "0");
+  const lines = [];
+  for (let at = 0; at < bytes.length; at += 16) {
+    const line = bytes.slice(at, at + 16);
+    const letters = line.map((byte) => (byte >= 32 && byte < 127 ? String.fromCharCode(byte) : "·")).join("");
+    lines.push(soft(hex(start + at, 8)), `  ${line.map((byte) => hex(byte, 2)).join(" ").padEnd(47)}  `, soft(letters), "\n");
+  }
+  return h("code", {}, lines);
+}
+
+/// Colours indented JSON line by line, since a page may begin anywhere. It is never parsed, which would round large numbers.
+function json(text) {
+  const lines = text.split("\\x0a").map((line, place) => {
+    const [, member = "", rest] = line.match(/^( *"(?:[^"\\]|\\.)*": )?(.*)$/s);
+    const style = /^ *(-?\d[\d.eE+-]*|true|false|null),?$/.test(rest) ? "json-literal" : "";
+    return [place > 0 && "\n", h("span", { class: "json-name" }, pieces(member)), h("span", { class: style }, pieces(rest))];
+  });
+  return h("code", { class: "raw" }, lines);
+}
+
+function textPage(view, { type, text, start, end, next }) {
+  const pages = pager(view, next, start > 0 || next ? `Bytes ${count(start)} to ${count(end)}` : plural(end, "byte"));
+  if (type === "ReJSON-RL") return [(start > 0 || next) && pages, h("pre", {}, json(text))];
+  const isHex = view.as === "hex";
+  const other = address({ ...view, as: isHex ? undefined : "hex" });
+  pages.firstChild.after(h("a", { class: "button", rel: "alternate", href: other }, isHex ? "Text" : "Hex"));
+  return [pages, h("pre", {}, isHex ? hexDump(bytesOf(text), start) : raw(text, true))];
+}
+
+function partForm({ db, separator, key, part }, hint) {
+  const input = h("input", { placeholder: hint, "aria-label": hint, value: part ?? "", autocapitalize: "none", spellcheck: false });
+  const whole = part !== undefined && h("a", { class: "button", href: address({ db, separator, key }) }, "Whole key");
+  const form = h("form", { class: "tools" }, input, h("button", {}, "Show"), whole);
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    location.assign(address({ db, separator, key, part: input.value || undefined }));
+  });
+  return form;
+}
+
+function keyFacts({ type, bytes, len, deadline, range, leader }) {
+  const expiry = deadline.error ? [unknown(deadline)] : deadline < 0 ? ["never"] : [remaining(deadline), date(deadline)];
+  return facts([
+    [LENGTHS[type] ?? "Bytes", len === null ? soft("unknown") : count(len)],
+    ["Size", bytes === null ? soft("unknown") : size(bytes)],
+    ["Expires", ...expiry],
+    ["Range", String(range), leader ? `led by node ${leader.slice(0, 4)}` : "no leader"],
+  ]);
+}
+
+function content(view, value) {
+  if (value.refusal) return [problem(value.refusal)];
+  if (!value.rows) return textPage(view, value);
+  const remark = `${count(value.rows.length)}${value.len === null ? "" : ` of ${count(value.len)}`}${ORDERS[value.type] ?? ""}`;
+  return [pager(view, value.next, remark), table(view, value, "Nothing on this page.")];
+}
+
+export async function showKey(view, signal, show) {
+  const { db, key, from, part } = view;
+  try {
+    const value = await ask("value", { db, key, from, part }, signal);
+    const hint = PARTS[value.type];
+    show(heading(view, key, raw(key), " ", badge(value.type)), keyFacts(value), hint && partForm(view, hint), ...content(view, value));
+  } catch (error) {
+    show(heading(view, key, raw(key)), problem(error.message));
+  }
+}
+
+export async function showDocuments(view, signal, show) {
+  const { db, index, query = "*", from } = view;
+  const title = heading(view, "", raw(query), " in ", raw(index));
+  try {
+    const found = await ask("search", { db, index, query, from }, signal);
+    show(title, pager(view, found.next, `${count(found.rows.length)} of ${plural(found.total, "document")}`), table(view, found, "No document matches."));
+  } catch (error) {
+    show(title, problem(error.message));
+  }
+}
