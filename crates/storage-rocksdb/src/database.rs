@@ -13,10 +13,11 @@ use rocksdb::{Cache, ColumnFamily, DB, DBPinnableSlice, FlushOptions, Options, R
 use crate::error::classify;
 use crate::guard::Guard;
 use crate::options::{RocksOptions, rocksdb_options};
+use crate::orphans::OldBlobFiles;
 use crate::pace::Pace;
 use crate::removals::Removals;
 use crate::trash::Trash;
-use crate::{manifest, place, staging};
+use crate::{files, manifest, place, staging};
 
 /// The column family that holds all data.
 pub(crate) const DATA: &str = "data";
@@ -83,6 +84,7 @@ impl Database {
         let mut db_options = db_options;
         let trash = Trash::attach(&mut db_options);
         guard.set_reserve(options.reserve_bytes);
+        let old_blob_files = OldBlobFiles::list(path)?;
         // The first attempt shows that no other process has the lock and writes to the manifest.
         let db = match (open_db(&db_options, path), torn_at) {
             (Err(EngineError::Corrupt(_)), Some(whole)) => {
@@ -93,6 +95,7 @@ impl Database {
         };
         // The database is locked now, so no other process is staging anything here.
         staging::remove_leftovers(path)?;
+        old_blob_files.remove_orphans(path, &files::all(&db, data(&db))?)?;
         let mut writes = WriteOptions::default();
         writes.disable_wal(true);
         writes.set_no_slowdown(true);

@@ -39,6 +39,7 @@ mod files;
 mod guard;
 mod manifest;
 mod options;
+mod orphans;
 mod owned;
 mod pace;
 mod place;

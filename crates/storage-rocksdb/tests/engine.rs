@@ -496,6 +496,20 @@ fn data_without_one_of_its_blob_files_is_refused() {
 }
 
 #[test]
+fn an_unfinished_blob_file_is_removed_at_the_next_start() {
+    let dir = TempDir::new().unwrap();
+    let engine = open(dir.path()).unwrap();
+    engine.write(&[put("a", &[7; 10_000])]).unwrap();
+    engine.flush().unwrap();
+    drop(engine);
+    let unfinished = dir.path().join("000999.blob");
+    std::fs::write(&unfinished, [1; 5_000]).unwrap();
+    let engine = open(dir.path()).unwrap();
+    assert!(!unfinished.exists());
+    assert_eq!(engine.get(b"a").unwrap().as_deref(), Some(&[7; 10_000][..]));
+}
+
+#[test]
 fn each_of_many_files_is_named_when_it_is_missing_or_short() {
     let dir = TempDir::new().unwrap();
     let engine = open(dir.path()).unwrap();
