@@ -1,5 +1,6 @@
 //! [`Cached`]: holds the engine, the record cache and the write buffer, and keeps them consistent across threads.
 
+mod frozen;
 mod state_lock;
 #[cfg(test)]
 mod tests;
@@ -13,6 +14,7 @@ use dstore_storage::layout::tag;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
+use self::frozen::Frozen;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
 use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
@@ -392,7 +394,14 @@ impl<E: Engine> Engine for Cached<E> {
 
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
         let layers = self.state().buffer.layers();
-        let below = self.shared.engine.freeze(caching);
+        let below = match caching {
+            Caching::Keep => {
+                let (view, frozen_at) = self.freeze_inner();
+                Box::new(Frozen { view, frozen_at, shared: self.shared.clone() })
+            }
+            // Checks must see what the engine has.
+            Caching::Pass => self.shared.engine.freeze(caching),
+        };
         if planted!(self.state(), FreezeWithoutGathered) { below } else { layers.over_view(below) }
     }
 

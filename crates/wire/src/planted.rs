@@ -91,6 +91,8 @@ planted_bugs! {
     KeepHalfBlock,
     /// Reads of frozen data miss the buffered operations that the engine does not have yet.
     FreezeWithoutGathered,
+    /// Reads of frozen data take records from the cache that have changed since.
+    FrozenSeesCache,
     /// The answer of a rehearsal is sent although buffered operations have replaced what it read.
     AnswerWithoutGathered,
     /// INCR reads the applied state and misses logged writes.

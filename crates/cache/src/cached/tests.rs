@@ -105,7 +105,7 @@ fn the_cache_never_differs_from_the_engine() {
 
 #[test]
 fn the_write_buffer_is_seen_as_if_the_engine_had_it() {
-    for seed in 0..60 {
+    for seed in 0..100 {
         let mut state = seed;
         let cached = small([0, 1, 10, 50][(seed % 4) as usize]);
         let plain = MemoryEngine::new();
@@ -134,7 +134,7 @@ fn the_write_buffer_is_seen_as_if_the_engine_had_it() {
                 1 => assert_eq!(seen(&*cached.snapshot(), direction), seen(&plain, direction), "seed {seed}"),
                 2 => {
                     frozen = Some((
-                        cached.freeze(Caching::Pass),
+                        cached.freeze(if seed < 60 { Caching::Pass } else { Caching::Keep }),
                         seen(&plain, Direction::Forward),
                         plain.get(&key).unwrap(),
                         key,
@@ -147,6 +147,25 @@ fn the_write_buffer_is_seen_as_if_the_engine_had_it() {
                 assert_eq!(seen(&**view, Direction::Forward), *all, "seed {seed}");
             }
         }
+    }
+}
+
+#[test]
+fn a_frozen_view_takes_only_unchanged_records_from_the_cache() {
+    for buffered in [0, 10] {
+        let cached = small(buffered);
+        let put = |value: &'static str| WriteOp::Put { key: "k".into(), value: value.into() };
+        cached.write(&[put("old")]).unwrap();
+        cached.get(b"k").unwrap();
+        // The engine's copy differs, so that the test can tell where a record came from.
+        cached.inner().write(&[put("old, from the engine")]).unwrap();
+        let frozen = cached.freeze(Caching::Keep);
+        assert_eq!(frozen.get(b"k").unwrap().unwrap(), "old");
+        assert_eq!(cached.freeze(Caching::Pass).get(b"k").unwrap().unwrap(), "old, from the engine");
+        apply(&cached, put("new")).unwrap();
+        assert_eq!(frozen.get(b"k").unwrap().unwrap(), "old, from the engine");
+        cached.write_back_all().unwrap();
+        assert_eq!(frozen.get(b"k").unwrap().unwrap(), "old, from the engine");
     }
 }
 
