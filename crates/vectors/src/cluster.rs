@@ -1,7 +1,7 @@
 //! [`cluster`]: groups codes around centres, by k-means with the Euclidean distance.
 //!
 //! Plain k-means compares each code with each centre. Here the codes are divided into a few parts, and these again. That leaves codes on
-//! the wrong side of the first borders, so they then move between neighbouring parts. A code costs about 150 comparisons in all.
+//! the wrong side of the first borders, so they then move between neighbouring parts. A code costs about 280 comparisons in all.
 
 use fearless_simd::{Level, Simd, dispatch};
 
@@ -16,8 +16,8 @@ const TRAINING_CODES: usize = 32;
 /// Codes that so many divisions have not parted are nearly equal, and are cut into equal runs.
 const DEPTH_MAX: usize = 6;
 /// So many times, each code may move to one of so many parts around its own.
-const MOVING_ROUNDS: usize = 2;
-const NEIGHBOURS: usize = 32;
+const MOVING_ROUNDS: usize = 4;
+const NEIGHBOURS: usize = 48;
 /// A smaller difference of squared distances, relative to the squared norm, is an error of the floats.
 const NOISE: f64 = 1e-6;
 

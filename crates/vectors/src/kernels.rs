@@ -12,6 +12,27 @@ pub(crate) const STRIDE: usize = 32;
 /// The largest value in a table of [`look_up`]. Two of them fit into a byte.
 pub(crate) const TABLE_MAX: u8 = 127;
 
+/// Asks the processor to load these bytes into its cache, without waiting for them. Stable Rust has this only for x86.
+#[inline(always)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(unused_variables))]
+pub(crate) fn prefetch<S: Simd>(simd: S, bytes: &[u8]) {
+    #[cfg(target_arch = "x86_64")]
+    if let Some(sse2) = simd.level().as_sse2() {
+        prefetch_lines(sse2, bytes);
+    }
+}
+
+#[cfg(target_arch = "x86_64")]
+fearless_simd::kernel!(
+    #[inline]
+    fn prefetch_lines(_sse2: Sse2, bytes: &[u8]) {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        for line in bytes.chunks(64) {
+            _mm_prefetch::<_MM_HINT_T0>(line.as_ptr().cast());
+        }
+    }
+);
+
 /// The sum of a term for each pair of elements. Term `i` goes to lane `i % 16`, and the lanes are added last.
 #[inline(always)]
 pub(crate) fn sum<A: Copy, B: Copy, T>(left: &[A], right: &[B], term: impl Fn(A, B) -> T) -> T

@@ -62,6 +62,13 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
     true
 }
 
+/// Adds a number to all estimates for an entry.
+pub(crate) fn raise(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
+    let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + COLUMN_BYTES..];
+    let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
+    *base = (f32::from_le_bytes(*base) + amount).to_le_bytes();
+}
+
 /// Makes the entries for one centre.
 #[derive(Debug)]
 pub struct ListWriter {

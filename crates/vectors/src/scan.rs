@@ -10,6 +10,7 @@ use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
 use crate::codes::{Code, Estimator, code_bytes};
+use crate::kernels::prefetch;
 use crate::list::{Tables, block_bytes, id_at};
 use crate::metric::Metric;
 
@@ -28,6 +29,9 @@ const REACH: f64 = 0.35;
 /// The effort that an epsilon of 1 stands for.
 const EPSILON_EFFORT: f64 = 3000.0;
 const EFFORT_MAX: f32 = 1e9;
+/// The processor is asked for so many blocks or centres before they are needed. A large index is not in its cache.
+pub(crate) const BLOCKS_AHEAD: usize = 3;
+const CENTRES_AHEAD: usize = 6;
 
 /// What a scan looks for.
 #[derive(Clone, Copy, Debug)]
@@ -70,19 +74,19 @@ pub struct Candidate {
 
 /// A float as an integer that sorts alike, and is faster to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ordered(u32);
+struct Ordered(u32);
 
 impl Ordered {
     const SIGN: u32 = 1 << 31;
 
     #[inline(always)]
-    pub(crate) fn of(number: f32) -> Ordered {
+    fn of(number: f32) -> Ordered {
         Ordered(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | Ordered::SIGN })
     }
 
     /// With a place in the lower half, as one integer.
     #[inline(always)]
-    pub(crate) fn with(self, place: usize) -> u64 {
+    fn with(self, place: usize) -> u64 {
         u64::from(self.0) << 32 | place as u64
     }
 
@@ -98,6 +102,17 @@ struct Centre {
     /// Those of its code.
     step: f32,
     error: f32,
+}
+
+/// What the rank of a list adds to the distance of its centre, for any query.
+#[inline(always)]
+pub(crate) fn spread_of(centre: Code<'_>, metric: Metric) -> f64 {
+    let spread = SPREAD * centre.error * centre.error;
+    match metric {
+        Metric::L2 => spread,
+        Metric::Cosine => spread / 2.0,
+        Metric::InnerProduct => 0.0,
+    }
 }
 
 /// Decides when a scan has read enough.
@@ -188,7 +203,7 @@ impl Scan {
     pub fn add_centres(&mut self, source: u32, centres: &[u8]) {
         let codes = centres.chunks_exact(code_bytes(self.dimensions()));
         self.expect_lists(codes.len());
-        self.push_centres((0..).map(|number| ListId { source, number }).zip(codes));
+        self.push_centres(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
     }
 
     pub(crate) fn dimensions(&self) -> usize {
@@ -199,9 +214,10 @@ impl Scan {
         self.patience.lists += count;
     }
 
-    pub(crate) fn push_centres<'c>(&mut self, centres: impl Iterator<Item = (ListId, &'c [u8])>) {
-        let mut added = Vec::with_capacity(centres.size_hint().0);
-        dispatch!(Level::new(), simd => for (list, code) in centres {
+    pub(crate) fn push_centres(&mut self, centres: &[(ListId, &[u8])]) {
+        let mut added = Vec::with_capacity(centres.len());
+        dispatch!(Level::new(), simd => for (at, &(list, code)) in centres.iter().enumerate() {
+            prefetch(simd, centres.get(at + CENTRES_AHEAD).map_or(&[], |later| later.1));
             let code = Code::new(code);
             let (distance, rank) = self.measure(simd, code);
             added.push(Reverse(Ordered::of(rank).with(self.centres.len())));
@@ -213,10 +229,11 @@ impl Scan {
     /// The distance of a centre, and the rank of its list.
     #[inline(always)]
     pub(crate) fn measure<S: Simd>(&self, simd: S, centre: Code<'_>) -> (f32, f32) {
-        let (Estimator { metric, origin, .. }, spread) = (&self.estimator, SPREAD * centre.error * centre.error);
+        let Estimator { metric, origin, .. } = &self.estimator;
+        let spread = spread_of(centre, *metric);
         let (distance, handicap) = match metric {
             Metric::L2 => (origin.squared_distance(simd, centre), spread),
-            Metric::Cosine => (origin.squared_distance(simd, centre) / 2.0, spread / 2.0),
+            Metric::Cosine => (origin.squared_distance(simd, centre) / 2.0, spread),
             Metric::InnerProduct => (1.0 - origin.product(simd, centre), -REACH * origin.norm * centre.error),
         };
         (distance as f32, (distance + handicap) as f32)
@@ -236,15 +253,30 @@ impl Scan {
         Some(self.current.list)
     }
 
-    /// Reads that list, or a piece of it. `admits` is the filter. It is asked about the near entries, and about one in 64 of the others.
+    /// The list that comes behind that one, unless the scan ends or gets a better centre.
+    pub fn following_list(&self) -> Option<ListId> {
+        self.unread.peek().map(|rank| self.centres[rank.0 as u32 as usize].list)
+    }
+
+    /// Reads the list that [`Scan::next_list`] has named, or a piece of it. `admits` is the filter.
+    /// It is asked about the near entries, and about one in 64 of the others.
     pub fn read(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        dispatch!(Level::new(), simd => self.read_blocks(simd, list, admits));
+        self.read_before(list, &[], admits);
+    }
+
+    /// The same, and faster if `following` is read next.
+    pub fn read_before(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+        dispatch!(Level::new(), simd => self.read_blocks(simd, list, following, admits));
     }
 
     #[inline(always)]
-    fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
+    fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         let ((deviation, rounding), distance) = (self.uncertainty(), self.current.distance);
-        for block in list.chunks_exact(block_bytes(self.dimensions())) {
+        let bytes = block_bytes(self.dimensions());
+        for (at, block) in list.chunks_exact(bytes).enumerate() {
+            let ahead = (at + BLOCKS_AHEAD) * bytes;
+            let later = if ahead < list.len() { list.get(ahead..) } else { following.get(ahead - list.len()..) };
+            prefetch(simd, later.and_then(|later| later.get(..bytes)).unwrap_or_default());
             self.patience.blocks += 1;
             if self.patience.blocks.is_multiple_of(SAMPLED_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits) {
                 self.patience.admitted_blocks += SAMPLED_BLOCKS;

@@ -3,7 +3,7 @@
 //! Either way the filter has become a bitmap before. *Filter first* compares the codes of all its rows, and is exact. *Lists first* reads
 //! the lists around the nearest centres, and tests their near entries against the bitmap.
 
-use dstore_vectors::{Candidate, Estimator, Goal, Outlined, Scan, block_bytes, code_bytes};
+use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_bytes, code_bytes};
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, Scope};
@@ -96,11 +96,13 @@ fn scan(
         scope.hold(centres.len() + outline.len())?;
         outlined.add(&mut scan, centres, outline);
     }
-    let mut work = VectorWork::default();
+    let (mut work, mut following) = (VectorWork::default(), None);
+    let read = |list: ListId| groups[list.source as usize].1.list(list.number).map(|chunk| (list, chunk));
     while let Some(next) = outlined.next_list(&mut scan) {
-        let (at, group) = groups[next.source as usize];
-        let list = group.list(next.number)?;
-        scan.read(&list, &mut |row| segments[at].1.contains(row));
+        let (_, list) = following.filter(|(id, _)| *id == next).map_or_else(|| read(next), Ok)?;
+        following = scan.following_list().map(read).transpose()?;
+        let rows = &segments[groups[next.source as usize].0].1;
+        scan.read_before(&list, following.as_ref().map_or(&[], |(_, chunk)| chunk), &mut |row| rows.contains(row));
         let (cost, grown) = (slowness * Scan::work(list.len()), scan.bytes_len() - held_bytes);
         documents.spend(cost.saturating_sub(prepaid) + grown)?;
         scope.hold(grown)?;

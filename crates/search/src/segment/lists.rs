@@ -12,7 +12,7 @@ use crate::error::{Error, damaged};
 /// The usual length of a list. Shorter lists fit their vectors better, but have more centres to choose from.
 const LIST_ENTRIES: usize = 128;
 /// Near lists follow each other, and a search reads hundreds. Larger pages save it lookups.
-const LIST_PAGE_BYTES: usize = 40 << 10;
+const LIST_PAGE_BYTES: usize = 96 << 10;
 /// A small group still gets so many lists.
 const LISTS_MIN: usize = 4;
 /// The limits of a group: its vectors, and its codes as a multiple of the size of a step.

@@ -10,8 +10,8 @@ const GROWTH_HALVES: [u64; 2] = [10, 3];
 /// A smaller segment counts with this size, since it costs a search as much.
 const BYTES_MIN: u64 = 8 << 10;
 /// The limits of a merge's result. They bound its time and its memory.
-const BYTES_MAX: u64 = 256 << 20;
-const ROWS_MAX: u32 = 1 << 19;
+const BYTES_MAX: u64 = 512 << 20;
+const ROWS_MAX: u32 = 1 << 20;
 const INPUTS_MAX: usize = 16;
 
 /// About the size that a segment has without its hidden rows.

@@ -118,8 +118,8 @@ impl Index {
             let Some(next) = scan.next_list() else { break };
             let pages = list::pages(elements, lists[(next.source + next.number) as usize])?;
             absent += usize::from(pages.is_empty());
-            for page in pages {
-                scan.read(&page, &mut |id| {
+            for (at, page) in pages.iter().enumerate() {
+                scan.read_before(page, pages.get(at + 1).map_or(&[], |next| next), &mut |id| {
                     if matches!(verdict, Ok(ControlFlow::Continue(_))) {
                         verdict = admits(id);
                     }
@@ -131,7 +131,9 @@ impl Index {
         if absent > 0 {
             return Err(elements.corrupt());
         }
-        let halved = |candidate: Candidate| Candidate { low: candidate.low / 2.0, ..candidate };
-        verdict.map(|_| scan.into_candidates().into_iter().map(halved).collect())
+        // Rounding has changed the query's length. That shifts all its cosine distances alike, by more than near neighbours may differ.
+        let shift = 1.0 - point.iter().map(|number| number * number).sum::<f64>() as f32;
+        let as_cosine = |candidate: Candidate| Candidate { low: (candidate.low + shift) / 2.0, ..candidate };
+        verdict.map(|_| scan.into_candidates().into_iter().map(as_cosine).collect())
     }
 }
