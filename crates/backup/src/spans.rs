@@ -7,7 +7,7 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use crate::ahead::files_in_order;
+use crate::ahead::{AHEAD_BYTES_MAX, files_in_order};
 use crate::error::StoreError;
 use crate::hash::undigits;
 use crate::manifest::{RangeBackup, START_BYTES_MAX};
@@ -39,7 +39,7 @@ impl Starts<'_> {
             return Ok(start[..] < *key);
         }
         let id = &self.range.chunks[at];
-        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range))?;
+        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range).max(AHEAD_BYTES_MAX))?;
         let mut first = None;
         for (key, value) in self.store.records(id, &chunk)? {
             self.read_bytes += (key.len() + value.len()) as u64;

@@ -9,7 +9,6 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_import::Target;
 use dstore_import::undo::{Fate, OldKey, Rules, Writer};
-use dstore_storage::layout::key::prefix_successor;
 use indicatif::HumanCount;
 
 use super::old_state::OldState;
@@ -22,6 +21,9 @@ use crate::restore::Definitions;
 /// A batch ends with so many keys, or with the key that gives it so many bytes.
 const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: u64 = 256 << 10;
+
+/// The search for newer keys ends at the prefix with this suffix.
+const LAST_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
 
 /// Keys of one database, each with its old state if it has one.
 type Batch = (u8, Vec<(Bytes, Option<OldKey>)>);
@@ -83,7 +85,8 @@ impl Apply<'_> {
     }
 
     fn send_newer_keys(&self, writer: &mut Writer<'_>, send: &mut BatchSink<'_>) -> anyhow::Result<()> {
-        let end = prefix_successor(self.scope.prefix()).unwrap_or_default();
+        // A user who has only the prefix may not name an end beyond it.
+        let end = [self.scope.prefix(), &LAST_SUFFIX].concat();
         for db in self.scope.databases.clone() {
             let mut start = self.scope.prefix().to_vec();
             while let names @ [.., last] = &writer.names(db.into(), &start, &end)?[..] {
