@@ -6,6 +6,7 @@
 mod claims;
 mod clusters;
 mod deadlines;
+mod existing;
 mod files;
 mod indexes;
 mod redis_cluster;

@@ -43,6 +43,14 @@ fn definitions_come_from_redis_and_back_from_an_export() {
     pair.import(&[&pair.file("../all/dump.rdb"), "--existing", "delete"]).ends_with(Some(0));
     check_answers(&pair);
 
+    pair.node("FT.DROPINDEX books; FT.CREATE books SCHEMA other TAG; FT.DROPINDEX notes");
+    let prefer = || pair.import(&[&pair.file("../all/dump.rdb"), "--existing", "prefer"]).ends_with(Some(0));
+    assert_has(&prefer(), "kept: the cluster's search index books");
+    assert_has(&pair.node("FT.INFO books"), "identifier other");
+    pair.node("FT.DROPINDEX books");
+    prefer();
+    check_answers(&pair);
+
     pair.node("DEL n:1 n:2");
     for (directory, flags) in [("valkey", &["--for", "valkey"][..]), ("plain", &["--no-search"])] {
         let output = export(&pair, directory, flags, 1);

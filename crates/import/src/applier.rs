@@ -17,10 +17,11 @@ use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
 
 use crate::client::Client;
-use crate::command::{Command, number};
-use crate::connection::{Connection, Scan, string, unexpected};
+use crate::command::{Command, Key, number};
+use crate::connection::{Connection, Scan, integer, string, unexpected};
 use crate::definitions::{is_definition, was_needless};
-use crate::options::Existing;
+use crate::options::{Existing, Options};
+use crate::overwrites::Overwrites;
 use crate::presence::Presence;
 use crate::report::Report;
 use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target, is_final};
@@ -32,6 +33,8 @@ const OVERTAKEN: &str = "another import writes to the same cluster, or somebody 
     import may be missing or overwritten: run one import at a time, and begin anew";
 /// The state of a copy that cannot be continued.
 const LOADING: &str = "loading";
+/// The same with `--existing prefer`. All keys that it has added are complete.
+const ADDING: &str = "adding";
 /// Size at which a transaction ends, so that none holds other clients up.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
@@ -52,6 +55,8 @@ pub(crate) struct Applier {
     databases: Databases,
     value_bytes_max: usize,
     keeps_keys: bool,
+
+    refusals: u64,
     /// Whether this import has written the mark, and no other one since.
     owns_mark: bool,
     /// Whether another import has changed the mark. No transaction is sent any more.
@@ -94,6 +99,7 @@ impl Applier {
             databases: Databases::default(),
             value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
             keeps_keys: false,
+            refusals: 0,
             owns_mark: false,
             is_overtaken: false,
             queued: Vec::new(),
@@ -125,19 +131,47 @@ impl Applier {
         self.keeps_keys
     }
 
+    /// Whether everything of the cluster wins over the source.
+    pub(crate) fn only_adds(&self) -> bool {
+        self.state() == Some(ADDING)
+    }
+
+    /// Grows whenever one of this applier's commands is refused.
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals
+    }
+
+    pub(crate) fn exists(&mut self, key: &Key) -> anyhow::Result<bool> {
+        self.reader.run(key.database, |client| Ok(integer(&client.call(&[&b"EXISTS"[..], &key.name])?)? > 0))
+    }
+
     /// Continues an earlier copy.
     pub(crate) fn resume(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
         self.keeps_keys = keeps_keys;
+        if keeps_keys {
+            self.report.tell("warning: a continued import still overwrites keys of the cluster, but cannot name them");
+        }
         self.report.set_earlier_indexes(self.reader.indexes()?);
         Ok(())
     }
 
     /// Begins a copy: checks that the cluster is empty, or deletes what it has.
-    pub(crate) fn begin(&mut self, existing: Existing) -> anyhow::Result<()> {
+    pub(crate) fn begin(&mut self, options: &Options) -> anyhow::Result<()> {
+        let existing = options.existing;
         // The source may have taken minutes to prepare its data.
         self.check_mark()?;
         match existing {
-            Existing::Keep => self.keeps_keys = self.has_keys()?,
+            Existing::Keep => {
+                self.keeps_keys = self.has_keys()?;
+                if self.keeps_keys {
+                    self.report.watch_overwrites(Overwrites::new(&options.directory)?);
+                }
+            }
+            Existing::Prefer => ensure!(
+                self.state().is_none_or(|state| state == ADDING),
+                "another import was interrupted, and its outdated or incomplete keys would win: finish it, or give it up with \
+                 dstore import --restore-deadlines"
+            ),
             Existing::Delete => {
                 self.client = self.target.connect()?;
                 self.client.call(&["FLUSHALL"])?;
@@ -146,16 +180,16 @@ impl Applier {
             }
             Existing::Refuse => ensure!(
                 !self.has_keys()?,
-                "the cluster has keys already: choose what happens to them with --existing delete or --existing keep"
+                "the cluster has keys already: choose what happens to them with --existing delete, keep or prefer"
             ),
         }
         let indexes = self.reader.indexes()?;
         ensure!(
             existing != Existing::Refuse || indexes.is_empty(),
-            "the cluster has search indexes already: choose what happens to them with --existing delete or --existing keep"
+            "the cluster has search indexes already: choose what happens to them with --existing delete, keep or prefer"
         );
         self.report.set_earlier_indexes(indexes);
-        self.apply(Vec::new(), Some(LOADING))
+        self.apply(Vec::new(), Some(if existing == Existing::Prefer { ADDING } else { LOADING }))
     }
 
     /// Whether the cluster has more than the mark, which an import leaves that was interrupted at its very beginning.
@@ -212,12 +246,22 @@ impl Applier {
             let why =
                 format!("the cluster accepts values of {limit} bytes: start its nodes with a larger --value-bytes-max");
             self.report.refuse(&command, &why);
+            self.refusals += 1;
         }
+        let first_writes = self.report.first_writes(&commands, &mut self.reader)?;
         loop {
             let invalid = match self.execute(&commands, state)? {
                 Outcome::Executed(errors) => {
+                    for (at, command) in commands.iter().enumerate() {
+                        if errors.binary_search_by_key(&at, |(failed, _)| *failed).is_err() {
+                            self.report.note_executed(command, &first_writes)?;
+                        }
+                    }
                     for (at, error) in errors.iter().filter(|(at, _)| !may_fail(&commands[*at])) {
-                        if !was_needless(&commands[*at], error) {
+                        if self.only_adds() && error.starts_with("ERR Library") && error.ends_with("already exists") {
+                            self.report.tell(&format!("kept: {}", error.trim_start_matches("ERR ")));
+                        } else if !was_needless(&commands[*at], error) {
+                            self.refusals += 1;
                             self.report.refuse(&commands[*at], error);
                         }
                     }
@@ -232,6 +276,7 @@ impl Applier {
                     return self.apply_tolerating(second_half, state, may_fail);
                 }
             };
+            self.refusals += 1;
             invalid.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
             invalid.iter().rev().for_each(|(at, _)| drop(commands.remove(*at)));
         }
@@ -284,7 +329,10 @@ impl Applier {
     /// Tries to delete the mark of a failed copy that cannot be continued.
     pub(crate) fn abandon(mut self) {
         let is_own = |reply: Reply| mark_in(&reply).is_ok_and(|mark| mark == self.mark);
-        if self.owns_mark && self.state() == Some(LOADING) && self.client.call(&["GET", MARK]).is_ok_and(is_own) {
+        if self.owns_mark
+            && matches!(self.state(), Some(LOADING | ADDING))
+            && self.client.call(&["GET", MARK]).is_ok_and(is_own)
+        {
             let _ = self.client.call(&["DEL", MARK]);
         }
     }

@@ -113,7 +113,7 @@ pub(crate) fn start<'a>(
     drop(links.continued);
     let mut links = Links { transfers: links.transfers, ..Links::default() };
     links.open(source, options, applier.string_bytes_max())?;
-    applier.begin(options.existing)?;
+    applier.begin(options)?;
     deadlines.set_postpones(true);
     if was_interrupted && applier.keeps_keys() {
         deadlines.set_postponed(Postponed::KeysAndFields);
@@ -126,6 +126,25 @@ pub(crate) fn start<'a>(
         upstreams.push(transfer.load(&mut progress, options, applier, deadlines, operator, note)?);
     }
     Ok((Follower::new(upstreams, unverified, false, applier, deadlines)?, Some(progress.keys)))
+}
+
+/// Loads the keys of a server without following it. Returns their number.
+pub(crate) fn load_once(
+    options: &Options,
+    source: &mut Primaries,
+    applier: &mut Applier,
+    deadlines: &Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<u64> {
+    applier.begin(options)?;
+    operator.show(&Progress::Waiting);
+    let (mut links, mut progress) = (Links::default(), Snapshot::default());
+    links.open(source, options, applier.string_bytes_max())?;
+    for transfer in links.transfers {
+        progress.bytes_total += transfer.bytes().unwrap_or(0);
+        transfer.load(&mut progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
+    }
+    Ok(progress.keys)
 }
 
 fn moves_of(source: &Primaries) -> Option<Moves> {

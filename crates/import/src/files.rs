@@ -28,6 +28,9 @@ const PACKED: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4D\x18", "lz4 -dc"),
     (b"PK\x03\x04", "unzip -p"),
 ];
+/// The fields by which an RDB says that it begins an append-only file, and the bytes within which it does.
+const PREAMBLE_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
+const ABOUT_BYTES_MAX: u64 = 256;
 /// A manifest has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
@@ -63,6 +66,17 @@ pub(crate) struct Part {
     pub(crate) bytes: Option<u64>,
     pub(crate) has_rdb: bool,
     pub(crate) may_have_commands: bool,
+}
+
+impl Part {
+    /// Whether it has commands, or says that it is the preamble of some. A dump on standard input does not.
+    pub(crate) fn expects_commands(&mut self) -> io::Result<bool> {
+        let start = read_up_to(&mut self.content, ABOUT_BYTES_MAX)?;
+        let is_preamble = PREAMBLE_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
+        let rest = std::mem::replace(&mut self.content, Box::new(io::empty()));
+        self.content = Box::new(Cursor::new(start).chain(rest));
+        Ok(self.may_have_commands && (is_preamble || !self.has_rdb))
+    }
 }
 
 /// Opens all parts, in order. They stay readable if the server replaces them.

@@ -21,6 +21,7 @@
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
+//! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
@@ -46,9 +47,11 @@ mod key_set;
 mod layout;
 mod live;
 mod load;
+mod missing;
 mod module_value;
 mod moves;
 mod options;
+mod overwrites;
 mod pages;
 mod pieces;
 mod presence;
@@ -100,10 +103,16 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
     let deadlines = Deadlines::new(&report);
     let result = match &options.source {
         Source::File(path) => replay::import(options, path, &mut applier, &deadlines, operator),
+        Source::Server(server) if options.existing == Existing::Prefer => {
+            live::copy_snapshot(options, server, &mut applier, &deadlines, operator)
+        }
         Source::Server(server) => live::import(options, server, &mut applier, &deadlines, operator),
     };
     if result.is_ok() {
-        return applier.finish().and(result);
+        return applier.finish().and(result).map(|summary| report.with_conflicts(summary));
+    }
+    if let count @ 1.. = report.with_conflicts(Summary::default()).overwritten.count {
+        report.tell(&format!("{count} keys of the cluster were overwritten so far"));
     }
     if deadlines.postponed() != Postponed::Nothing {
         // The source may be lost for good, and the cluster used as it is.

@@ -107,6 +107,28 @@ pub(crate) fn import(
     Ok(Summary { keys: loaded_keys.unwrap_or(0), is_compared: compares_all, source_goes_on, ..summary })
 }
 
+/// `--existing prefer`: adds the missing keys of one snapshot of a server.
+pub(crate) fn copy_snapshot(
+    options: &Options,
+    server: &Server,
+    applier: &mut Applier,
+    deadlines: &Deadlines,
+    operator: &mut dyn Operator,
+) -> anyhow::Result<Summary> {
+    let (report, mut sides) =
+        (applier.report().clone(), Sides::new(server, &options.target, applier.string_bytes_max())?);
+    ensure!(
+        !sides.source.is_cluster(),
+        "--existing prefer copies one snapshot, and would miss keys that move between the primaries of a Redis Cluster: import a dump \
+         of each primary, taken while no slots move"
+    );
+    survey::warn_of_eviction(&mut sides.cluster, &report)?;
+    let keys = attach::load_once(options, &mut sides.source, applier, deadlines, operator)?;
+    report
+        .tell("not copied: what the source has accepted since the import began. --existing prefer copies one snapshot");
+    Ok(Summary { keys, refused: report.refused(), ..Summary::default() })
+}
+
 /// Says at the start what is copied, what is not, and what would block the switch.
 fn tell_about(Sides { source, cluster, .. }: &mut Sides, report: &Report) -> anyhow::Result<()> {
     if source.is_cluster() {

@@ -1,6 +1,6 @@
 //! [`Loader`]: restores many keys at once, over several connections.
 //!
-//! RESTORE with REPLACE can be repeated, so when a connection is lost, its keys are simply restored again.
+//! RESTORE can be repeated, so when a connection is lost, its keys are simply restored again.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,10 +8,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
+use bytes::Bytes;
 use dstore_resp::Reply;
 
 use crate::client::Client;
-use crate::command::Command;
+use crate::command::{Command, Key};
+use crate::connection::Connection;
 use crate::report::Report;
 use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
@@ -24,6 +26,8 @@ const QUEUE: usize = 32;
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// A node works on a command for no longer than this after its connection was lost.
 const SETTLED: Duration = Duration::from_secs(15);
+/// The error of a RESTORE without REPLACE.
+const KEY_EXISTS: &[u8] = b"BUSYKEY ";
 
 /// Connections that restore keys.
 pub(crate) struct Loader {
@@ -112,13 +116,20 @@ impl Drop for Loader {
 
 impl Worker {
     fn run(mut self, queue: &Mutex<Receiver<Command>>) -> anyhow::Result<()> {
+        let mut reader = Connection::to_cluster(&self.target);
         loop {
             let batch = next_batch(&queue.lock().unwrap_or_else(PoisonError::into_inner));
             if batch.is_empty() {
                 return Ok(());
             }
             let until = Instant::now() + PATIENCE;
-            while let Err(error) = self.execute(&batch) {
+            let (first_writes, mut is_repeated) = (self.shared.report.first_writes(&batch, &mut reader)?, false);
+            let errors = loop {
+                let error = match self.execute(&batch) {
+                    Ok(errors) => break errors,
+                    Err(error) => error,
+                };
+                is_repeated = true;
                 *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
                 if Instant::now() >= until {
                     return Err(error).context("the cluster accepts no keys");
@@ -127,11 +138,22 @@ impl Worker {
                 std::thread::sleep(RETRY_INTERVAL);
                 self.client = connect(&self.target)?;
                 self.database = 0;
+            };
+            for (command, error) in batch.iter().zip(errors) {
+                match error {
+                    None => self.shared.report.note_executed(command, &first_writes)?,
+                    Some(text) if text.starts_with(KEY_EXISTS) => {
+                        let key = Key { database: command.database, name: command.args[1].clone() };
+                        self.shared.report.keep(&key, is_repeated);
+                    }
+                    Some(text) => self.shared.report.refuse(command, &String::from_utf8_lossy(&text)),
+                }
             }
         }
     }
 
-    fn execute(&mut self, batch: &[Command]) -> anyhow::Result<()> {
+    /// Returns the error of each command that the cluster refuses for good.
+    fn execute(&mut self, batch: &[Command]) -> anyhow::Result<Vec<Option<Bytes>>> {
         let mut database = self.database;
         for command in batch {
             if command.database != database {
@@ -140,7 +162,7 @@ impl Worker {
             }
             self.client.put(&command.args);
         }
-        let mut refused = Vec::new();
+        let mut errors = Vec::new();
         for command in batch {
             if command.database != self.database {
                 if let Reply::Error(text) = self.client.reply()? {
@@ -149,15 +171,12 @@ impl Worker {
                 self.database = command.database;
             }
             match self.client.reply()? {
-                Reply::Error(text) if is_final(&text) => refused.push((command, text)),
+                Reply::Error(text) if is_final(&text) || text.starts_with(KEY_EXISTS) => errors.push(Some(text)),
                 Reply::Error(text) => return Err(anyhow!("{}", String::from_utf8_lossy(&text))),
-                _ => {}
+                _ => errors.push(None),
             }
         }
-        for (command, text) in refused {
-            self.shared.report.refuse(command, &String::from_utf8_lossy(&text));
-        }
-        Ok(())
+        Ok(errors)
     }
 }
 

@@ -23,6 +23,8 @@ pub enum Existing {
     Delete,
     /// Keep those that the source does not have.
     Keep,
+    /// Keep all of them, and add those of a snapshot that are missing.
+    Prefer,
 }
 
 /// How to import.

@@ -100,6 +100,12 @@ pub struct Summary {
     pub refused: Listing,
     /// Keys that differ between source and cluster.
     pub different: Listing,
+    /// Keys of the cluster that the source has overwritten, changed or deleted.
+    pub overwritten: Listing,
+    /// Keys of the source that were left out, because the cluster has them.
+    pub kept: Listing,
+    /// Keys that the cluster had when they were sent again after a failure. They were either loaded or kept.
+    pub loaded_or_kept: u64,
     /// Whether every key of the source was compared.
     pub is_compared: bool,
     /// Whether the cluster has kept keys of its own.

@@ -12,7 +12,8 @@ use crate::connection::Connection;
 use crate::deadlines::{Deadlines, Postponed};
 use crate::expiry::restore_all;
 use crate::files::{Part, missing_manifest, open};
-use crate::options::Options;
+use crate::missing::NO_COMMANDS;
+use crate::options::{Existing, Options};
 use crate::progress::{Operator, Progress, Snapshot, Summary};
 use crate::snapshot::{READ_BYTES, load};
 use crate::survey::warn_of_eviction;
@@ -26,7 +27,10 @@ pub(crate) fn import(
     deadlines: &Deadlines,
     operator: &mut dyn Operator,
 ) -> anyhow::Result<Summary> {
-    let (parts, report) = (open(path)?, applier.report().clone());
+    let (mut parts, report) = (open(path)?, applier.report().clone());
+    for part in parts.iter_mut().filter(|_| options.existing == Existing::Prefer) {
+        ensure!(!part.expects_commands()?, NO_COMMANDS);
+    }
     let has_commands = parts.iter().any(|part| part.may_have_commands);
     for newer in ["appendonlydir", "appendonly.aof"].map(|name| path.with_file_name(name)) {
         if path.extension().is_some_and(|extension| extension == "rdb") && newer.exists() {
@@ -40,12 +44,12 @@ pub(crate) fn import(
     warn_of_eviction(&mut Connection::to_cluster(&options.target), &report)?;
     let was_interrupted = applier.state().is_some();
     check_not_switched(applier.state())?;
-    applier.begin(options.existing)?;
+    applier.begin(options)?;
     if was_interrupted && applier.keeps_keys() {
         deadlines.set_postponed(Postponed::KeysAndFields);
     }
     // A later command may extend a deadline that has passed by now.
-    deadlines.set_postpones(has_commands);
+    deadlines.set_postpones(has_commands && !applier.only_adds());
     let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
     let (mut progress, mut changes) = (Snapshot { bytes_total, ..Snapshot::default() }, 0);
     for mut part in parts {
@@ -89,6 +93,7 @@ fn replay(
     let (mut chunk, mut count, lost_replies) = (vec![0; READ_BYTES], 0, applier.report().lost_replies());
     loop {
         while let Some(change) = changes.next()? {
+            ensure!(!applier.only_adds(), "the keys before its first command are loaded, but {NO_COMMANDS}");
             count += 1;
             for command in change.commands {
                 translate(command, deadlines, applier).into_iter().try_for_each(|command| applier.put(command))?;

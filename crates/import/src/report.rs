@@ -1,13 +1,15 @@
 //! [`Report`]: names what is not copied when it happens, and counts it for the end.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
 
-use crate::command::{Command, shown};
-use crate::progress::{Listing, Observer};
+use crate::command::{Command, Key, shown};
+use crate::connection::Connection;
+use crate::overwrites::{FirstWrites, Overwrites};
+use crate::progress::{Listing, Observer, Summary};
 
 /// After so many lines of one kind, one is printed in each [`LINE_INTERVAL`].
 const LINES_MAX: u64 = 1000;
@@ -18,6 +20,8 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) struct Report {
     observer: Arc<dyn Observer>,
     state: Arc<Mutex<State>>,
+    /// Set if the import may overwrite keys of the cluster.
+    overwrites: Arc<OnceLock<Overwrites>>,
 }
 
 #[derive(Default)]
@@ -33,6 +37,10 @@ struct State {
     /// The search indexes that the cluster has had since the start.
     earlier_indexes: Vec<Bytes>,
     has_vector_sets: bool,
+    overwritten: Listing,
+    kept: Listing,
+    loaded_or_kept: u64,
+    overwrite_lines: Quota,
     refusal_lines: Quota,
     repair_lines: Quota,
     retry_lines: Quota,
@@ -59,7 +67,7 @@ impl Quota {
 
 impl Report {
     pub(crate) fn new(observer: Arc<dyn Observer>) -> Report {
-        Report { observer, state: Arc::default() }
+        Report { observer, state: Arc::default(), overwrites: Arc::default() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -149,6 +157,53 @@ impl Report {
         let earlier = self.state().earlier_indexes.extract_if(.., |name| *name == last.args[1]).next();
         if let Some(name) = earlier.filter(|_| last.is(&["FT.CREATE"])) {
             self.tell(&format!("replaced: the search index {}: the source has one of this name", shown(&name)));
+        }
+    }
+
+    pub(crate) fn is_earlier_index(&self, name: &Bytes) -> bool {
+        self.state().earlier_indexes.contains(name)
+    }
+
+    /// Names and counts the overwritten keys from now on.
+    pub(crate) fn watch_overwrites(&self, overwrites: Overwrites) {
+        self.overwrites.get_or_init(|| overwrites);
+    }
+
+    /// What [`Report::note_executed`] must know from before these commands are sent.
+    pub(crate) fn first_writes(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
+        self.overwrites.get().map_or(Ok(FirstWrites::new()), |overwrites| overwrites.look(commands, cluster))
+    }
+
+    /// Notes the keys of the cluster that a command has overwritten.
+    pub(crate) fn note_executed(&self, command: &Command, first_writes: &FirstWrites) -> anyhow::Result<()> {
+        let Some(overwrites) = self.overwrites.get() else { return Ok(()) };
+        for key in overwrites.note(command, first_writes)? {
+            let mut state = self.state();
+            state.overwrite_lines.tell(LINES_MAX, &*self.observer, &format!("overwritten: {key}"));
+            state.overwritten.push(key.to_string());
+        }
+        Ok(())
+    }
+
+    /// Notes a key that was left out because the cluster has it. If its command `is_repeated`, the first attempt may have created it.
+    pub(crate) fn keep(&self, key: &Key, is_repeated: bool) {
+        if is_repeated {
+            self.state().loaded_or_kept += 1;
+        } else {
+            self.state().kept.push(key.to_string());
+        }
+    }
+
+    /// Adds the keys that both sides had to a summary.
+    pub(crate) fn with_conflicts(&self, summary: Summary) -> Summary {
+        let State { overwritten, kept, loaded_or_kept, .. } = &*self.state();
+        let keys = summary.keys.saturating_sub(kept.count + loaded_or_kept);
+        Summary {
+            keys,
+            overwritten: overwritten.clone(),
+            kept: kept.clone(),
+            loaded_or_kept: *loaded_or_kept,
+            ..summary
         }
     }
 

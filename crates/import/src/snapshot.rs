@@ -13,6 +13,7 @@ use crate::command::{Command, Key};
 use crate::deadlines::Deadlines;
 use crate::indexes::{self, Unread};
 use crate::load::{COMMAND_BYTES_MAX, Loader};
+use crate::missing;
 use crate::options::{Options, Source};
 use crate::progress::{Operator, Progress, Snapshot};
 use crate::value::Value;
@@ -67,16 +68,19 @@ pub(crate) fn load(
                 stream_database = value.integer().and_then(|number| number.try_into().ok()).unwrap_or(0);
             }
             Some(Event::About { name, value }) => take_about(name, value, options, applier)?,
-            Some(Event::Functions(code)) => {
-                applier.put(Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", &code.text()]))?
-            }
+            Some(Event::Functions(code)) => load_library(&code.text(), applier)?,
             Some(Event::ModuleData(name)) => {
                 unread_indexes = unread_indexes.or(indexes::copy(name, reader.take_module_data().as_deref(), applier)?);
             }
             Some(Event::Key { key, kind, deadline_ms }) => {
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
                 let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
-                match value.copy(&mut reader, &mut feed, applier).with_context(|| format!("the key {key}"))? {
+                let copied = if applier.only_adds() {
+                    missing::copy(&value, &mut reader, &mut feed, applier)
+                } else {
+                    value.copy(&mut reader, &mut feed, applier)
+                };
+                match copied.with_context(|| format!("the key {key}"))? {
                     Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
                         loader.put(command)?
                     }
@@ -98,6 +102,12 @@ pub(crate) fn load(
     operator.show(&Progress::Loading(*progress));
     loader.finish()?;
     Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
+}
+
+fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
+    let args: &[&[u8]] =
+        if applier.only_adds() { &[b"FUNCTION", b"LOAD", code] } else { &[b"FUNCTION", b"LOAD", b"REPLACE", code] };
+    applier.put(Command::new(0, args))
 }
 
 /// Acts on what an RDB says about itself.

@@ -77,8 +77,10 @@ enum Keys {
     Refuse,
     /// Delete all of them first, unless an interrupted import can be continued
     Delete,
-    /// Keep them, unless the source has the same keys
+    /// Keep them, but overwrite those that the source has too, even with older values
     Keep,
+    /// Keep all of them, and add only the missing keys of a dump, or of one snapshot of a server
+    Prefer,
 }
 
 impl Import {
@@ -128,6 +130,7 @@ impl Import {
                 Keys::Refuse => Existing::Refuse,
                 Keys::Delete => Existing::Delete,
                 Keys::Keep => Existing::Keep,
+                Keys::Prefer => Existing::Prefer,
             },
             connections: self.connections.into(),
             directory: self.work_dir.unwrap_or_else(std::env::temp_dir),
@@ -310,6 +313,11 @@ fn report(summary: &Summary) -> ExitCode {
             say(&format!("  and {} more\n", count - lines.len() as u64));
         }
     };
+    list("keys of the cluster were overwritten, changed or deleted by the source", &summary.overwritten);
+    list("keys were not loaded, because the cluster has them", &summary.kept);
+    if summary.loaded_or_kept > 0 {
+        say(&format!("{} more keys were loaded or kept: a node failed before it said which\n", summary.loaded_or_kept));
+    }
     list("commands were refused by the cluster", &summary.refused);
     list("keys differ", &summary.different);
     let is_complete = summary.refused.count + summary.different.count == 0;
