@@ -1,10 +1,12 @@
-//! [`ScriptCalls`]: the commands that scripts call, for INFO, MONITOR and CLIENT TRACKING.
+//! [`ScriptCalls`]: the commands that scripts call, for INFO, MONITOR, CLIENT TRACKING and the audit log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use smallvec::SmallVec;
+
+use crate::erasure::Erasure;
 
 /// Maximum number of calls of one request that MONITOR shows.
 const SHOWN_MAX: usize = 1000;
@@ -38,6 +40,8 @@ pub struct ScriptCalls {
     pub has_read_more: bool,
     /// The first lines of `redis.log`, each with Redis's number for its level.
     pub logged: Vec<(u8, Bytes)>,
+    /// What the scripts have flushed and deleted.
+    pub erased: Vec<Erasure>,
     /// A command that only the client's node can answer. The evaluation must be repeated with the answer: see [`Caller`](crate::Caller).
     pub question: Option<Vec<Bytes>>,
 }
@@ -108,6 +112,13 @@ impl ScriptCalls {
         }
     }
 
+    /// A script has ended, and keeps these changes.
+    pub fn erase(&mut self, erased: impl IntoIterator<Item = Erasure>) {
+        for erasure in erased {
+            erasure.add_to(&mut self.erased);
+        }
+    }
+
     /// Keeps the arguments of a call for MONITOR.
     pub fn show(&mut self, db: u8, args: &[Bytes]) {
         let bytes = args.iter().map(|arg| arg.len() + size_of::<Bytes>()).sum::<usize>();
@@ -137,5 +148,6 @@ impl ScriptCalls {
         other.read.iter().for_each(|name| self.note_read(name));
         other.logged.iter().for_each(|(level, line)| self.log(*level, line));
         self.has_read_more |= other.has_read_more;
+        self.erase(other.erased);
     }
 }

@@ -5,12 +5,14 @@
 
 mod caller;
 mod calls;
+mod erasure;
 mod limits;
 mod message;
 mod subscribers;
 
 pub use caller::{Caller, ScriptOptions};
 pub use calls::{CallCount, ScriptCalls};
+pub use erasure::Erasure;
 pub use limits::{DATABASES, Limits};
 pub use message::Message;
 pub use subscribers::{Subscribed, Subscribers};

@@ -28,6 +28,7 @@
 mod auth;
 mod commands;
 mod env;
+mod erasures;
 mod fences;
 mod gateway;
 mod hot_keys;

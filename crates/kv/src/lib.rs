@@ -51,7 +51,9 @@ mod script;
 mod search;
 mod types;
 
-pub use dstore_call::{CallCount, Caller, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers};
+pub use dstore_call::{
+    CallCount, Caller, Erasure, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers,
+};
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::SegmentCache;
 pub use eval::block::Block;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use dstore_call::{CallCount, ScriptCalls, ScriptOptions};
+use dstore_call::{CallCount, Erasure, ScriptCalls, ScriptOptions};
 use dstore_resp::{CommandSpec, Decoded, ProtocolVersion, ReplyDecoder, ReplyLimits, encode};
 
 /// [`ScriptOptions`]
@@ -72,6 +72,18 @@ pub(crate) struct WireCalls {
     has_read_more: bool,
     #[prost(message, repeated, tag = "6")]
     logged: Vec<WireLine>,
+    #[prost(message, repeated, tag = "7")]
+    erased: Vec<WireErasure>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct WireErasure {
+    #[prost(uint32, tag = "1")]
+    db: u32,
+    #[prost(uint64, optional, tag = "2")]
+    keys: Option<u64>,
+    #[prost(bytes = "vec", tag = "3")]
+    text: Vec<u8>,
 }
 
 /// The limit of work keeps these numbers far below 2^32.
@@ -119,6 +131,11 @@ impl WireCalls {
                 .collect(),
             read: called.read.into_iter().collect(),
             has_read_more: called.has_read_more,
+            erased: called
+                .erased
+                .into_iter()
+                .map(|Erasure { db, keys, text }| WireErasure { db: db.into(), keys, text })
+                .collect(),
             logged: called.logged.into_iter().map(|(level, text)| WireLine { level: level.into(), text }).collect(),
         }
     }
@@ -134,6 +151,11 @@ impl WireCalls {
         called.shown.extend(self.shown.into_iter().map(|call| (call.db as u8, call.args)));
         called.errors.extend(self.errors.into_iter().map(|(code, count)| (Bytes::from(code), u64::from(count))));
         called.read.extend(self.read);
+        called.erase(self.erased.into_iter().map(|WireErasure { db, keys, text }| Erasure {
+            db: db as u8,
+            keys,
+            text,
+        }));
         called.has_read_more = self.has_read_more;
         called.logged.extend(self.logged.into_iter().map(|line| (line.level as u8, line.text)));
         called

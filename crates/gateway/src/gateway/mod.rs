@@ -37,6 +37,7 @@ use crate::commands::monitor::Monitors;
 use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
 use crate::env::{ClientCounts, Env, ServerInfo};
+use crate::erasures::Erasures;
 use crate::fences::{Fences, fence_opened};
 use crate::hot_keys::HotKeys;
 use crate::output::{Outbox, Output};
@@ -74,6 +75,7 @@ pub struct Gateway {
     pubsub: PubSub,
     tracking: Tracking,
     auth: Auth,
+    erasures: Erasures,
     permits: Permits,
     stats: Stats,
     monitors: Monitors,
@@ -101,6 +103,7 @@ impl Gateway {
             pubsub: PubSub::new(identity),
             tracking: Tracking::of_node(identity.node),
             auth: Auth::new(&facts, now.mono),
+            erasures: Erasures::default(),
             permits: Permits::default(),
             stats: Stats::default(),
             monitors: Monitors::default(),
@@ -134,6 +137,9 @@ impl Gateway {
 
     /// A client disconnected. Its requests in flight are still executed.
     pub fn disconnect(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.get(id) {
+            self.erasures.note_unanswered(session, self.dispatcher.sender.in_flight(id));
+        }
         self.sessions.remove(id);
         self.dispatcher.sender.remove(id);
         self.auth.remove(id);
@@ -155,6 +161,7 @@ impl Gateway {
     fn abort(&mut self, ids: impl IntoIterator<Item = SessionId>) {
         for id in ids {
             let Some(session) = self.sessions.get_mut(id) else { continue };
+            self.erasures.note_unanswered(session, self.dispatcher.sender.in_flight(id));
             self.dispatcher.sender.cancel(id);
             self.monitors.set(id, false);
             session.abort(&mut self.out);
@@ -173,6 +180,7 @@ impl Gateway {
 
     /// This node is about to stop: closes every session after its last reply. Clients that can move get time for that first.
     pub fn hang_up_all(&mut self, env: Env<'_>) {
+        self.erasures.tick(Time::FAR_FUTURE);
         self.publish_topology(env);
         if self.sessions.is_draining() { self.maintenance.set_left() } else { self.move_clients(env) }
     }
@@ -292,6 +300,7 @@ impl Gateway {
         self.collect_from_threads();
         self.stats.sample(now);
         self.cursors.expire(now.mono);
+        self.erasures.tick(now.mono);
         self.abort(self.client_view().idle(now, self.settings.config()));
         let strangers = self.auth.take_strangers(now.mono, &self.sessions);
         self.abort(strangers);

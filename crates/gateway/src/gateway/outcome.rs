@@ -14,6 +14,7 @@ use super::Gateway;
 use crate::auth::{Refusal, audit, unpack_change};
 use crate::commands::config;
 use crate::env::Env;
+use crate::erasures::Erasures;
 use crate::reply::{WRONG_OUTCOME, error_text};
 use crate::session::{Blocked, Expects, Pending, Ready, Session, Wait};
 use crate::tracking::Invalidations;
@@ -139,6 +140,11 @@ impl Gateway {
                 self.hot_keys.record(env, item, &outcome);
             }
             self.log_leader_refusals(env.now, id, &item.work, &outcome);
+        }
+        if Erasures::concern(&item.work)
+            && let Some(session) = self.sessions.get(id)
+        {
+            self.erasures.note_item(env.now, session, item, (!is_uncertain).then_some(&outcome));
         }
         self.flush(id);
         self.fulfil(env, id, &item.work, outcome);

@@ -37,6 +37,9 @@ impl Gateway {
     /// Takes in what the scripts of a session's batch have called. Their replies follow.
     pub(super) fn hear_calls(&mut self, now: Now, id: SessionId, called: Box<ScriptCalls>) {
         self.stats.count_script_calls(&called);
+        if let Some(session) = self.sessions.get(id) {
+            self.erasures.note_scripts(now, session, &called);
+        }
         called.shown.iter().for_each(|(db, args)| self.tell_monitors(&monitor::line(now, *db, "lua", args)));
         for (level, line) in &called.logged {
             match level {

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_call::{Caller, Message, ScriptOptions, Subscribed};
+use dstore_call::{Caller, Erasure, Message, ScriptOptions, Subscribed};
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply, absent, answer_command, help};
 use dstore_script::{Flags, Halt, Host, LogLevel};
 
@@ -45,6 +45,8 @@ pub(super) struct ScriptHost<'a, 'e> {
     user: Option<Arc<User>>,
     /// None while code is only compiled or loaded.
     pub(super) caller: Option<Arc<Caller>>,
+    /// What the changes in the block flush and delete.
+    pub(super) erased: Vec<Erasure>,
     /// The work of the compiler so far.
     compiled: u64,
     /// Why the script was stopped.
@@ -64,7 +66,18 @@ impl<'a, 'e: 'a> ScriptHost<'a, 'e> {
         let (view, db) = (evaluation.view, evaluation.context.db);
         let user = evaluation.context.restricted_user();
         let (block, written) = (Block::with_meter(view, evaluation.context.meter), DatabaseSet::NONE);
-        ScriptHost { evaluation, block, db, written, flags, user, caller: None, compiled: 0, stopped_by: None }
+        ScriptHost {
+            evaluation,
+            block,
+            db,
+            written,
+            flags,
+            user,
+            caller: None,
+            erased: Vec::new(),
+            compiled: 0,
+            stopped_by: None,
+        }
     }
 
     /// Stops the script and drops its changes.
@@ -262,6 +275,11 @@ impl Host for ScriptHost<'_, '_> {
         let reply = self.run_timed(spec, &args)?;
         let error = if let Reply::Error(error) = &reply { Some(error) } else { None };
         self.evaluation.context.meter.note_script(|calls| calls.note(spec, error));
+        if Erasure::is_possible(spec.id)
+            && let Some(erasure) = Erasure::of(spec, &args, self.db, Some(&reply))
+        {
+            erasure.add_to(&mut self.erased);
+        }
         Ok(reply)
     }
 
@@ -287,6 +305,7 @@ impl Host for ScriptHost<'_, '_> {
     }
 
     fn restart(&mut self) {
+        self.erased.clear();
         self.block = Block::with_meter(self.evaluation.view, self.evaluation.context.meter);
         self.db = self.evaluation.context.db;
     }

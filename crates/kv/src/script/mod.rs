@@ -73,12 +73,13 @@ fn run(
     let mut host = ScriptHost::new(evaluation, flags);
     host.caller = caller;
     let ended = with_interpreter(limits, |interpreter| run(interpreter, &mut host));
-    let ScriptHost { block, stopped_by, .. } = host;
+    let ScriptHost { block, stopped_by, erased, .. } = host;
     match (ended, stopped_by) {
         (Err(_), Some(why)) => Err(why),
         (Err(_), None) => Err(Stop::NeedsTime),
         (Ok(reply), _) => {
             let outcome = block.into_outcome(reply);
+            evaluation.context.meter.note_script(|calls| calls.erase(erased));
             Ok(evaluation.take_over(outcome))
         }
     }
