@@ -29,6 +29,7 @@ mod lost_ranges;
 mod manual;
 mod membership;
 mod messages;
+mod mistakes;
 mod placement;
 mod power_loss;
 mod ranges;

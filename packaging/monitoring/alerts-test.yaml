@@ -182,3 +182,51 @@ tests:
             exp_annotations:
               summary: "the space that databases share is 92% full, and evicts nothing"
               description: "At the limit, writes that add data are refused. Raise `maxmemory-db` for a database with its own limit, or `maxmemory` for those that share one. Or delete keys."
+
+  - name: the archive stops and the backup grows old, while one node is cut off
+    interval: 1m
+    input_series:
+      - { series: 'dstore_archive_age_seconds{job="dstore", instance="a"}', values: "20x10 60+60x20" }
+      - { series: 'dstore_archive_age_seconds{job="dstore", instance="b"}', values: "9000+60x31" }
+      - { series: 'dstore_backup_age_seconds{job="dstore", instance="a"}', values: "129000+60x31" }
+    alert_rule_test:
+      - { eval_time: 10m, alertname: DstoreArchiveBehind, exp_alerts: [] }
+      - { eval_time: 10m, alertname: DstoreBackupOld, exp_alerts: [] }
+      - eval_time: 25m
+        alertname: DstoreArchiveBehind
+        exp_alerts:
+          - exp_labels: { severity: critical, job: dstore }
+            exp_annotations:
+              summary: "the writes of the last 15m 0s may not be archived"
+              description: "They could be neither restored nor undone. Look at the output of dstore backup --follow."
+      - eval_time: 25m
+        alertname: DstoreBackupOld
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the last complete backup is 1d 12h 15m 0s old"
+              description: "Look at the job that runs dstore backup every day."
+
+  - name: one of two clusters has no backup, and its CA expires
+    interval: 4m
+    input_series:
+      - { series: 'dstore_node_info{job="dstore", instance="a"}', values: "1x370" }
+      - { series: 'dstore_node_info{job="other", instance="b"}', values: "1x370" }
+      - { series: 'dstore_backup_age_seconds{job="other", instance="b"}', values: "60x370" }
+      - { series: 'dstore_tls_certificate_expiry_seconds{job="dstore", instance="a", certificate="node"}', values: "9000000" }
+      - { series: 'dstore_tls_certificate_expiry_seconds{job="dstore", instance="a", certificate="ca"}', values: "86460" }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: DstoreCertificateExpires
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore, instance: a, certificate: ca }
+            exp_annotations:
+              summary: "the TLS certificate of a expires in 1d 0h 0m 0s"
+              description: "Replace the ca certificate. The node reads the new file by itself."
+      - eval_time: 24h5m
+        alertname: DstoreNoBackup
+        exp_alerts:
+          - exp_labels: { severity: info, job: dstore }
+            exp_annotations:
+              summary: "the cluster knows of no backup"
+              description: "Replicas do not protect against mistakes. Run dstore backup --follow."

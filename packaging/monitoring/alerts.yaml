@@ -171,6 +171,32 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the TLS certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace the {{ $labels.certificate }} certificate. The node reads the new file by itself."
+
+      # A node that is cut off knows only older times, so the lowest age counts.
+      - alert: DstoreArchiveBehind
+        expr: min by (job) (dstore_archive_age_seconds) > 300
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "the writes of the last {{ $value | humanizeDuration }} may not be archived"
+          description: "They could be neither restored nor undone. Look at the output of dstore backup --follow."
+
+      - alert: DstoreBackupOld
+        expr: min by (job) (dstore_backup_age_seconds) > 36 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the last complete backup is {{ $value | humanizeDuration }} old"
+          description: "Look at the job that runs dstore backup every day."
+
+      - alert: DstoreNoBackup
+        expr: count by (job) (dstore_node_info) unless count by (job) (dstore_backup_age_seconds)
+        for: 1d
+        labels: { severity: info }
+        annotations:
+          summary: "the cluster knows of no backup"
+          description: "Replicas do not protect against mistakes. Run dstore backup --follow."
 
       - alert: DstoreVersionsDiffer
         expr: count by (job) (count by (job, version) (dstore_node_info)) > 1

@@ -47,8 +47,13 @@ fn a_cluster_is_restored_from_a_bucket() {
     let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().starts_with("archiving")));
     write(&server, 2000..3000);
+    dstore_e2e::exchange(server.address(), b"SELECT 1\r\nSET k v\r\nQUIT\r\n");
+    dstore_e2e::exchange(server.address(), b"SELECT 1\r\nFLUSHDB\r\nQUIT\r\n");
     send(Signal::TERM, following.id());
     assert!(following.wait().unwrap().success());
+
+    assert!(run(&mut service.dstore(&["backup", "events", place]), b"").contains("FLUSHDB removed 1 keys"));
+    assert!(run(&mut service.dstore(&["backup", "history", place, "key:2000"]), b"").contains("; 1 changes"));
 
     // The first backup is removed. Nothing that the other one needs is.
     let list = || run(&mut service.dstore(&["backup", "list", place]), b"");

@@ -35,13 +35,11 @@ MACHINES = {"": ["local"], "ops": ["ops"], "db1": NODES[:1], "db2": NODES[1:2], 
 
 # The directories that a machine has once the packages are installed.
 DIRECTORIES = [
-    "etc/cron.hourly",
     "etc/dstore",
     "etc/prometheus",
     "etc/systemd/system",
     "root",
     "usr/bin",
-    "var/lib/prometheus/node-exporter",
     "var/log/dstore",
     "var/tmp",
 ]

@@ -27,6 +27,7 @@ use crate::follow_ranges::Logs;
 use crate::log_source::{DIVERGED, GONE, LogEnd, check_not_recovered, entries, is_answer};
 use crate::manifest::Manifest;
 use crate::place::Place;
+use crate::reporter::Reporter;
 use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
@@ -110,7 +111,7 @@ fn follow_from(
     backup: &Manifest,
     is_over: &AtomicBool,
 ) -> anyhow::Result<Followed> {
-    let mut watch = Watch { is_over, shown_failure: None };
+    let mut watch = Watch { is_over, shown_failure: None, reporter: Reporter::new(taker.cluster, backup) };
     // The nodes that lack the entries behind this end of the archive.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = taker.persist(Duration::MAX, |taker| {
@@ -173,6 +174,7 @@ struct Watch<'a> {
     is_over: &'a AtomicBool,
     /// The failure of the bucket that was shown last.
     shown_failure: Option<String>,
+    reporter: Reporter<'a>,
 }
 
 impl Taker<'_> {
@@ -251,6 +253,7 @@ impl Taker<'_> {
             }
             watch.shown_failure = stored.failure;
             if stored.covered_ms > 0 {
+                watch.reporter.note_archived(stored.covered_ms);
                 (self.show)(&Progress::Following(stored.covered_ms));
             }
             if stored.backlog_bytes <= bytes_max {

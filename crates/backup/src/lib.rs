@@ -31,6 +31,8 @@
 //! | `spans` | reads only the chunks of some keys |
 //! | `exact` | replays the archive up to a stamp between two points |
 //! | `remove` | removes backups, and what only they need |
+//! | `reporter` | [`Reporter`]: tells the cluster what is stored |
+//! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!
 //! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
 //! itself. The manifest is written last: a backup exists completely or not at all. `docs/manual/backup.md` describes the files.
@@ -57,10 +59,12 @@ mod place;
 mod point;
 mod read;
 mod remove;
+mod reporter;
 mod spans;
 mod standby;
 mod store;
 mod take;
+mod timeline;
 
 pub use self::archive::Route;
 pub use self::chunk::ChunkId;
@@ -75,5 +79,7 @@ pub use self::parallel::in_parallel;
 pub use self::place::Place;
 pub use self::point::Point;
 pub use self::read::Verified;
+pub use self::reporter::Reporter;
 pub use self::store::Store;
 pub use self::take::{Cluster, Look, Progress, Taken, take};
+pub use self::timeline::{Burst, Cause, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, Period};

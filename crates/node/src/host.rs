@@ -8,6 +8,7 @@ use bytes::Bytes;
 use dstore_range::{NodeError, Scratch};
 use dstore_storage::PowerHistogram;
 use dstore_wire::Now;
+use dstore_wire::dates::CertificateExpiry;
 
 /// What only the process knows.
 pub trait Host {
@@ -21,6 +22,11 @@ pub trait Host {
 
     /// Size of the log.
     fn log(&self) -> LogUse;
+
+    /// When its TLS certificates expire.
+    fn certificates(&self) -> CertificateExpiry {
+        CertificateExpiry::default()
+    }
 
     /// The cluster's secrets, for a node that was invited.
     fn secrets(&self) -> Vec<Bytes>;

@@ -86,6 +86,7 @@ pub use dstore_range::{
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
 pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
+pub use dstore_wire::dates::{BackupAges, CertificateExpiry};
 pub use dstore_wire::indexes::IndexOverview;
 pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,

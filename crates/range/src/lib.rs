@@ -60,7 +60,8 @@ pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::feeds::{LocalFeeds, covers, span_of};
 pub use format::level::{
-    DOCUMENTS, HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, decode_level, encode_level,
+    BACKUP_RECORDS, DOCUMENTS, HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, decode_level,
+    encode_level,
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};

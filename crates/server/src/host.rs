@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_node::{Host, LogUse, Scratch, Usage};
+use dstore_node::{CertificateExpiry, Host, LogUse, Scratch, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
 use crate::scratch::DiskScratch;
+use crate::tls::Certificates;
 use crate::{memory, secrets};
 
 /// This process.
@@ -18,12 +19,26 @@ pub struct Process {
     segment_bytes: u64,
     secrets: Secrets,
     scratch: DiskScratch,
+    certificates: Option<Certificates>,
 }
 
 impl Process {
     /// Creates it for a log whose files have `segment_bytes`.
-    pub fn new(log: Arc<dyn Log>, segment_bytes: u64, secrets: Secrets, scratch: DiskScratch) -> Process {
-        Process { ticks_per_second: rustix::param::clock_ticks_per_second(), log, segment_bytes, secrets, scratch }
+    pub fn new(
+        log: Arc<dyn Log>,
+        segment_bytes: u64,
+        secrets: Secrets,
+        scratch: DiskScratch,
+        certificates: Option<Certificates>,
+    ) -> Process {
+        Process {
+            ticks_per_second: rustix::param::clock_ticks_per_second(),
+            log,
+            segment_bytes,
+            secrets,
+            scratch,
+            certificates,
+        }
     }
 
     fn read(&self) -> Option<Usage> {
@@ -58,6 +73,10 @@ impl Host for Process {
         Arc::new(self.scratch.clone())
     }
 
+    fn certificates(&self) -> CertificateExpiry {
+        self.certificates.as_ref().map(Certificates::expiry).unwrap_or_default()
+    }
+
     fn secrets(&self) -> Vec<Bytes> {
         secrets::to_tell(&self.secrets.get())
     }
@@ -70,7 +89,8 @@ mod tests {
     #[test]
     fn a_process_knows_its_memory() {
         let log = Arc::new(dstore_storage::MemoryLog::new());
-        let usage = Process::new(log, 0, secrets::draw().unwrap(), DiskScratch::new(".".into(), 0)).read().unwrap();
+        let usage =
+            Process::new(log, 0, secrets::draw().unwrap(), DiskScratch::new(".".into(), 0), None).read().unwrap();
         assert!(usage.resident_bytes > 64 << 10, "{usage:?}");
     }
 }

@@ -80,7 +80,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
     let (pod, (mut dir, founded)) = become_member(dir, config)?;
-    let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &founded)?;
+    let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &founded, certificates.clone())?;
     let (rpc, admission) = open_rpc(config, &founded, &*log)?;
 
     let driver = Driver::new(Parts {
@@ -121,8 +121,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         password_file::follow(path, password.reveal(), event_loop.mailbox())?;
     }
     // Fails only if the admin thread has ended: then there are no requests.
-    let _ =
-        watchers.map(|watchers| watchers.post(News::Serves(ways_to_ask(event_loop.mailbox(), certificates.clone()))));
+    let _ = watchers.map(|watchers| watchers.post(News::Serves(ways_to_ask(event_loop.mailbox()))));
     greet(config, &dir, &founded, &open);
     detach_lines().context("cannot start the thread of standard error")?;
 
@@ -221,17 +220,13 @@ fn client_limits(config: &Config) -> ClientLimits {
 }
 
 /// The function by which the admin thread asks the node's loop.
-fn ways_to_ask(node: Mailbox<Mail>, certificates: Option<Certificates>) -> admin::Ask {
+fn ways_to_ask(node: Mailbox<Mail>) -> admin::Ask {
     Box::new(move |question, desk| {
         // Fails only if the admin thread has ended: then there are no requests.
         let tell = move |news| drop(desk.post(news));
         let mail = match question {
             Question::Snapshot => {
-                let tls_certificate_expires_at = certificates.as_ref().map(Certificates::expires_at);
-                Mail::Status(Box::new(move |status| {
-                    let snapshot = admin::Snapshot { tls_certificate_expires_at, ..admin::Snapshot::of(&status) };
-                    tell(News::Snapshot(Box::new(snapshot)));
-                }))
+                Mail::Status(Box::new(move |status| tell(News::Snapshot(Box::new(admin::Snapshot::of(&status))))))
             }
             Question::Overview(after_s, users) => {
                 let done = Box::new(move |cluster| tell(News::Overview(Box::new(cluster))));
@@ -305,7 +300,13 @@ struct Opened {
 }
 
 /// Opens data and log. Logs how long that took and what must be replayed.
-fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) -> anyhow::Result<Opened> {
+fn open(
+    config: &Config,
+    tables_max: usize,
+    dir: &DataDir,
+    founded: &Founded,
+    certificates: Option<Certificates>,
+) -> anyhow::Result<Opened> {
     let mut phases = Phases::begin();
     let checked = check_engine(config, tables_max, dir)?;
     phases.end("check");
@@ -315,7 +316,7 @@ fn open(config: &Config, tables_max: usize, dir: &DataDir, founded: &Founded) ->
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");
     let replay = Replay::find(&*engine, &log, Instant::now())?;
-    let node = open_node(config, dir, founded, engine.clone(), log.clone())?;
+    let node = open_node(config, dir, founded, engine.clone(), log.clone(), certificates)?;
     phases.end("state");
     let memory = ByteSize(config.memory_bytes_max as u64);
     tracing::info!("opened in {}; {}; memory_bytes_max is {memory}", phases.text(), replay.text());
@@ -336,6 +337,7 @@ fn open_node(
     founded: &Founded,
     engine: SharedEngine,
     log: Arc<dyn Log>,
+    certificates: Option<Certificates>,
 ) -> anyhow::Result<Node<SharedEngine>> {
     let (disk_bytes, _) = space::measure(&config.data_dir).context("cannot tell how much room there is")?;
     let parts = NodeParts {
@@ -355,6 +357,7 @@ fn open_node(
             config.log_segment_bytes as u64,
             founded.secrets.clone(),
             DiskScratch::new(config.data_dir.clone(), config.space.floor_of(disk_bytes)),
+            certificates,
         )),
         seed: random::nonzero_u64()?,
         cache_seed: random::nonzero_u64()?,

@@ -13,6 +13,7 @@ mod batch;
 pub mod channels;
 mod consensus;
 pub mod databases;
+pub mod dates;
 pub mod eviction;
 mod execute;
 mod id_field;

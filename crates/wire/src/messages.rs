@@ -148,6 +148,9 @@ pub struct Administer {
     /// Recover the ranges that have lost their majority.
     #[prost(message, optional, tag = "11")]
     pub recover: Option<crate::operations::Recover>,
+    /// Note what `dstore backup` has stored.
+    #[prost(message, optional, tag = "12")]
+    pub backed_up: Option<crate::dates::BackupTimes>,
 }
 
 impl Administer {

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_rpc::service::CallMethod;
 
 use crate::databases::DatabaseOverview;
+use crate::dates::{BackupAges, CertificateExpiry};
 use crate::indexes::IndexOverview;
 use crate::placement::{Assignment, Policy};
 use crate::traffic::Traffic;
@@ -52,6 +53,12 @@ pub struct Overview {
     /// Why it refuses writes that grow the data; empty if it does not.
     #[prost(string, tag = "9")]
     pub growth_refused: String,
+    /// The ages of the last backup and of the archive.
+    #[prost(message, optional, tag = "40")]
+    pub backup_ages: Option<BackupAges>,
+    /// When its certificates expire.
+    #[prost(message, optional, tag = "41")]
+    pub certificates: Option<CertificateExpiry>,
     /// Keys in all databases.
     #[prost(uint64, tag = "10")]
     pub keys: u64,

@@ -7,6 +7,8 @@ use dstore_dispatch::RangeCache;
 use dstore_resp::{Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
+use dstore_wire::dates::BackupTimes;
+use dstore_wire::messages::Administer;
 use dstore_wire::{Command, Now};
 
 use crate::auth::{audit, text_of};
@@ -52,6 +54,8 @@ pub(crate) enum BackupAnswer {
     Here(Reply),
     Node,
     Coordinator,
+    /// The leader of the system range, as for KV.CLUSTER.
+    System(Box<Administer>),
 }
 
 /// Backup programs go by the code. Older ones do not know it, and give up at the last words.
@@ -67,6 +71,7 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
 ///  KV.BACKUP LOG range index term   the same, but DIVERGED if the range was recovered since that term
 ///  KV.BACKUP END                    releases the data, like the end of the connection
+///  KV.BACKUP STORED backup archive  notes until when these are stored, in ms or 0. An array asks for a repetition. Two zeros clear both
 /// ```
 ///
 /// RANGES, BEGIN and LOG would tear transactions across ranges. A cluster with several ranges has these instead:
@@ -119,6 +124,13 @@ pub(crate) fn back_up(
         (b"LOG", [range, index]) => BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), None),
         (b"LOG", [range, index, term]) => {
             BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), Some(Term(number(term)?)))
+        }
+        (b"STORED", [backup, archive]) => {
+            let backed_up = Some(BackupTimes { backup_ms: number(backup)?, archive_ms: number(archive)? });
+            if backed_up == Some(BackupTimes::default()) {
+                audit(session, "requested", || text_of(&command.args));
+            }
+            return Ok(BackupAnswer::System(Box::new(Administer { backed_up, ..Administer::default() })));
         }
         (b"NEXT", []) => BackupStep::Next,
         (b"END", []) => BackupStep::End,

@@ -136,7 +136,7 @@ pub struct Features {
 impl Features {
     /// Whether every node knows the commands that this feature level adds.
     #[inline]
-    pub(crate) fn has_commands_of(&self, level: u32) -> bool {
+    pub fn has_commands_of(&self, level: u32) -> bool {
         match level {
             0 => true,
             8 => self.has_redis_8,

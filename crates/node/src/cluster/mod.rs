@@ -3,6 +3,7 @@
 //! The controller reaches the ranges only through [`Store`].
 
 pub(crate) mod admin;
+pub(crate) mod backup_times;
 mod copies;
 pub(crate) mod database_reports;
 pub(crate) mod event_log;

@@ -17,6 +17,7 @@ use dstore_resp::Kind;
 use dstore_rpc::ClusterId;
 use dstore_storage::{PowerHistogram, RangeId};
 use dstore_wire::DATABASES;
+use dstore_wire::dates::{BackupAges, CertificateExpiry};
 use dstore_wire::indexes::IndexOverview;
 use dstore_wire::overview::Share;
 
@@ -73,6 +74,10 @@ pub struct NodeStatus {
     pub disk: DiskStatus,
     /// The size of the log.
     pub log: LogUse,
+    /// The ages of the last backup and of the archive.
+    pub backup_ages: BackupAges,
+    /// When its certificates expire.
+    pub certificates: CertificateExpiry,
 }
 
 /// A range's replica on this node.

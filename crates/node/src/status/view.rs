@@ -222,6 +222,8 @@ impl<E: Engine> NodeView<'_, E> {
             cache: self.ranges.engine().cache_status(),
             segment_cache_bytes: self.ranges.resources().pool.segments.bytes() as u64,
             disk: self.cluster.health.disk_status(),
+            backup_ages: crate::cluster::backup_times::read(self.ranges)?.ages(now.wall_ms()),
+            certificates: self.process.host().certificates(),
             log: self.process.host().log(),
         })
     }

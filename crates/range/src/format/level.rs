@@ -14,7 +14,7 @@
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
-//! level 14   vector sets; FT.HYBRID
+//! level 14   vector sets; FT.HYBRID; the records of evictions and of the last backup
 //! ```
 
 use bytes::Bytes;
@@ -69,6 +69,9 @@ pub(crate) const SECTIONS: u32 = 13;
 
 /// The level that adds vector sets and FT.HYBRID.
 pub(crate) const VECTOR_SETS: u32 = 14;
+
+/// The level that adds the record of evictions, and that of the last backup.
+pub const BACKUP_RECORDS: u32 = 14;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

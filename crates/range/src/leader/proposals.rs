@@ -17,7 +17,7 @@
 
 use dstore_cache::Cached;
 use dstore_kv::{Feeds, Indexer, Message, Mode, Outcome, ViewError};
-use dstore_storage::layout::Stamp;
+use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, EngineError, Position, Term, WriteOp};
 use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::name_of;
@@ -87,6 +87,8 @@ struct OpenEntry {
     messages: Vec<Outgoing>,
     /// How many of them, at the end, are those of the last outcome and have no cause yet.
     unsigned: usize,
+    /// The positions of the operations that evict keys.
+    evictions: Vec<std::ops::Range<u64>>,
 }
 
 impl OpenEntry {
@@ -446,6 +448,22 @@ impl Proposals {
         debug_assert!(op.key().is_none_or(|key| name_of(key).is_none()), "validation would miss {op:?}");
         self.open(now, replica);
         self.add(std::iter::once(op), 0, replica);
+    }
+
+    /// The number of operations in the open entry.
+    pub(super) fn open_ops(&self) -> u64 {
+        self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
+    }
+
+    /// Logs that the operations from this position on evict keys, so that the archive does not show them as deletions.
+    pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
+        let open = self.open(now, replica);
+        open.evictions.push(first..open.ops.len() as u64);
+        let op =
+            WriteOp::Put { key: local::evictions_key(replica.id()), value: local::encode_evictions(&open.evictions) };
+        if self.open_bytes() + entry::encoded_len(&op) <= self.entry_bytes_max {
+            self.put(now, op, replica);
+        }
     }
 
     /// Adds records for the change feeds and for the journals of indexes to the effects. Returns the versions and the bytes that all of them use.

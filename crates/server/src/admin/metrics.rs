@@ -39,6 +39,7 @@ impl Collector for Metrics {
         clients(&mut page, snapshot)?;
         databases(&mut page, &snapshot.databases)?;
         indexes(&mut page, snapshot)?;
+        backups(&mut page, snapshot)?;
         times(&mut page, snapshot)?;
         transactions(&mut page, snapshot)?;
         placement(&mut page, snapshot)?;
@@ -76,7 +77,7 @@ fn clients(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.counter("clients_closed", help, None, snapshot.clients_closed_total)?;
     let help = "TLS handshakes of clients that failed";
     page.counter("tls_handshakes_failed", help, None, snapshot.tls_handshakes_failed_total)?;
-    let expiry = snapshot.tls_certificate_expires_at.map(|at| ([("certificate", "node")], at));
+    let expiry = snapshot.certificates.labelled().map(|(label, at)| ([("certificate", label)], at));
     page.gauges("tls_certificate_expiry", "When it expires, since 1970", Some(Unit::Seconds), expiry)?;
     page.gauge("requests_held", "Requests that wait for a leader to take them", None, snapshot.requests_held)?;
     page.counter("connections", "Clients accepted", None, snapshot.connections_total)?;
@@ -136,6 +137,16 @@ fn indexes(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     gauge("index_segments", "Segments of the index", None, |it| it.segments)?;
     gauge("index_backlog", "Writes that are not in the segments yet", None, |it| it.backlog)?;
     gauge("index_filling", "1 while existing documents are being indexed", None, |it| it.is_filling.into())
+}
+
+fn backups(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    if let Some(age_s) = snapshot.backup_age_s {
+        page.gauge("backup_age", "Age of the last complete backup", Some(Unit::Seconds), age_s)?;
+    }
+    if let Some(age_s) = snapshot.archive_age_s {
+        page.gauge("archive_age", "Time since the reported end of the archive", Some(Unit::Seconds), age_s)?;
+    }
+    Ok(())
 }
 
 fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use dstore_driver::DriverStatus;
-use dstore_node::{Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus};
+use dstore_node::{
+    CertificateExpiry, Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus,
+};
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
@@ -46,6 +48,13 @@ pub struct Snapshot {
     pub tls_handshakes_failed_total: u64,
     /// When the node's TLS certificate expires, in seconds since 1970; none without TLS.
     pub tls_certificate_expires_at: Option<u64>,
+    /// The same for all its certificates.
+    #[serde(skip)]
+    pub certificates: CertificateExpiry,
+    /// The age of the last complete backup; none if the cluster knows of none.
+    pub backup_age_s: Option<u64>,
+    /// The time since the last reported end of the archive; none if the cluster knows of none.
+    pub archive_age_s: Option<u64>,
     /// Clients accepted since the start.
     pub connections_total: u64,
     /// Commands executed since the start, including those inside EXEC.
@@ -291,6 +300,10 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         leaving: status.is_leaving,
         users_unconfirmed: status.are_users_unconfirmed,
         cut_off: status.is_cut_off,
+        tls_certificate_expires_at: status.certificates.node_s,
+        certificates: status.certificates,
+        backup_age_s: status.backup_ages.backup_s,
+        archive_age_s: status.backup_ages.archive_s,
         clients: status.clients as u64,
         requests_held: status.requests_held as u64,
         connections_total: stats.connections,
@@ -414,6 +427,9 @@ pub fn sample() -> Snapshot {
         commands_total: 12,
         transactions: Some(TransactionStatus::default()),
         tls_certificate_expires_at: Some(1_798_761_599),
+        certificates: CertificateExpiry { node_s: Some(1_798_761_599), chain_s: None, ca_s: Some(1_898_761_599) },
+        backup_age_s: Some(3600),
+        archive_age_s: Some(12),
         cpu_user_us: 1_500_000,
         disk_space: "ample".to_owned(),
         disk_free_bytes: Some(5 << 30),

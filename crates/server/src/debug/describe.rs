@@ -82,6 +82,9 @@ pub fn key(bytes: &[u8]) -> String {
     if *bytes == system::pass_key()[..] {
         return "the members' pass".to_owned();
     }
+    if *bytes == system::backup_times_key()[..] {
+        return "the times of the last backup and of the archive".to_owned();
+    }
     if *bytes == system::plan_key()[..] {
         return "the latest split or merge".to_owned();
     }
@@ -150,6 +153,9 @@ fn range_local(bytes: &[u8]) -> Option<String> {
     }
     if bytes == local::expiring_key(id) {
         return Some(format!("counts of keys with an expiry in range {id}"));
+    }
+    if bytes == local::evictions_key(id) {
+        return Some(format!("the last evictions in range {id}"));
     }
     if bytes == local::exhausted_key(id) {
         return Some(format!("nothing to evict in range {id}"));

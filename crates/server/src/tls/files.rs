@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, bail};
+use dstore_node::CertificateExpiry;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -26,8 +27,7 @@ pub(super) struct Material {
 /// What the files are good for.
 pub(super) struct Loaded {
     pub(super) config: ServerConfig,
-    /// When the node's certificate expires, in seconds since 1970.
-    pub(super) expires_at: u64,
+    pub(super) expiry: CertificateExpiry,
     /// The names and addresses that it is valid for.
     pub(super) names: Vec<String>,
 }
@@ -62,6 +62,12 @@ impl Material {
         let (certificate, key) = (files.certificate.display(), files.key.display());
         let chain = certificates(&self.certificate, &files.certificate)?;
         let expires_at = validity::not_after(&chain[0]).with_context(|| format!("{certificate} is damaged"))?;
+        let authorities = CertificateDer::pem_slice_iter(without_bom(&self.authority)).map_while(Result::ok);
+        let expiry = CertificateExpiry {
+            node_s: Some(expires_at),
+            chain_s: chain[1..].iter().filter_map(|certificate| validity::not_after(certificate)).min(),
+            ca_s: authorities.filter_map(|certificate| validity::not_after(&certificate)).max(),
+        };
         let names = names::of(&chain[0]).unwrap_or_default();
         let private = private_key(&self.key, &files.key)?;
         let provider = provider();
@@ -88,7 +94,7 @@ impl Material {
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         config.ignore_client_order = true;
-        Ok(Loaded { config, expires_at, names })
+        Ok(Loaded { config, expiry, names })
     }
 }
 

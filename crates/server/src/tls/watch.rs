@@ -3,12 +3,12 @@
 //! A thread reads the files every few seconds and uses them when they have changed. So whatever renews certificates need not tell
 //! the node, and no signal is needed. If the new files cannot be used, the previous ones stay in use, and a log line says why.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context;
 use dstore_net::TlsServer;
+use dstore_node::CertificateExpiry;
 use dstore_storage::date::time;
 
 use super::files::{Loaded, Material};
@@ -26,7 +26,7 @@ const DAY_S: u64 = 24 * 3600;
 #[derive(Clone)]
 pub struct Certificates {
     server: TlsServer,
-    expires_at: Arc<AtomicU64>,
+    expiry: Arc<Mutex<CertificateExpiry>>,
 }
 
 impl Certificates {
@@ -38,9 +38,8 @@ impl Certificates {
     pub fn open(files: &TlsFiles) -> anyhow::Result<Certificates> {
         let material = Material::read(files)?;
         let fingerprint = material.fingerprint();
-        let Loaded { config, expires_at, names } = material.load(files)?;
-        let certificates =
-            Certificates { server: TlsServer::new(config), expires_at: Arc::new(AtomicU64::new(expires_at)) };
+        let Loaded { config, expiry, names } = material.load(files)?;
+        let certificates = Certificates { server: TlsServer::new(config), expiry: Arc::new(Mutex::new(expiry)) };
         let mut watch = Watch {
             files: files.clone(),
             certificates: certificates.clone(),
@@ -67,9 +66,14 @@ impl Certificates {
         self.server.clone()
     }
 
-    /// When the current certificate expires, in seconds since 1970.
-    pub fn expires_at(&self) -> u64 {
-        self.expires_at.load(Ordering::Relaxed)
+    /// When the current certificates expire.
+    pub fn expiry(&self) -> CertificateExpiry {
+        *self.expiry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The same for the node's own, in seconds since 1970.
+    fn expires_at(&self) -> u64 {
+        self.expiry().node_s()
     }
 }
 
@@ -94,9 +98,10 @@ impl Watch {
         }
         let loaded = material.and_then(|material| material.load(&self.files).map_err(|error| format!("{error:#}")));
         match loaded {
-            Ok(Loaded { config, expires_at, names }) => {
+            Ok(Loaded { config, expiry, names }) => {
                 self.certificates.server.replace(config);
-                self.certificates.expires_at.store(expires_at, Ordering::Relaxed);
+                *self.certificates.expiry.lock().unwrap_or_else(PoisonError::into_inner) = expiry;
+                let expires_at = expiry.node_s();
                 self.warned_at = None;
                 tracing::info!("the TLS certificates were replaced; the new one is valid until {}", date(expires_at));
                 let mut lost = std::mem::replace(&mut self.names, names);
@@ -193,8 +198,8 @@ mod tests {
         let seen = Ok(material.fingerprint());
         let loaded = material.load(&files).unwrap();
         // A marker that a replacement overwrites.
-        let expires_at = Arc::new(AtomicU64::new(7));
-        let certificates = Certificates { server: TlsServer::new(loaded.config), expires_at };
+        let expiry = Arc::new(Mutex::new(CertificateExpiry { node_s: Some(7), ..CertificateExpiry::default() }));
+        let certificates = Certificates { server: TlsServer::new(loaded.config), expiry };
         let mut watch = Watch { files: files.clone(), certificates, seen, names: loaded.names, warned_at: None };
         watch.look();
         assert_eq!(watch.certificates.expires_at(), 7, "nothing has changed");
@@ -207,6 +212,6 @@ mod tests {
         std::fs::write(&files.key, new_key).unwrap();
         watch.look();
         let renewed = Material::read(&files).unwrap().load(&files).unwrap();
-        assert_eq!(watch.certificates.expires_at(), renewed.expires_at);
+        assert_eq!(watch.certificates.expiry(), renewed.expiry);
     }
 }

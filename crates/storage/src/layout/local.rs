@@ -23,6 +23,8 @@
 //!                                                   or it has moved away: term (u64) | index (u64)
 //! field 0x12                                        the keys with an expiry in each database (u64 each, without zeros at the
 //!                                                   end); absent until they have been counted
+//! field 0x13                                        which operations of the entry that wrote this record evict keys: pairs of
+//!                                                   start and end (u64 each). Only readers of the archive use it
 //! ```
 //!
 //! The expiry index has one record for each key with an expiry, written and removed together with the key's head
@@ -55,6 +57,7 @@ const FIELD_FEED: u8 = 0x0e;
 const FIELD_BALANCE: u8 = 0x10;
 const FIELD_RETIRED: u8 = 0x11;
 const FIELD_EXPIRING: u8 = 0x12;
+const FIELD_EVICTIONS: u8 = 0x13;
 
 /// Tag, range id, field.
 const PREFIX_BYTES: usize = 10;
@@ -306,6 +309,22 @@ pub fn size_suffix(key: &[u8]) -> Option<&[u8]> {
 /// The key of the range's balance of committed transactions. The value is encoded like a key count.
 pub fn balance_key(range: RangeId) -> Bytes {
     Bytes::from(prefix(range, FIELD_BALANCE))
+}
+
+/// The key of the record by which an entry tells its evictions from deletions.
+pub fn evictions_key(range: RangeId) -> Bytes {
+    Bytes::from(prefix(range, FIELD_EVICTIONS))
+}
+
+/// Encodes the positions of the operations that evict.
+pub fn encode_evictions(positions: &[Range<u64>]) -> Bytes {
+    positions.iter().flat_map(|ops| [ops.start, ops.end]).flat_map(u64::to_be_bytes).collect()
+}
+
+/// Decodes the value of an [`evictions_key`].
+pub fn decode_evictions(value: &[u8]) -> Vec<Range<u64>> {
+    let (pairs, _) = value.as_chunks::<8>().0.as_chunks();
+    pairs.iter().map(|&[start, end]| u64::from_be_bytes(start)..u64::from_be_bytes(end)).collect()
 }
 
 /// Encodes a key count.

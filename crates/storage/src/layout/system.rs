@@ -9,6 +9,7 @@
 //! table 0x06 | 0 (u64)                              the latest split or merge (the node's format)
 //! table 0x07 | 0 (u64)                              the policy of placement (the node's format)
 //! table 0x08 | node id (u64)                        the drain of a node (the node's format)
+//! table 0x09 | 0 (u64)                              the times of the last backup and of the archive (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -26,6 +27,7 @@ const TABLE_INVITATION: u8 = 0x05;
 const TABLE_PLAN: u8 = 0x06;
 const TABLE_POLICY: u8 = 0x07;
 const TABLE_DRAIN: u8 = 0x08;
+const TABLE_BACKUP_TIMES: u8 = 0x09;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -84,6 +86,11 @@ pub fn level_key() -> Bytes {
 /// The key of the plan for the latest split or merge.
 pub fn plan_key() -> Bytes {
     key(TABLE_PLAN, 0)
+}
+
+/// The key of the times of the last backup and of the archive.
+pub fn backup_times_key() -> Bytes {
+    key(TABLE_BACKUP_TIMES, 0)
 }
 
 /// The key of the policy of placement.

@@ -26,6 +26,7 @@ use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, unmetered};
 use crate::executor::Executor;
 use crate::executor::prefetch::Prefetches;
+use crate::format::level::BACKUP_RECORDS;
 use crate::job::Token;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
@@ -166,12 +167,16 @@ impl Eviction {
         let (mode, io) = (proposals.mode(context.now, context.replica), self.prefetches.io());
         let view = proposals.view(io, context.replica);
         let evicted = Evaluator::new(now_ms, &settings, &mut Cursors::new(0), &unmetered()).evict(&view, mode, wanted);
+        let first_op = proposals.open_ops();
         match evicted.and_then(|mut done| {
             Ok((proposals.append(context.now, &mut done.outcome, io, concurrency, context.replica)?, done))
         }) {
             Ok((Some(has_changed), mut done)) => {
                 if has_changed {
                     mark!(KeysEvicted);
+                    if settings.state.features.has_commands_of(BACKUP_RECORDS) {
+                        proposals.mark_evictions(context.now, first_op, context.replica);
+                    }
                 } else {
                     done.keys.clear();
                 }

@@ -1,5 +1,7 @@
 //! `dstore backup`: the command line of [`dstore_backup`], and its progress.
 
+mod timeline;
+
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
@@ -10,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    Cluster, Followed, Look, Manifest, Place, Point, Progress, Resumption, Store, StoreError, Taken, Use, follow, take,
+    Cluster, Followed, Look, Manifest, Place, Point, Progress, Reporter, Resumption, Store, StoreError, Taken, Use,
+    follow, take,
 };
 use dstore_import::Target;
 use dstore_storage::date::time;
@@ -18,6 +21,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use self::timeline::{ListEvents, ListHistory};
 use crate::clock;
 use crate::cluster::access::ConnectArgs;
 use crate::cluster::info::{NodeInfo, VOTER};
@@ -71,6 +75,10 @@ enum Keep {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: Place,
     },
+    /// List the flushes and the bursts of deletions in the archive, each with the command that undoes it
+    Events(ListEvents),
+    /// List the changes of one key in the archive
+    History(ListHistory),
     /// Read all backups in a directory or bucket, and check every byte
     Verify {
         /// Directory or s3://BUCKET/PREFIX with backups
@@ -94,6 +102,8 @@ impl Backup {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         match self.command {
             Some(Keep::List { place }) => list(&Store::open(&place, Use::Reads)?)?,
+            Some(Keep::Events(events)) => events.run()?,
+            Some(Keep::History(history)) => history.run()?,
             Some(Keep::Verify { place }) => verify(&Store::open(&place, Use::Reads)?)?,
             Some(Keep::Remove { place, name }) => {
                 let freed = Store::open(&place, Use::Removes)?.remove(std::slice::from_ref(&name))?;
@@ -204,6 +214,12 @@ impl Taking {
             };
             report(&name, &taken);
             is_first = false;
+            // The reports of the archive name their backup too.
+            if !self.follow
+                && let Err(error) = Reporter::new(&cluster, &taken.manifest).report_backup()
+            {
+                complain(&format!("note: the cluster's metrics may not show this backup: {error:#}"));
+            }
             match self.keep.map_or(Ok(()), |keep| thin(&place, keep as usize)) {
                 // The log goes on, and the next backup tries again.
                 Err(error) if self.follow => say(&format!("old backups were not removed: {error:#}\n")),

@@ -1,0 +1,97 @@
+//! [`Reporter`]: tells the cluster what is durably stored, for its metrics and its console.
+//!
+//! Each report has its own thread and connection, so a cluster that cannot take it never delays the archive.
+
+use std::sync::mpsc::{Receiver, TryRecvError, channel};
+use std::time::{Duration, Instant};
+
+use anyhow::{anyhow, ensure};
+use dstore_import::Target;
+use dstore_resp::Reply;
+
+use crate::manifest::Manifest;
+use crate::take::{Cluster, RETRY_INTERVAL, dial, has_code, is_final};
+
+/// Time between two reports of the archive. Each costs the cluster one small log entry.
+const REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// A report is tried for so long. That is enough for an election.
+const REPORT_WITHIN: Duration = Duration::from_secs(5);
+
+/// See the [module](self).
+pub struct Reporter<'a> {
+    cluster: &'a Cluster<'a>,
+    backup: &'a Manifest,
+    /// When the last report began, and its result.
+    last: Option<(Instant, Receiver<anyhow::Result<()>>)>,
+}
+
+impl<'a> Reporter<'a> {
+    /// Prepares the reports for a backup whose manifest is stored.
+    pub fn new(cluster: &'a Cluster<'a>, backup: &'a Manifest) -> Reporter<'a> {
+        Reporter { cluster, backup, last: None }
+    }
+
+    /// Reports the backup alone. Waits for a few seconds at most.
+    ///
+    /// # Errors
+    ///
+    /// The cluster has not confirmed the report. A cluster of an older release needs none.
+    pub fn report_backup(&self) -> anyhow::Result<()> {
+        self.begin(None).recv_timeout(2 * REPORT_WITHIN).unwrap_or_else(|_| Err(anyhow!("no node answers")))
+    }
+
+    /// Begins a report if one is due. A failure shows as an archive that grows old.
+    pub(crate) fn note_archived(&mut self, archive_ms: u64) {
+        let is_due = self.last.as_ref().is_none_or(|(began, result)| {
+            began.elapsed() >= REPORT_INTERVAL && !matches!(result.try_recv(), Err(TryRecvError::Empty))
+        });
+        if is_due {
+            self.last = Some((Instant::now(), self.begin(Some(archive_ms))));
+        }
+    }
+
+    fn begin(&self, archive_ms: Option<u64>) -> Receiver<anyhow::Result<()>> {
+        let (mut target, id) = (self.cluster.target.clone(), self.backup.cluster_id().to_owned());
+        target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
+        let backup_ms = self.backup.state_ms();
+        let times = [backup_ms, archive_ms.map_or(0, |ms| ms.max(backup_ms))].map(|ms| ms.to_string());
+        let (sender, result) = channel();
+        std::thread::spawn(move || sender.send(send(&target, &id, &times)));
+        result
+    }
+}
+
+/// Tries each node at least once, until one confirms the report.
+fn send(target: &Target, cluster_id: &str, times: &[String; 2]) -> anyhow::Result<()> {
+    let (began, mut result) = (Instant::now(), Ok(()));
+    while began.elapsed() < REPORT_WITHIN {
+        for address in &target.addresses {
+            result = send_to(target, address, cluster_id, times);
+            if result.as_ref().err().is_none_or(is_final) {
+                return result;
+            }
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+    result
+}
+
+fn send_to(
+    target: &Target,
+    address: &str,
+    cluster_id: &str,
+    [backup_ms, archive_ms]: &[String; 2],
+) -> anyhow::Result<()> {
+    let mut client = dial(target, address)?;
+    ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "{address} belongs to another cluster");
+    // The first reply only says that the record is proposed.
+    for _ in 0..3 {
+        match client.call(&["KV.BACKUP", "STORED", backup_ms, archive_ms]) {
+            Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
+            // An older release does not know the word.
+            Err(error) if has_code(&error, "ERR") => return Ok(()),
+            reply => return reply.map(drop),
+        }
+    }
+    Err(anyhow!("the system range has not committed the report"))
+}

@@ -1,0 +1,280 @@
+//! [`Bursts`]: finds bursts among the deletions of an application that deletes keys all the time.
+//!
+//! The names of the deleted keys form a tree of prefixes. Each prefix has its own usual rate, and `peaks` finds where its deletions exceed
+//! that. So a tenant stands out even if sessions are deleted much faster. From the leaves up, a burst either stands alone, or joins a burst
+//! of the shorter prefix: `tenant:42:user:` and `tenant:42:order:` become `tenant:42:`, but that does not become `tenant:`.
+//!
+//! These are heuristics. Deletions are examined in overlapping windows, which bounds the memory.
+
+mod peaks;
+
+use std::cell::Cell;
+
+use dstore_storage::layout::Stamp;
+
+use self::peaks::{PAUSE_MS, SECOND_MS, peaks, steady_until};
+
+/// The deletions that are examined together.
+const WINDOW_DELETIONS: usize = 400_000;
+/// So much of a name is kept. It also bounds the depth of the tree.
+const NAME_BYTES_MAX: usize = 128;
+/// A burst can hide another, so the remaining deletions are examined again.
+const PASSES_MAX: usize = 4;
+/// More similar bursts of sibling prefixes at one time are one burst of their parent.
+const SIBLINGS_MAX: usize = 8;
+/// What happens in this time before a burst counts as usual.
+const LOOK_BACK_MS: u64 = 60_000;
+
+/// Unusually many deletions of keys with one prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Burst {
+    /// The stamp of the first deletion.
+    pub stamp: Stamp,
+    /// The time of the last one, in milliseconds since the Unix epoch.
+    pub last_ms: u64,
+    /// The database.
+    pub db: u8,
+    /// The common prefix of the names, up to its last separator if it has one.
+    pub prefix: Vec<u8>,
+    /// The number of deletions.
+    pub keys: u64,
+    /// Whether it may go on behind `last_ms`, where its window has ended.
+    pub may_go_on: bool,
+}
+
+struct Deletion {
+    stamp: Stamp,
+    db: u8,
+    name: Box<[u8]>,
+    /// Its place in the archive. The logs of several ranges are not in the order of time there.
+    number: usize,
+    /// Whether a burst of the current window has it.
+    is_taken: Cell<bool>,
+}
+
+/// Deletions in the order of their stamps; never empty.
+type Series<'a> = Vec<&'a Deletion>;
+
+/// See the [module](self).
+pub(super) struct Bursts {
+    keys_min: usize,
+    window: Vec<Deletion>,
+    window_max: usize,
+    /// When the window begins.
+    start_ms: u64,
+    /// The bursts that begin below this number were reported by an earlier window.
+    reported: usize,
+}
+
+impl Bursts {
+    /// Looks for bursts of at least so many keys, in an archive that begins at this time.
+    pub(super) fn new(keys_min: usize, start_ms: u64) -> Bursts {
+        Bursts { keys_min: keys_min.max(1), window: Vec::new(), window_max: WINDOW_DELETIONS, start_ms, reported: 0 }
+    }
+
+    /// Takes in a deletion. Returns earlier bursts now and then.
+    pub(super) fn add(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<Burst> {
+        let number = self.window.last().map_or(0, |last| last.number + 1);
+        let name = name[..name.len().min(NAME_BYTES_MAX)].into();
+        self.window.push(Deletion { stamp, db, name, number, is_taken: Cell::new(false) });
+        if self.window.len() < self.window_max {
+            return Vec::new();
+        }
+        // So each burst is judged with a quarter of a window before its beginning, and a quarter behind.
+        let found = self.examine(number - self.window_max / 4, stamp.ms());
+        self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
+        found
+    }
+
+    /// Returns the remaining bursts.
+    pub(super) fn finish(mut self) -> Vec<Burst> {
+        self.examine(usize::MAX, u64::MAX)
+    }
+
+    /// The bursts that begin below a number, in a window that ends at this time.
+    fn examine(&mut self, below: usize, end_ms: u64) -> Vec<Burst> {
+        let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
+        left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));
+        let mut tree = Tree { keys_min: self.keys_min, start_ms: self.start_ms, found: Vec::new() };
+        let by_name = left.clone();
+        for pass in 0..PASSES_MAX {
+            let known = tree.found.len();
+            for database in left.chunk_by(|one, other| one.db == other.db) {
+                for series in tree.visit(database) {
+                    tree.take(series);
+                }
+            }
+            if pass > 0 {
+                // The earlier bursts have cut holes into the application's own deletions. The pieces are no bursts.
+                let new = tree.found.split_off(known);
+                tree.found.extend(new.into_iter().filter(|series| !is_usual(series, &by_name, self.start_ms)));
+            }
+            if tree.found.len() == known {
+                break;
+            }
+            left.retain(|deletion| !deletion.is_taken.get());
+        }
+        let numbers = std::mem::replace(&mut self.reported, below)..below;
+        tree.found.retain(|series| numbers.contains(&series[0].number));
+        tree.found.sort_by_key(|series| series[0].stamp);
+        let burst = |series: &Series<'_>| {
+            let (common, (_, last_ms)) = (common_prefix(series), times(series));
+            let prefix = Some(whole_segments(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
+            let (Deletion { stamp, db, .. }, keys) = (series[0], series.len() as u64);
+            Burst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on: last_ms + SECOND_MS >= end_ms }
+        };
+        tree.found.iter().map(burst).collect()
+    }
+}
+
+/// The walk through the prefixes of one window.
+struct Tree<'a> {
+    keys_min: usize,
+    start_ms: u64,
+    found: Vec<Series<'a>>,
+}
+
+impl<'a> Tree<'a> {
+    fn take(&mut self, series: Series<'a>) {
+        for deletion in &series {
+            deletion.is_taken.set(true);
+        }
+        self.found.push(series);
+    }
+
+    /// Examines the deletions below one prefix, which are sorted by name. Returns the bursts that a shorter prefix may absorb.
+    fn visit(&mut self, by_name: &[&'a Deletion]) -> Vec<Series<'a>> {
+        if by_name.len() < self.keys_min {
+            return Vec::new();
+        }
+        let prefix = whole_segments(common_prefix(by_name));
+        let mut inner = Vec::new();
+        for child in by_name.chunk_by(|one, other| segment(one, prefix) == segment(other, prefix)) {
+            if !segment(child[0], prefix).is_empty() {
+                inner.extend(self.visit(child));
+            }
+        }
+        inner.sort_by_key(|series| series[0].stamp);
+        let mut all = Vec::from_iter(by_name.iter().copied().filter(|deletion| !deletion.is_taken.get()));
+        all.sort_by_key(|deletion| deletion.stamp);
+        let mut alone = Vec::from_iter((0..inner.len()).map(|at| stands_alone(&inner, at, &all, prefix))).into_iter();
+        for series in inner.extract_if(.., |_| alone.next() == Some(true)) {
+            self.take(series);
+        }
+        all.retain(|deletion| !deletion.is_taken.get());
+        let peaks = peaks(&Vec::from_iter(all.iter().map(|it| it.stamp.ms())), self.keys_min, self.start_ms);
+        let mut spans =
+            Vec::from_iter(peaks.into_iter().map(|peak| times(without_usual_start(&all[peak], &all, prefix))));
+        for series in inner {
+            let (first_ms, last_ms) = times(&series);
+            let at = spans.partition_point(|span| span.1 < first_ms);
+            match spans.get_mut(at).filter(|span| span.0 <= last_ms) {
+                None => self.take(series),
+                Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
+                    *span = (span.0.min(first_ms), span.1.max(last_ms));
+                }
+                // It is much longer. The next pass finds what is left of it.
+                Some(_) => {}
+            }
+        }
+        spans.dedup_by(|next, span| {
+            let overlaps = next.0 <= span.1;
+            if overlaps {
+                span.1 = span.1.max(next.1);
+            }
+            overlaps
+        });
+        all.retain(|deletion| !deletion.is_taken.get());
+        spans.into_iter().map(|span| during(&all, span).to_vec()).filter(|series| !series.is_empty()).collect()
+    }
+}
+
+/// Whether keys with the prefix of a series were deleted all the time, from the beginning of the window to the end of the series.
+fn is_usual(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
+    let (db, prefix) = (series[0].db, whole_segments(common_prefix(series)));
+    let later = &by_name[by_name.partition_point(|it| (it.db, &it.name[..]) < (db, prefix))..];
+    let alike = later.iter().take_while(|it| it.db == db && it.name.starts_with(prefix));
+    let mut times_ms = Vec::from_iter(alike.map(|it| it.stamp.ms()));
+    times_ms.sort_unstable();
+    steady_until(&times_ms, start_ms) >= Some(times(series).1)
+}
+
+/// Whether the burst `inner[at]` has nothing to do with the other deletions of `all`, which are those below `prefix`.
+fn stands_alone(inner: &[Series<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
+    let (own, (first_ms, last_ms)) = (segment(inner[at][0], prefix), times(&inner[at]));
+    let has_digit = |text: &[u8]| text.iter().any(u8::is_ascii_digit);
+    let is_similar = |other: &&Series<'_>| {
+        let (from_ms, to_ms) = times(other);
+        segment(other[0], prefix) != own
+            && from_ms.abs_diff(first_ms) <= PAUSE_MS
+            && to_ms - from_ms <= 2 * (last_ms - first_ms) + SECOND_MS
+    };
+    let neighbours = inner[at.saturating_sub(2 * SIBLINGS_MAX)..].iter().take(4 * SIBLINGS_MAX);
+    // All keys below an id, such as `tenant:42:`, have one owner.
+    let is_below_id = prefix.rsplit(is_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
+    if is_below_id || neighbours.filter(is_similar).count() >= SIBLINGS_MAX {
+        return false;
+    }
+    if prefix.is_empty() || has_digit(own) && !has_digit(prefix) {
+        return true;
+    }
+    // Otherwise, the other deletions must go on at about the rate that they had before.
+    let before = during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(SECOND_MS)));
+    let Some(earliest) = before.first() else { return false };
+    let usual = |ms: u64| before.len() as u64 * ms / (first_ms - earliest.stamp.ms()).max(1);
+    let others = |margin_ms: u64| {
+        during(all, (first_ms.saturating_sub(margin_ms), last_ms + margin_ms)).len().saturating_sub(inner[at].len())
+            as u64
+    };
+    let is_near = |count: u64, bound: u64| count <= 4 * bound + 8;
+    is_near(usual(last_ms - first_ms), others(0))
+        && is_near(others(SECOND_MS), usual(last_ms - first_ms + 2 * SECOND_MS))
+}
+
+/// Drops the stray deletions at the beginning of a peak, if keys like them were deleted before it too.
+fn without_usual_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
+    const EXAMPLES_MAX: usize = 100;
+    let (first_ms, last_ms) = times(peak);
+    let before = during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(1)));
+    let gap_ms_max = 10 * (last_ms - first_ms) / peak.len() as u64;
+    while let [first, next, ..] = peak
+        && next.stamp.ms() - first.stamp.ms() > gap_ms_max
+        && before.iter().rev().take(EXAMPLES_MAX).any(|usual| segment(usual, prefix) == segment(first, prefix))
+    {
+        peak = &peak[1..];
+    }
+    peak
+}
+
+/// The times of the first and the last deletion.
+fn times(series: &[&Deletion]) -> (u64, u64) {
+    (series[0].stamp.ms(), series[series.len() - 1].stamp.ms())
+}
+
+fn during<'s, 'a>(series: &'s [&'a Deletion], (from_ms, to_ms): (u64, u64)) -> &'s [&'a Deletion] {
+    let later = &series[series.partition_point(|deletion| deletion.stamp.ms() < from_ms)..];
+    &later[..later.partition_point(|deletion| deletion.stamp.ms() <= to_ms)]
+}
+
+fn is_separator(byte: &u8) -> bool {
+    byte.is_ascii_punctuation() || *byte == b' '
+}
+
+/// The part of a name between a prefix and the end of the next separator; empty if there is none.
+fn segment<'a>(deletion: &'a Deletion, prefix: &[u8]) -> &'a [u8] {
+    let rest = &deletion.name[prefix.len()..];
+    &rest[..rest.iter().position(is_separator).map_or(0, |at| at + 1)]
+}
+
+fn whole_segments(name: &[u8]) -> &[u8] {
+    &name[..name.iter().rposition(is_separator).map_or(0, |at| at + 1)]
+}
+
+fn common_prefix<'a>(deletions: &[&'a Deletion]) -> &'a [u8] {
+    deletions.iter().fold(&deletions[0].name[..], |common, deletion| {
+        &common[..common.iter().zip(&deletion.name).take_while(|(one, other)| one == other).count()]
+    })
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,87 @@
+//! Finds where a series of times is much denser than usual, by a cumulative sum (E. S. Page, "Continuous inspection schemes", 1954).
+
+use std::ops::Range;
+
+pub(super) const SECOND_MS: u64 = 1000;
+/// A longer pause ends a peak, and a *run*: the times that share one usual rate.
+pub(super) const PAUSE_MS: u64 = 10_000;
+/// A peak has more than so many times the usual rate, and more than so many deletions a second.
+const RATE_FACTOR: u64 = 4;
+const RATE_MIN: u64 = 2;
+/// A shorter run has no usual rate.
+const RUN_MS_MIN: u64 = 3000;
+/// A run of this length is the application's own work, if it was under way when the observation began.
+const STEADY_MS: u64 = 60_000;
+
+/// The positions of the peaks in ascending times, which were observed from `start_ms` on. Each has at least `count_min` times.
+pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
+    let (mut all, mut offset) = (Vec::new(), 0);
+    for run in runs(times_ms) {
+        let mut found = above(run, usual_rate(run), count_min);
+        if found.is_empty() && !is_steady(run, start_ms) {
+            // A slow script has an even rate.
+            found = above(run, 0, count_min);
+        }
+        all.extend(found.into_iter().map(|peak| offset + peak.start..offset + peak.end));
+        offset += run.len();
+    }
+    all
+}
+
+/// The end of the application's own work, if the times begin with that.
+pub(super) fn steady_until(times_ms: &[u64], start_ms: u64) -> Option<u64> {
+    runs(times_ms).next().filter(|run| is_steady(run, start_ms))?.last().copied()
+}
+
+fn runs(times_ms: &[u64]) -> impl Iterator<Item = &[u64]> {
+    times_ms.chunk_by(|one, next| next - one <= PAUSE_MS)
+}
+
+fn is_steady(run: &[u64], start_ms: u64) -> bool {
+    let length_ms = run[run.len() - 1] - run[0];
+    let long_gap_ms = SECOND_MS.max(10 * length_ms / run.len() as u64);
+    length_ms >= STEADY_MS && run[0] <= start_ms.saturating_add(long_gap_ms)
+}
+
+/// The median of the counts in the seconds of a run.
+fn usual_rate(run: &[u64]) -> u64 {
+    let length_ms = run[run.len() - 1] - run[0];
+    if length_ms < RUN_MS_MIN {
+        return 0;
+    }
+    let mut counts = vec![0; (length_ms / SECOND_MS + 1) as usize];
+    for ms in run {
+        counts[((ms - run[0]) / SECOND_MS) as usize] += 1;
+    }
+    // The last second is incomplete.
+    counts.pop();
+    let middle = counts.len() / 2;
+    *counts.select_nth_unstable(middle).1
+}
+
+/// Each time adds to a sum, which drains at a multiple of the usual rate. A peak lasts from an empty sum to the highest one.
+fn above(run: &[u64], usual_rate: u64, count_min: usize) -> Vec<Range<usize>> {
+    // The sum counts thousandths, so a rate per second is also its drain per millisecond.
+    let drain = (RATE_FACTOR * usual_rate).max(RATE_MIN);
+    // The application may delete the keys of a whole second at once.
+    let height_min = (count_min as u64 + 3 * usual_rate) * SECOND_MS / 2;
+    let (mut found, mut first) = (Vec::new(), 0);
+    while first < run.len() {
+        let (mut sum, mut height, mut top) = (SECOND_MS, SECOND_MS, first);
+        for at in first + 1..run.len() {
+            sum = sum.saturating_sub(drain * (run[at] - run[at - 1]));
+            if sum == 0 || run[at] - run[top] > PAUSE_MS {
+                break;
+            }
+            sum += SECOND_MS;
+            if sum >= height {
+                (height, top) = (sum, at);
+            }
+        }
+        if top + 1 - first >= count_min && height >= height_min {
+            found.push(first..top + 1);
+        }
+        first = top + 1;
+    }
+    found
+}

@@ -1,0 +1,145 @@
+//! [`EffectReader`]: reads from the operations of log entries what has happened to keys, why, and at which stamp.
+
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+
+use anyhow::Context;
+use bytes::Bytes;
+use dstore_range::Entry;
+use dstore_storage::layout::{Stamp, key, local};
+use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::messages::Record;
+use prost::Message as _;
+
+/// Why a key is gone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A command has deleted or renamed it, or has removed its last member.
+    Deleted,
+    /// Its deadline has passed, or that of its last field.
+    Expired,
+    /// Its database was full. Below feature level 14, this looks like a deletion.
+    Evicted,
+    /// FLUSHDB or FLUSHALL.
+    Flushed,
+}
+
+/// What one operation does. Keys are data keys.
+pub(super) enum Effect<'a> {
+    Written {
+        key: &'a [u8],
+        record: &'a Bytes,
+    },
+    Removed {
+        key: &'a [u8],
+        cause: Cause,
+    },
+    SubRecord {
+        key: &'a [u8],
+        sub: &'a [u8],
+        is_removed: bool,
+    },
+    /// One range's part of a flush of a database, or of all.
+    Flushed {
+        span: Range<&'a [u8]>,
+        db: Option<u8>,
+    },
+}
+
+/// A prepared part of a transaction across ranges.
+struct Prepared {
+    stamp: Stamp,
+    /// The keys that it will write. A flush has the start of its span.
+    keys: HashSet<Vec<u8>>,
+}
+
+/// See the [module](self). It begins at a backup, where no part that writes is prepared.
+#[derive(Default)]
+pub(super) struct EffectReader {
+    prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], Prepared>>,
+}
+
+impl EffectReader {
+    /// The effects of a range's next entry. Each has the stamp of the entry, or that of its transaction across ranges.
+    pub(super) fn of<'a>(&mut self, range: RangeId, entry: &'a Entry) -> anyhow::Result<Vec<(Stamp, Effect<'a>)>> {
+        let prepared = self.prepared.entry(range).or_default();
+        let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
+        // A commit leaves a record. So these parts are aborted, and others may write their keys in this entry.
+        for (id, _) in records.clone().filter(|(_, op)| matches!(op, WriteOp::Delete { .. })) {
+            prepared.remove(&id);
+        }
+        let (causes, mut effects) = (Causes::of(range, entry), Vec::new());
+        for effect in entry.ops.iter().enumerate().filter_map(|(at, op)| causes.effect(at as u64, op)) {
+            let locked = match &effect {
+                Effect::Written { key, .. } | Effect::Removed { key, .. } | Effect::SubRecord { key, .. } => *key,
+                Effect::Flushed { span, db } => &span.start[..1 + usize::from(db.is_some())],
+            };
+            let part = prepared.values().find(|part| part.keys.contains(locked));
+            effects.push((part.map_or(entry.stamp, |part| part.stamp), effect));
+        }
+        for (id, op) in records {
+            let WriteOp::Put { value, .. } = op else { continue };
+            let Record { part, is_committed, .. } =
+                Record::decode(value.clone()).context("a transaction is malformed")?;
+            if is_committed {
+                prepared.remove(&id);
+            } else {
+                let keys = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key).to_vec());
+                prepared.insert(id, Prepared { stamp: Stamp::from_u64(part.assumptions.stamp), keys: keys.collect() });
+            }
+        }
+        Ok(effects)
+    }
+}
+
+/// What the range-local records of an entry say about its removals.
+#[derive(Default)]
+struct Causes<'a> {
+    /// The keys that leave the expiry index with a deadline that has passed.
+    expired: HashSet<&'a [u8]>,
+    /// The positions of the operations that evict, ascending.
+    evictions: Vec<Range<u64>>,
+    flushes_all: bool,
+}
+
+impl<'a> Causes<'a> {
+    fn of(range: RangeId, entry: &'a Entry) -> Causes<'a> {
+        let (mut causes, evictions_key) = (Causes::default(), local::evictions_key(range));
+        for op in &entry.ops {
+            match op {
+                WriteOp::Delete { key } => {
+                    let due =
+                        local::decode_expiry(key).filter(|(deadline_ms, _)| *deadline_ms <= entry.last_stamp.ms());
+                    causes.expired.extend(due.map(|(_, key)| key));
+                }
+                WriteOp::Put { key, value } if *key == evictions_key => {
+                    causes.evictions = local::decode_evictions(value)
+                }
+                WriteOp::Put { .. } => {}
+                WriteOp::DeleteRange { start, .. } => causes.flushes_all |= *start == local::count_span(range).start,
+            }
+        }
+        causes
+    }
+
+    /// None if the operation at this position changes no key of a client.
+    fn effect(&self, at: u64, op: &'a WriteOp) -> Option<Effect<'a>> {
+        let (data_key, record) = match op {
+            WriteOp::Put { key, value } => (key, Some(value)),
+            WriteOp::Delete { key } => (key, None),
+            WriteOp::DeleteRange { start, end } => {
+                let db = start.get(1).copied().filter(|_| !self.flushes_all);
+                return key::is_users(start).then_some(Effect::Flushed { span: &start[..]..&end[..], db });
+            }
+        };
+        let (key, sub) = data_key.split_at(key::head(data_key).ok().filter(|head| key::is_users(head))?.len());
+        let eviction = self.evictions.get(self.evictions.partition_point(|ops| ops.end <= at));
+        Some(match record {
+            _ if !sub.is_empty() => Effect::SubRecord { key, sub, is_removed: record.is_none() },
+            Some(record) => Effect::Written { key, record },
+            None if eviction.is_some_and(|ops| ops.contains(&at)) => Effect::Removed { key, cause: Cause::Evicted },
+            None if self.expired.contains(key) => Effect::Removed { key, cause: Cause::Expired },
+            None => Effect::Removed { key, cause: Cause::Deleted },
+        })
+    }
+}

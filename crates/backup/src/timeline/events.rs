@@ -1,0 +1,182 @@
+//! [`Store::events`]: the flushes and the bursts of deletions in the archive.
+
+use std::collections::BTreeMap;
+
+use dstore_range::Entry;
+use dstore_resp::glob_matches;
+use dstore_storage::RangeId;
+use dstore_storage::layout::{Stamp, key};
+
+use super::bursts::{Burst, Bursts};
+use super::effects::{Cause, Effect, EffectReader};
+use super::key_counts::KeyCounts;
+use super::walk::{Period, Step, walk};
+use crate::store::Store;
+
+/// So many flushes are listed, and as many bursts. The earliest ones are left out.
+const LISTED_MAX: usize = 10_000;
+
+/// Which events to list.
+#[derive(Clone, Debug)]
+pub struct EventFilter {
+    /// When they happened.
+    pub period: Period,
+    /// Their database; none for all.
+    pub db: Option<u8>,
+    /// Only the deletions of keys that match this pattern count. Flushes always do.
+    pub pattern: Option<Vec<u8>>,
+    /// The size of the smallest burst.
+    pub keys_min: usize,
+}
+
+/// Something that may have been a mistake, or may hide one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// FLUSHDB or FLUSHALL.
+    Flush {
+        /// Its stamp.
+        stamp: Stamp,
+        /// Its database; none for all.
+        db: Option<u8>,
+        /// The keys that it has removed from the databases of the filter.
+        keys: u64,
+    },
+    /// Many deletions.
+    Burst(Burst),
+    /// The writes of this period are not archived.
+    Gap(Period),
+}
+
+/// The events of a period.
+#[derive(Debug)]
+pub struct Events {
+    /// In the order of time.
+    pub listed: Vec<Event>,
+    /// The number of earlier events that the list has no room for.
+    pub omitted: u64,
+    /// All deletions that pass the filter, in bursts or not.
+    pub deletions: u64,
+    /// The part of the period that the backups span.
+    pub searched: Period,
+}
+
+/// The state of a search for events.
+#[derive(Default)]
+struct Search {
+    effects: EffectReader,
+    key_counts: KeyCounts,
+    /// All parts of a flush have the same stamp.
+    flushes: BTreeMap<(Stamp, Option<u8>), u64>,
+    bursts: Vec<Burst>,
+    gaps: Vec<Period>,
+    omitted: u64,
+    deletions: u64,
+}
+
+impl Store {
+    /// Finds the events that pass a filter. `show` is told the time of each entry that is read.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read, or has nothing of the period.
+    pub fn events(&self, filter: &EventFilter, show: &mut dyn FnMut(u64)) -> anyhow::Result<Events> {
+        let (mut search, mut detector) = (Search::default(), Bursts::new(filter.keys_min, 0));
+        let searched = walk(self, filter.period, &mut |step| {
+            match step {
+                Step::Backup(backup) => {
+                    let ended = std::mem::replace(&mut detector, Bursts::new(filter.keys_min, backup.state_ms()));
+                    search.add_bursts(ended.finish(), filter.period);
+                    search.effects = EffectReader::default();
+                    search.key_counts = KeyCounts::new(backup);
+                }
+                Step::Entry(range, entry) => {
+                    show(entry.stamp.ms());
+                    search.read(self, (range, &entry), filter, &mut detector)?;
+                }
+                Step::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
+                    Some(last) => last.to_ms = gap.to_ms,
+                    None => search.gaps.push(gap),
+                },
+            }
+            Ok(())
+        })?;
+        search.add_bursts(detector.finish(), filter.period);
+        let Search { flushes, bursts, gaps, omitted, deletions, .. } = search;
+        let mut listed =
+            Vec::from_iter(flushes.into_iter().map(|((stamp, db), keys)| Event::Flush { stamp, db, keys }));
+        listed.extend(bursts.into_iter().map(Event::Burst).chain(gaps.into_iter().map(Event::Gap)));
+        listed.sort_by_key(|event| match event {
+            Event::Flush { stamp, .. } | Event::Burst(Burst { stamp, .. }) => (stamp.ms(), stamp.as_u64()),
+            Event::Gap(gap) => (gap.from_ms, u64::MAX),
+        });
+        Ok(Events { listed, omitted, deletions, searched })
+    }
+}
+
+impl Search {
+    fn read(
+        &mut self,
+        store: &Store,
+        (range, entry): (RangeId, &Entry),
+        filter: &EventFilter,
+        detector: &mut Bursts,
+    ) -> anyhow::Result<()> {
+        let is_wanted = |db: u8| filter.db.is_none_or(|wanted| wanted == db);
+        let mut flushed = Vec::new();
+        for (stamp, effect) in self.effects.of(range, entry)? {
+            match effect {
+                Effect::Removed { key, cause: Cause::Deleted } => {
+                    let name = key::decode(key)?;
+                    if is_wanted(name.db) && filter.pattern.as_ref().is_none_or(|it| glob_matches(it, &name.key)) {
+                        self.deletions += u64::from(filter.period.has(stamp.ms()));
+                        self.add_bursts(detector.add(stamp, name.db, &name.key), filter.period);
+                    }
+                }
+                // The counts are those before the entry, so a second flush in it must not add them again.
+                Effect::Flushed { db, .. }
+                    if db.is_none_or(is_wanted) && filter.period.has(stamp.ms()) && !flushed.contains(&db) =>
+                {
+                    flushed.push(db);
+                    let keys = self.key_counts.get(store, range, db.or(filter.db))?;
+                    self.add_flush(stamp, db, keys);
+                }
+                Effect::Removed { .. } | Effect::Flushed { .. } | Effect::Written { .. } | Effect::SubRecord { .. } => {
+                }
+            }
+        }
+        self.key_counts.note(range, entry);
+        Ok(())
+    }
+
+    fn add_flush(&mut self, stamp: Stamp, db: Option<u8>, keys: u64) {
+        if keys > 0 {
+            let sum = self.flushes.entry((stamp, db)).or_default();
+            *sum = sum.saturating_add(keys);
+        }
+        if self.flushes.len() > LISTED_MAX {
+            self.flushes.pop_first();
+            self.omitted += 1;
+        }
+    }
+
+    fn add_bursts(&mut self, found: Vec<Burst>, period: Period) {
+        self.bursts
+            .extend(found.into_iter().filter(|it| it.stamp.ms() <= period.to_ms && period.from_ms <= it.last_ms));
+        self.omitted += self.bursts.drain(..self.bursts.len().saturating_sub(LISTED_MAX)).count() as u64;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_latest_flushes_are_kept_and_the_others_counted() {
+        let mut search = Search::default();
+        for ms in 0..LISTED_MAX as u64 + 3 {
+            search.add_flush(Stamp::from_ms(ms), None, 2);
+            search.add_flush(Stamp::from_ms(ms), None, 5);
+        }
+        assert_eq!((search.omitted, search.flushes.pop_first()), (3, Some(((Stamp::from_ms(3), None), 7))));
+    }
+}

@@ -1,0 +1,143 @@
+//! [`Store::history`]: the changes of one key in the archive.
+
+use bytes::Bytes;
+use dstore_storage::layout::head::{Head, Kind};
+use dstore_storage::layout::{Generation, Stamp, key};
+
+use super::effects::{Cause, Effect, EffectReader};
+use super::walk::{Period, Step, walk};
+use crate::manifest::Manifest;
+use crate::store::Store;
+
+/// The head record of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyState {
+    /// Its type and its deadlines.
+    pub head: Head,
+    /// What is stored behind the head: all of a small value.
+    pub value: Bytes,
+}
+
+/// What one log entry has done to a key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyChange {
+    /// Its stamp.
+    pub stamp: Stamp,
+    /// The key before the change.
+    pub before: Option<KeyState>,
+    /// The key afterwards.
+    pub after: Option<KeyState>,
+    /// Why the key was removed, if it was. The same entry may have created it again.
+    pub removal: Option<Cause>,
+    /// The records of a large value that were written: members, pages or chunks.
+    pub records_written: u64,
+    /// Those that were removed.
+    pub records_removed: u64,
+}
+
+/// One item of a key's history.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeyHistory {
+    /// The key in the backup of this time, at the beginning and behind a gap.
+    Backup(u64, Option<KeyState>),
+    /// A change.
+    Change(Box<KeyChange>),
+    /// The writes of this period are not archived.
+    Gap(Period),
+    /// The archive is read up to this time.
+    Progress(u64),
+}
+
+impl KeyState {
+    fn decode(record: &[u8]) -> anyhow::Result<KeyState> {
+        let head = Head::decode(record)?;
+        Ok(KeyState { head, value: head.into_value(Bytes::copy_from_slice(record)) })
+    }
+}
+
+impl Store {
+    /// Passes the history of a key to `take`, in order. Returns the part of the period that the backups span.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read, or has nothing of the period.
+    pub fn history(
+        &self,
+        db: u8,
+        name: &[u8],
+        period: Period,
+        take: &mut dyn FnMut(KeyHistory),
+    ) -> anyhow::Result<Period> {
+        let (data_key, mut effects, mut state) = (key::encode(db, name), EffectReader::default(), None);
+        walk(self, period, &mut |step| {
+            match step {
+                Step::Backup(backup) => {
+                    effects = EffectReader::default();
+                    state = self.state_in(backup, &data_key)?;
+                    if period.has(backup.state_ms()) {
+                        take(KeyHistory::Backup(backup.state_ms(), state.clone()));
+                    }
+                }
+                Step::Entry(range, entry) => {
+                    take(KeyHistory::Progress(entry.stamp.ms()));
+                    if let Some(change) = change_of(&data_key, state.as_ref(), &effects.of(range, &entry)?)? {
+                        state.clone_from(&change.after);
+                        if period.has(change.stamp.ms()) {
+                            take(KeyHistory::Change(Box::new(change)));
+                        }
+                    }
+                }
+                Step::Gap(gap) => take(KeyHistory::Gap(gap)),
+            }
+            Ok(())
+        })
+    }
+
+    fn state_in(&self, backup: &Manifest, data_key: &Bytes) -> anyhow::Result<Option<KeyState>> {
+        let (span, mut state) = (data_key.clone()..Bytes::from([&data_key[..], &[0]].concat()), None);
+        for range in &backup.ranges {
+            if range.spans().map_err(anyhow::Error::msg)?.contain(data_key) {
+                self.read_spans::<anyhow::Error>(range, std::slice::from_ref(&span), |_, record| {
+                    state = Some(KeyState::decode(record)?);
+                    Ok(())
+                })?;
+            }
+        }
+        Ok(state)
+    }
+}
+
+/// What the effects of one entry do to a key, if anything.
+fn change_of(
+    data_key: &[u8],
+    before: Option<&KeyState>,
+    effects: &[(Stamp, Effect<'_>)],
+) -> anyhow::Result<Option<KeyChange>> {
+    let mut change = KeyChange { before: before.cloned(), after: before.cloned(), ..KeyChange::default() };
+    let mut first = None;
+    for (stamp, effect) in effects {
+        match effect {
+            Effect::Written { key, record } if *key == data_key => change.after = Some(KeyState::decode(record)?),
+            Effect::Removed { key, cause } if *key == data_key => (change.after, change.removal) = (None, Some(*cause)),
+            Effect::Flushed { span, .. } if span.contains(&data_key) && change.after.is_some() => {
+                (change.after, change.removal) = (None, Some(Cause::Flushed));
+            }
+            _ => continue,
+        }
+        first.get_or_insert(*stamp);
+    }
+    // The sweep removes the records of earlier generations, and the pages that a sorted set has detached. No client sees that.
+    let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
+    let generation = head.and_then(|head| head.sub_records());
+    for (stamp, effect) in effects {
+        if let Effect::SubRecord { key, sub, is_removed } = effect
+            && *key == data_key
+            && Generation::decode(sub).is_some_and(|(own, _)| Some(own) == generation)
+        {
+            change.records_removed += u64::from(*is_removed);
+            change.records_written += u64::from(!is_removed);
+            first.get_or_insert(*stamp);
+        }
+    }
+    Ok(first.map(|stamp| KeyChange { stamp, ..change }))
+}

@@ -1,0 +1,72 @@
+//! [`KeyCounts`]: follows how many keys each range has, because the entry of a flush does not say how many it removes.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use dstore_range::{Entry, Phase, Shape};
+use dstore_storage::layout::local;
+use dstore_storage::{RangeId, WriteOp};
+
+use crate::error::StoreError;
+use crate::manifest::{Manifest, RangeBackup};
+use crate::store::Store;
+
+/// See the [module](self).
+#[derive(Default)]
+pub(super) struct KeyCounts {
+    /// The ranges whose counts in the backup were not needed yet.
+    unread: BTreeMap<RangeId, RangeBackup>,
+    counts: BTreeMap<RangeId, BTreeMap<u8, u64>>,
+}
+
+impl KeyCounts {
+    pub(super) fn new(backup: &Manifest) -> KeyCounts {
+        let unread = backup.ranges.iter().map(|stored| (RangeId(stored.range), stored.clone())).collect();
+        KeyCounts { unread, counts: BTreeMap::new() }
+    }
+
+    /// The keys of a range in one database, or in all.
+    pub(super) fn get(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
+        let counts = self.counts.entry(range).or_default();
+        if let Some(stored) = self.unread.remove(&range) {
+            let span = local::count_span(range);
+            store.read_spans::<StoreError>(
+                &stored,
+                &[Bytes::from(span.start)..Bytes::from(span.end)],
+                |key, value| {
+                    if let Some((db, count)) = key.last().zip(local::decode_count(value)) {
+                        counts.entry(*db).or_insert(count);
+                    }
+                    Ok(())
+                },
+            )?;
+        }
+        let wanted = counts.iter().filter(|(counted, _)| db.is_none_or(|db| db == **counted));
+        Ok(wanted.fold(0, |sum, (_, count)| count.saturating_add(sum)))
+    }
+
+    /// Takes in a range's next entry.
+    pub(super) fn note(&mut self, range: RangeId, entry: &Entry) {
+        let (counts, prefix) = (self.counts.entry(range).or_default(), local::count_span(range).start);
+        for op in &entry.ops {
+            match (op, op.key().and_then(|key| key.strip_prefix(&prefix[..]))) {
+                (WriteOp::Put { value, .. }, Some(&[db])) => {
+                    _ = counts.insert(db, local::decode_count(value).unwrap_or(0))
+                }
+                (WriteOp::Delete { .. }, Some(&[db])) => _ = counts.insert(db, 0),
+                (WriteOp::DeleteRange { start, .. }, _) if *start == prefix => {
+                    counts.clear();
+                    self.unread.remove(&range);
+                }
+                _ => {}
+            }
+        }
+        match entry.ops.last().and_then(Shape::written_by).and_then(|shape| shape.phase) {
+            Some(Phase::Divided(divided)) => {
+                self.counts.insert(RangeId(divided.child), (0..=u8::MAX).zip(divided.keys).collect());
+            }
+            Some(Phase::Absorbed(absorbed)) => _ = self.counts.remove(&RangeId(absorbed.range)),
+            Some(Phase::Dividing(_) | Phase::Sharded(()) | Phase::Sealed(_)) | None => {}
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Reads all archived entries of a period once, across backups and gaps.
+
+use std::ops::ControlFlow;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use dstore_range::Entry;
+use dstore_storage::RangeId;
+use dstore_storage::date::time;
+
+use crate::error::StoreError;
+use crate::manifest::Manifest;
+use crate::store::Store;
+
+/// The walk goes on for so long behind its period: points are rare in an idle cluster, and a transaction finishes after its stamp.
+const OVERRUN_MS: u64 = 60_000;
+
+/// A span of time in milliseconds since the Unix epoch, with both ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Period {
+    /// Its beginning.
+    pub from_ms: u64,
+    /// Its end.
+    pub to_ms: u64,
+}
+
+impl Period {
+    pub(super) fn has(self, ms: u64) -> bool {
+        (self.from_ms..=self.to_ms).contains(&ms)
+    }
+}
+
+/// What a walk meets.
+pub(super) enum Step<'a> {
+    /// The next entries continue this backup.
+    Backup(&'a Manifest),
+    Entry(RangeId, Entry),
+    /// The writes of this period are not archived.
+    Gap(Period),
+}
+
+/// Passes the steps of a period to `take`, and some before and behind it. Returns the part of the period that the backups span.
+pub(super) fn walk(
+    store: &Store,
+    period: Period,
+    take: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<Period> {
+    // Manifests are large, so only one is kept at a time.
+    let mut backups = Vec::new();
+    for name in store.names()? {
+        backups.push((store.manifest(&name)?.state_ms(), name));
+    }
+    backups.sort();
+    let first = backups.partition_point(|(state_ms, _)| *state_ms <= period.from_ms).saturating_sub(1);
+    let from_ms = backups.get(first).context("there are no backups yet")?.0.max(period.from_ms);
+    ensure!(from_ms <= period.to_ms, "there is no backup from before {} UTC", time(period.to_ms));
+    let (mut end_ms, mut archive) = (0, None);
+    for (state_ms, name) in &backups[first..] {
+        let gap = Period { from_ms: end_ms, to_ms: *state_ms };
+        if archive.is_some() && gap.from_ms < gap.to_ms.min(period.to_ms) {
+            take(Step::Gap(gap))?;
+        }
+        if *state_ms > period.to_ms {
+            return Ok(Period { from_ms, ..period });
+        }
+        let backup = store.manifest(name)?;
+        let own_archive = Some((backup.cluster.clone(), backup.format));
+        if archive != own_archive || *state_ms > end_ms {
+            take(Step::Backup(&backup))?;
+            end_ms = replay(store, &backup, period.to_ms.saturating_add(OVERRUN_MS), take)?.max(*state_ms).max(end_ms);
+            archive = own_archive;
+        }
+    }
+    ensure!(from_ms <= end_ms, "{} UTC is not archived: the log ends at {} UTC", time(from_ms), time(end_ms));
+    Ok(Period { from_ms, to_ms: end_ms.min(period.to_ms) })
+}
+
+/// Passes on the entries behind a backup, up to a time or the first gap. Returns the time until which they are complete.
+fn replay(
+    store: &Store,
+    backup: &Manifest,
+    until_ms: u64,
+    take: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>,
+) -> anyhow::Result<u64> {
+    if backup.has_points() {
+        let route = store.route_until_gap(backup, until_ms)?;
+        store.replay((backup, &route), |range, entry| take(Step::Entry(range, entry)))?;
+        return Ok(route.complete_ms().unwrap_or(0));
+    }
+    let range = backup.ranges.first().context("the backup has no range")?;
+    let mut last_ms = 0;
+    let read = store.read_log::<anyhow::Error>((backup, range), until_ms, |payload| {
+        if !payload.is_empty() {
+            let entry = Entry::decode(&Bytes::copy_from_slice(payload))?;
+            last_ms = entry.last_stamp.ms();
+            take(Step::Entry(RangeId(range.range), entry))?;
+        }
+        Ok(ControlFlow::Continue(()))
+    });
+    let covered_ms = read.or_else(|error| match error.downcast_ref() {
+        Some(StoreError::NotArchived { covered_ms, .. }) => Ok(*covered_ms),
+        _ => Err(error),
+    })?;
+    Ok(covered_ms.max(last_ms))
+}

@@ -1,0 +1,257 @@
+//! `dstore backup events` and `dstore backup history`: their command lines, and their results in words.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+
+use anyhow::ensure;
+use clap::Args;
+use dstore_backup::{Burst, Cause, Event, EventFilter, KeyChange, KeyHistory, KeyState, Period, Place, Store, Use};
+use dstore_node::DATABASES;
+use dstore_storage::date::time;
+use dstore_storage::layout::Stamp;
+use dstore_storage::layout::head::Kind;
+use indicatif::HumanCount;
+
+use crate::console::{printable, say};
+use crate::debug::describe::quoted;
+use crate::progress::Line;
+use crate::restore::Moment;
+
+/// So much of a string or a JSON document is shown.
+const VALUE_BYTES_SHOWN: usize = 40;
+
+/// Which part of which archive to read.
+#[derive(Args)]
+struct Archive {
+    /// Directory or s3://BUCKET/PREFIX with backups
+    place: Place,
+
+    /// Begin at this time, in UTC unless it has an offset [default: at the oldest backup]
+    #[arg(long, value_name = "TIME")]
+    since: Option<Moment>,
+
+    /// End at this time [default: at the end of the archive]
+    #[arg(long, value_name = "TIME")]
+    until: Option<Moment>,
+
+    /// The address to put into the commands that are printed; no node is contacted
+    #[arg(long, value_name = "HOST:PORT", default_value = "ADDRESS", hide_default_value = true)]
+    connect: String,
+}
+
+#[derive(Args)]
+pub(super) struct ListEvents {
+    #[command(flatten)]
+    archive: Archive,
+
+    /// Only this database
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: Option<u8>,
+
+    /// Only the deletions of keys that match this pattern, as for SCAN; and all flushes
+    #[arg(long = "match", value_name = "PATTERN")]
+    pattern: Option<OsString>,
+
+    /// The size of the smallest burst that is listed
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    min_keys: u32,
+}
+
+#[derive(Args)]
+pub(super) struct ListHistory {
+    #[command(flatten)]
+    archive: Archive,
+
+    /// The name of the key
+    key: OsString,
+
+    /// Its database
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..i64::from(DATABASES)))]
+    db: u8,
+}
+
+impl Archive {
+    fn open(&self) -> anyhow::Result<(Store, Period)> {
+        let period =
+            Period { from_ms: self.since.map_or(0, Moment::ms), to_ms: self.until.map_or(u64::MAX, Moment::ms) };
+        ensure!(period.from_ms <= period.to_ms, "--since is later than --until");
+        Ok((Store::open(&self.place, Use::Reads)?, period))
+    }
+
+    /// The command that brings keys back as they were before a stamp.
+    fn undo(&self, stamp: Stamp, db: Option<u8>, pattern: Option<&[u8]>) -> String {
+        let [place, address] = [&self.place.to_string(), &self.connect].map(|word| shell_word(word.as_bytes()));
+        let db = db.map(|db| format!(" --db {db}")).unwrap_or_default();
+        let pattern = pattern.map(|pattern| format!(" --match {}", shell_word(pattern))).unwrap_or_default();
+        format!("dstore undo {place} --connect {address} --to '{}'{db}{pattern}", Moment::before(stamp))
+    }
+}
+
+impl ListEvents {
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let ((store, period), mut line) = (self.archive.open()?, Line::new());
+        let pattern = self.pattern.map(OsString::into_vec);
+        let filter = EventFilter { period, db: self.db, pattern, keys_min: self.min_keys as usize };
+        let events = store.events(&filter, &mut |ms| show_progress(&mut line, ms))?;
+        drop(line);
+        if events.omitted > 0 {
+            say(&format!("{} earlier events are left out: list them with --until\n", HumanCount(events.omitted)));
+        }
+        for event in &events.listed {
+            say(&format!("{}\n", describe_event(event, &filter, &self.archive)));
+        }
+        if events.listed.iter().all(|event| matches!(event, Event::Gap(_))) {
+            say(&format!("no flush, and no burst of {} or more deletions (--min-keys)\n", self.min_keys));
+        }
+        say(&format!("{}; {} deletions in all\n", describe_search(events.searched), HumanCount(events.deletions)));
+        Ok(())
+    }
+}
+
+impl ListHistory {
+    pub(super) fn run(self) -> anyhow::Result<()> {
+        let ((store, period), mut line) = (self.archive.open()?, Line::new());
+        let (name, mut changes, mut last) = (self.key.as_bytes(), 0, None);
+        let searched = store.history(self.db, name, period, &mut |item| match item {
+            KeyHistory::Progress(ms) => show_progress(&mut line, ms),
+            KeyHistory::Gap(gap) => line.note(&describe_gap(gap)),
+            KeyHistory::Backup(ms, state) => {
+                let state = state.map(|state| describe_value(&state) + &describe_deadlines(None, &state));
+                line.note(&format!("{}  in the backup: {}", time(ms), state.as_deref().unwrap_or("no such key")));
+            }
+            KeyHistory::Change(change) => {
+                let (at, before) = (time(change.stamp.ms()), Moment::before(change.stamp));
+                line.note(&format!("{at}  {}  (before it: --to '{before}')", describe_change(&change)));
+                changes += 1;
+                last = Some(change);
+            }
+        })?;
+        drop(line);
+        say(&format!("{}; {} changes in database {}\n", describe_search(searched), HumanCount(changes), self.db));
+        // An expired key would come back with a deadline that has passed.
+        if let Some(last) = last.filter(|last| last.before.is_some() && last.removal != Some(Cause::Expired)) {
+            let undo = self.archive.undo(last.stamp, Some(self.db), Some(&literal_pattern(name)));
+            say(&format!(
+                "to undo the last one:\n  {undo}{}\n",
+                if last.after.is_some() { " --overwrite" } else { "" }
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn show_progress(line: &mut Line, ms: u64) {
+    line.show(|_| format!("reading the archive: {} UTC", time(ms)));
+}
+
+fn describe_search(Period { from_ms, to_ms }: Period) -> String {
+    let hint = if from_ms == to_ms { " (only `dstore backup --follow` archives writes)" } else { "" };
+    format!("searched from {} to {} UTC{hint}", time(from_ms), time(to_ms))
+}
+
+fn describe_gap(Period { from_ms, to_ms }: Period) -> String {
+    format!("{}  GAP: the archive lacks writes until {}", time(from_ms), time(to_ms))
+}
+
+fn describe_event(event: &Event, filter: &EventFilter, archive: &Archive) -> String {
+    let (stamp, what, undo) = match event {
+        Event::Gap(gap) => return describe_gap(*gap),
+        Event::Flush { stamp, db, keys } => {
+            let (command, db) = (if db.is_some() { "FLUSHDB" } else { "FLUSHALL" }, db.or(filter.db));
+            let place = db.map_or("all databases".to_owned(), |db| format!("database {db}"));
+            let what = format!("{command} removed {} keys from {place}", HumanCount(*keys));
+            (stamp, what, archive.undo(*stamp, db, filter.pattern.as_deref()))
+        }
+        Event::Burst(Burst { stamp, last_ms, db, prefix, keys, may_go_on }) => {
+            let names = match &prefix[..] {
+                [] => "without a common prefix".to_owned(),
+                prefix => format!("with the prefix {}", quoted(prefix, usize::MAX)),
+            };
+            let (seconds, more) =
+                ((last_ms - stamp.ms()) as f64 / 1000.0, if *may_go_on { ", and perhaps more later" } else { "" });
+            let what = format!(
+                "{} keys {names} were deleted from database {db} within {seconds:.1} s{more}",
+                HumanCount(*keys)
+            );
+            (stamp, what, archive.undo(*stamp, Some(*db), Some(&pattern_of(prefix, filter.pattern.as_deref()))))
+        }
+    };
+    format!("{}  {what}\n  {undo}", time(stamp.ms()))
+}
+
+/// The pattern for the keys of a burst. It matches no key that the user's own pattern excludes.
+fn pattern_of(prefix: &[u8], given: Option<&[u8]>) -> Vec<u8> {
+    let literal = literal_pattern(prefix);
+    let is_wider = |given: &[u8]| given.strip_suffix(b"*").is_some_and(|start| literal.starts_with(start));
+    given.filter(|given| !is_wider(given)).map_or_else(|| [&literal[..], b"*"].concat(), <[u8]>::to_vec)
+}
+
+fn describe_change(change: &KeyChange) -> String {
+    let removal = change.removal.map(|cause| match cause {
+        Cause::Deleted => "deleted",
+        Cause::Expired => "expired",
+        Cause::Evicted => "evicted",
+        Cause::Flushed => "flushed",
+    });
+    let Some(after) = &change.after else { return removal.unwrap_or_default().to_owned() };
+    let before = change.before.as_ref().filter(|_| removal.is_none());
+    let verb = match (removal, before) {
+        (Some(removal), _) => &format!("{removal}, and created"),
+        (None, None) => "created",
+        (None, Some(_)) => "changed",
+    };
+    let records = match (change.records_written, change.records_removed) {
+        (0, 0) => String::new(),
+        (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
+    };
+    format!("{verb}: {}{records}{}", describe_value(after), describe_deadlines(before, after))
+}
+
+fn describe_value(KeyState { head, value }: &KeyState) -> String {
+    let kind = head.kind.name();
+    match (head.kind, head.chunked, head.generation) {
+        (_, Some(chunked), _) => format!("{kind} of {} bytes", HumanCount(chunked.len)),
+        (_, None, Some(_)) => kind.to_owned(),
+        (Kind::String, None, None) => format!("{kind} {}", quoted(value, VALUE_BYTES_SHOWN)),
+        (Kind::Json, None, None) => format!("{kind} {}", quoted(value.get(1..).unwrap_or_default(), VALUE_BYTES_SHOWN)),
+        (_, None, None) => format!("{kind} of {} bytes", HumanCount(value.len() as u64)),
+    }
+}
+
+/// The deadlines that have changed.
+fn describe_deadlines(before: Option<&KeyState>, after: &KeyState) -> String {
+    let deadlines = |state: &KeyState| [state.head.expires_at_ms, state.head.members_expire_from_ms];
+    let pairs = before.map_or([None; 2], deadlines).into_iter().zip(deadlines(after));
+    let describe = |((old, new), name): ((Option<u64>, Option<u64>), &str)| {
+        (old != new).then(|| format!("; {name} {}", new.map_or("removed".to_owned(), time)))
+    };
+    pairs.zip(["deadline", "next deadline of a field"]).filter_map(describe).collect()
+}
+
+/// The pattern that matches this name. No argument can hold a zero byte, so any byte matches in its place.
+fn literal_pattern(name: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::new();
+    for &byte in name {
+        // A leading dash would begin a flag.
+        if b"*?[]\\".contains(&byte) || byte == b'-' && pattern.is_empty() {
+            pattern.push(b'\\');
+        }
+        pattern.push(if byte == 0 { b'?' } else { byte });
+    }
+    pattern
+}
+
+/// Any bytes as one word of a shell, in printable characters.
+fn shell_word(bytes: &[u8]) -> String {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b":_./-,".contains(byte);
+    match str::from_utf8(bytes).ok().filter(|text| printable(text) == *text) {
+        Some(text) if !text.is_empty() && bytes.iter().all(is_plain) => text.to_owned(),
+        Some(text) => format!("'{}'", text.replace('\'', r"'\''")),
+        None => {
+            // Without any quote inside, the word is also harmless in a shell that lacks this form.
+            let escape =
+                |byte: &u8| if is_plain(byte) { char::from(*byte).to_string() } else { format!("\\{byte:03o}") };
+            format!("$'{}'", String::from_iter(bytes.iter().map(escape)))
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The dates that an operator must watch: of the last backup, and of the expiry of certificates.
+
+/// What `dstore backup` has stored, in milliseconds since the Unix epoch. It is also a record of the system range.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct BackupTimes {
+    /// The state of the newest complete backup; 0 for none.
+    #[prost(uint64, tag = "1")]
+    pub backup_ms: u64,
+    /// The time until which all writes are archived; 0 for none.
+    #[prost(uint64, tag = "2")]
+    pub archive_ms: u64,
+}
+
+/// The ages of [`BackupTimes`] by one node's clock.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct BackupAges {
+    /// None if no backup was reported.
+    #[prost(uint64, optional, tag = "1")]
+    pub backup_s: Option<u64>,
+    /// None if no archive was reported.
+    #[prost(uint64, optional, tag = "2")]
+    pub archive_s: Option<u64>,
+}
+
+impl BackupTimes {
+    /// Their ages at a time.
+    pub fn ages(self, now_ms: u64) -> BackupAges {
+        let age_s = |ms: u64| (ms > 0).then(|| now_ms.saturating_sub(ms) / 1000);
+        BackupAges { backup_s: age_s(self.backup_ms), archive_s: age_s(self.archive_ms) }
+    }
+}
+
+/// When the TLS certificates of a node expire, in seconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct CertificateExpiry {
+    /// The node's own certificate.
+    #[prost(uint64, optional, tag = "1")]
+    pub node_s: Option<u64>,
+    /// The first to expire of the intermediate certificates that it sends along.
+    #[prost(uint64, optional, tag = "2")]
+    pub chain_s: Option<u64>,
+    /// The last to expire in its CA file. During a rotation, that file also has the old CA.
+    #[prost(uint64, optional, tag = "3")]
+    pub ca_s: Option<u64>,
+}
+
+impl CertificateExpiry {
+    /// The dates that the node has, each with its label for metrics.
+    pub fn labelled(self) -> impl Iterator<Item = (&'static str, u64)> {
+        let all = [("node", self.node_s), ("chain", self.chain_s), ("ca", self.ca_s)];
+        all.into_iter().filter_map(|(label, at_s)| Some((label, at_s?)))
+    }
+}

@@ -1,0 +1,249 @@
+//! Finding a mistake: the audit log, `dstore backup events` and `dstore backup history`; and the ages of backup and archive.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was listed is printed
+
+use std::net::SocketAddr;
+use std::process::Command;
+
+use dstore_e2e::{connect, exchange, refused};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::ports::free_ports;
+use dstore_testkit::process::{dstore_program, run, run_to_end, until};
+use dstore_testkit::ranges::split;
+use serde_json::Value;
+
+use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup_ranges::{Following, PATIENT, back_up, path, query};
+
+/// Sends commands, separated by semicolons, over a new connection.
+fn send(address: SocketAddr, commands: &str) {
+    let mut connection = connect(address);
+    for command in commands.split(';') {
+        let words = Vec::from_iter(command.split_whitespace());
+        redis::cmd(words[0]).arg(&words[1..]).exec(&mut connection).unwrap();
+    }
+}
+
+fn names(prefix: &str, count: usize) -> Vec<String> {
+    (0..count).map(|at| format!("{prefix}{at}")).collect()
+}
+
+fn mset(prefix: &str, count: usize) -> String {
+    format!("MSET {} v", names(prefix, count).join(" v "))
+}
+
+fn list(cluster: &Cluster, what: &str, more: &[&str]) -> String {
+    let (backups, node) = (path(cluster, "backups"), cluster.address(0).to_string());
+    let listed = run(dstore(&["backup", what, &backups, "--connect", &node]).args(more), b"");
+    println!("{listed}");
+    listed
+}
+
+/// Checks the beginnings of the lines that have a time.
+#[track_caller]
+fn assert_listed(listed: &str, expected: &[&str]) {
+    let found = Vec::from_iter(listed.lines().filter_map(|line| Some(line.strip_prefix('2')?.split_once("  ")?.1)));
+    assert!(
+        found.len() == expected.len() && found.iter().zip(expected).all(|(it, start)| it.starts_with(start)),
+        "{listed}"
+    );
+}
+
+/// Runs the printed commands in a shell.
+fn undo(listed: &str) {
+    for arguments in listed.lines().filter_map(|line| line.strip_prefix("  dstore ")) {
+        println!(
+            "{}",
+            run(Command::new("bash").arg("-c").arg(format!("\"$0\" {arguments}")).arg(dstore_program()), b"")
+        );
+    }
+}
+
+fn start_archive(cluster: &Cluster) -> Following {
+    Following(follow(&path(cluster, "backups"), &cluster.address(0).to_string()))
+}
+
+fn mistakes_are_listed(plan: Plan, splits: bool) {
+    const ODD: &str = "-it's[*]\x1b$(x):";
+    let cluster = plan.nodes(1).flags(&FILES).flags(&PATIENT).start();
+    let node = cluster.address(0);
+    send(
+        node,
+        &[&mset("tenant:42:", 300), &mset("tenant:43:", 9), &mset(ODD, 100), "SELECT 1", &mset("k", 70)].join(";"),
+    );
+    let following = start_archive(&cluster);
+    // Neither expiry nor eviction is a mistake.
+    send(
+        node,
+        &format!("SELECT 2; MSETEX 200 {} v PX 50; SELECT 3; {}", names("e:", 200).join(" v "), mset("c:", 200)),
+    );
+    query::<()>(node, &["CONFIG", "SET", "maxmemory-db", "3 1 allkeys-random"]);
+    until("the keys are gone", || {
+        let sizes = exchange(node, b"SELECT 2\r\nDBSIZE\r\nSELECT 3\r\nDBSIZE\r\nQUIT\r\n");
+        (sizes.matches(":0\r").count() == 2).then_some(())
+    });
+    if splits {
+        split(node, "1/k6");
+    }
+    send(node, &format!("DEL tenant:43:1; SET tenant:42:7 last; UNLINK {}", names("tenant:42:", 300).join(" ")));
+    send(node, &format!("DEL {}", names(ODD, 100).join(" ")));
+    let between = next_millisecond(&mut connect(node));
+    send(node, "SELECT 1; SET k70 v; FLUSHDB; FLUSHDB; SELECT 0; MULTI; FLUSHALL; SET after 1; EXEC");
+    following.stop();
+    send(node, "SET unarchived 1");
+    start_archive(&cluster).stop();
+
+    let tenant = "300 keys with the prefix \"tenant:42:\" were deleted from database 0";
+    let (one, all) = ("FLUSHDB removed 71 keys from database 1", "FLUSHALL removed 8 keys from all databases");
+    let listed = list(&cluster, "events", &[]);
+    assert_listed(&listed, &[tenant, "100 keys with the prefix", one, all, "GAP"]);
+    assert!(listed.contains("; 401 deletions in all"));
+    assert_listed(&list(&cluster, "events", &["--db", "1"]), &[one, "GAP"]);
+    assert_listed(&list(&cluster, "events", &["--since", &between]), &[one, all, "GAP"]);
+    assert_listed(&list(&cluster, "events", &["--until", &between, "--match", "ten*"]), &[tenant]);
+    for (db, key, end) in [("2", "e:1", "expired"), ("3", "c:1", "evicted"), ("1", "k70", "flushed")] {
+        let expected = ["in the backup: no such key", "created: string \"v\"", end, "GAP", "in the backup: no"];
+        assert_listed(&list(&cluster, "history", &[key, "--db", db]), &expected);
+    }
+    refused(
+        &run_to_end(&mut dstore(&["backup", "events", &path(&cluster, "backups"), "--since", "2200-01-01"]), b""),
+        "not archived",
+    );
+    undo(&listed);
+    assert_eq!(query::<String>(node, &["GET", "tenant:42:7"]), "last");
+    assert_eq!(exchange(node, b"DBSIZE\r\nSELECT 1\r\nDBSIZE\r\nQUIT\r\n"), ":410\r\n+OK\r\n:71\r\n+OK\r\n");
+}
+
+#[test]
+fn the_mistakes_in_one_range_are_listed_with_commands_that_undo_them() {
+    mistakes_are_listed(Plan::new("events"), false);
+}
+
+#[test]
+fn a_mistake_across_ranges_is_one_event() {
+    mistakes_are_listed(Plan::new("events-ranges").cuts("tenant:42:2,1/k3"), true);
+}
+
+#[test]
+fn the_history_of_a_key_has_its_members_deadlines_and_transactions() {
+    let cluster = Plan::new("history").nodes(1).flags(&FILES).flags(&PATIENT).cuts("m").start();
+    let node = cluster.address(0);
+    send(node, &format!("HSET h {} v; XADD x 1-1 f v", names("field", 600).join(" v ")));
+    let following = start_archive(&cluster);
+    send(node, "HSET h field1 new; HDEL h field2; EXPIREAT h 7258118400; PERSIST h; XGROUP CREATE x g 0; DEL h");
+    send(node, "MSET h one z one; GET h; MSET h two z two");
+    following.stop();
+    let listed = list(&cluster, "history", &["h"]);
+    let expected = [
+        "in the backup: hash",
+        "changed: hash; records: 1 written, 0 removed",
+        "changed: hash; records: 0 written, 1 removed",
+        "changed: hash; deadline 2200-01-01 00:00:00.000",
+        "changed: hash; deadline removed",
+        "deleted",
+        "created: string \"one\"",
+        "changed: string \"two\"",
+    ];
+    assert_listed(&listed, &expected);
+    assert_listed(&list(&cluster, "history", &["x"]), &["in the backup: stream", "changed: stream"]);
+    undo(&listed);
+    assert_eq!(query::<Vec<String>>(node, &["MGET", "h", "z"]), ["one", "two"]);
+}
+
+#[test]
+fn flushes_and_bursts_are_logged_with_their_client() {
+    let mut cluster = Plan::new("erasures").flags(&FILES).flags(&PATIENT).start();
+    let (follower, log) = (cluster.others(cluster.leader())[0], path(&cluster, "audit"));
+    send(cluster.address(follower), "FLUSHALL");
+    cluster.wait("a line without an audit log", |it| {
+        it.stderr(follower).find("FLUSHALL in database 0: sent by user default from 127.")
+    });
+    cluster.kill(follower);
+    cluster.add_flags(follower, &["--audit-log", &log]);
+    cluster.restart(follower);
+    let node = cluster.address(follower);
+    send(
+        node,
+        &["ACL SETUSER ann on >pw ~* +@all", &mset("t:1:", 150), &mset("t:2:", 120), &mset("t:3:", 99)].join(";"),
+    );
+    // As from xargs. The connections are open beforehand, so that a loaded machine makes no pause between them.
+    std::thread::scope(|scope| {
+        for (some, mut connection) in
+            Vec::from_iter(names("t:1:", 150).chunks(30).map(|it| (it.to_vec(), connect(node))))
+        {
+            scope.spawn(move || redis::cmd("DEL").arg(some).arg("t:1:missing").exec(&mut connection).unwrap());
+        }
+    });
+    query::<()>(
+        node,
+        &["EVAL", "for _, key in ipairs(redis.call('KEYS', 't:2:*')) do redis.call('DEL', key) end", "0"],
+    );
+    send(node, &format!("DEL {}", names("t:3:", 500).join(" ")));
+    let library =
+        "#!lua name=l\nredis.register_function('f', function() redis.call('SELECT', 5) redis.call('flushdb') end)";
+    query::<()>(node, &["FUNCTION", "LOAD", library]);
+    exchange(
+        node,
+        b"FLUSHDB WRONG\r\nMULTI\r\nFLUSHDB\r\nDISCARD\r\nWATCH w\r\nSET w 1\r\nMULTI\r\nFLUSHDB\r\nEXEC\r\nQUIT\r\n",
+    );
+    send(node, "FT.CREATE i SCHEMA t TEXT; FT.DROPINDEX i; FT.CREATE i SCHEMA t TEXT; FT.DROPINDEX i DD");
+    send(node, "AUTH ann pw; FCALL f 0; SWAPDB 1 2; MULTI; SELECT 4; flushdb ASYNC; EXEC");
+    assert_eq!(cluster.stop(follower), Some(0));
+
+    let mut found = Vec::new();
+    for line in std::fs::read_to_string(log).unwrap().lines().filter(|line| line.contains("\"since\":\"2")) {
+        let line: Value = serde_json::from_str(line).unwrap();
+        assert!(line["client"].as_str().unwrap().starts_with("127."), "{line}");
+        let fields = ["event", "user", "db", "what", "prefix", "keys"].into_iter().filter_map(|name| line.get(name));
+        found.push(Vec::from_iter(fields.map(Value::to_string)).join(" ").replace('"', ""));
+    }
+    found.sort();
+    let expected = [
+        "deleted default 0 t:1: 150",
+        "deleted default 0 t:2: 120",
+        "flushed ann 0 SWAPDB 1 2",
+        "flushed ann 4 FLUSHDB ASYNC",
+        "flushed ann 5 FLUSHDB (in a script)",
+        "flushed default 0 FT.DROPINDEX i DD",
+    ];
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn every_node_knows_the_ages_of_backup_and_archive_also_after_a_restart() {
+    let mut cluster = Plan::new("ages").flags(&FILES).prepare();
+    let admins = Vec::from_iter(free_ports(3).into_iter().map(|port| SocketAddr::from(([127, 0, 0, 1], port))));
+    for node in cluster.nodes() {
+        cluster.add_flags(node, &["--admin-listen", &admins[node].to_string()]);
+    }
+    cluster.start_all();
+    let wait_for = |expected: [Option<&str>; 2]| {
+        for admin in &admins {
+            until(&format!("the ages {expected:?}"), || {
+                let page = exchange(*admin, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+                let age = |name| page.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+                let ages = ["dstore_backup_age_seconds ", "dstore_archive_age_seconds "].map(age);
+                let ages = ages.map(|age| age.map(|seconds| if seconds < 86_400 { "new" } else { "old" }));
+                (page.contains("dstore_ready 1") && ages == expected).then_some(())
+            });
+        }
+    };
+    wait_for([None, None]);
+    send(cluster.address(1), "KV.BACKUP STORED 1000 0");
+    // An export is no backup.
+    run(&mut dstore(&["export", &path(&cluster, "dump.rdb"), "--connect", &cluster.address(0).to_string()]), b"");
+    wait_for([Some("old"), None]);
+    back_up(&cluster);
+    send(cluster.address(2), "KV.BACKUP STORED 1000 1000");
+    wait_for([Some("new"), Some("old")]);
+    let following = start_archive(&cluster);
+    wait_for([Some("new"), Some("new")]);
+    drop(following);
+    cluster.kill_all();
+    cluster.start_all();
+    wait_for([Some("new"), Some("new")]);
+    until("the times are cleared", || {
+        exchange(cluster.address(0), b"KV.BACKUP STORED 0 0\r\nQUIT\r\n").starts_with('$').then_some(())
+    });
+    wait_for([None, None]);
+}
