@@ -5,10 +5,11 @@
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_node::{NodeError, NodeStatus, Overview, PlacementOverview, Viewer};
+use dstore_node::{NodeError, NodeStatus, Overview, PlacementOverview, Sample, Viewer};
 use dstore_rpc::{Identity, NodeId, Status};
 
 /// Time for the others to answer. The page says within two seconds that a node is silent, and it asks once a second.
@@ -57,6 +58,10 @@ pub struct ClusterOverview {
     pub nodes: BTreeMap<NodeId, Result<Overview, String>>,
     /// The wanted users as they are now; none if one does not exist.
     pub users: BTreeMap<Bytes, Option<Viewer>>,
+    /// This node's copy of the samples of all nodes, also of those that have died.
+    pub history: Vec<Arc<Sample>>,
+    /// This node's date, in seconds since 1970.
+    pub now_s: u64,
 }
 
 /// Collects the overviews of all nodes, in one round of calls at a time.
@@ -110,7 +115,13 @@ mod tests {
         let (mut collector, (sender, answered)) = (OverviewCollector::default(), std::sync::mpsc::channel());
         let identity = Identity { cluster: ClusterId(1), node: NodeId(1), incarnation: Incarnation(1) };
         let [old, new] = [sender.clone(), sender].map(|sender| {
-            let own = ClusterOverview { identity, nodes: BTreeMap::new(), users: BTreeMap::new() };
+            let own = ClusterOverview {
+                identity,
+                nodes: BTreeMap::new(),
+                users: BTreeMap::new(),
+                history: Vec::new(),
+                now_s: 0,
+            };
             collector.begin(own, 1, Box::new(move |all| sender.send(Vec::from_iter(all.nodes.into_keys())).unwrap()))
         });
         collector.handle_answer(old, NodeId(2), Ok(Overview::default()));

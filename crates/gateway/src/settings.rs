@@ -1,6 +1,7 @@
 //! [`Settings`]: what a gateway was started with, and the [`Config`] that CONFIG SET changes.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use dstore_kv::{NumberForm, Shared, Tuning};
 use dstore_resp::parse_i64;
@@ -84,6 +85,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// The duration from which on a request is slow; none if no request is.
+    pub(crate) fn slow_after(&self) -> Option<Duration> {
+        u64::try_from(self.slow_log_slower_us).ok().map(Duration::from_micros)
+    }
+
     fn numbers(&mut self) -> Vec<(&'static str, &mut i64, NumberForm)> {
         let mut numbers = vec![
             ("acllog-max-len", &mut self.acl_log_len_max, COUNT),

@@ -10,7 +10,8 @@ use dstore_resp::HAND_OVER_BYTES_MIN;
 use dstore_rpc::Identity;
 use dstore_wire::large_answer::{Fetch, Fetched, KeptAnswer, take_front};
 use dstore_wire::messages::Awaited;
-use dstore_wire::{Done, Executed, Hint, NodeLimits, Origin, Outcome, ReplyBudget, ReplyTo, Told};
+use dstore_wire::waits::Cause;
+use dstore_wire::{Done, Executed, Hint, NodeLimits, Origin, Outcome, Refused, ReplyBudget, ReplyTo, Told};
 
 /// An answer of which nothing is fetched is dropped after so many request timeouts, even if its gateway still waits. So one
 /// gateway that lacks memory cannot keep this node's from all others.
@@ -69,12 +70,24 @@ impl Answers {
     /// The answer to an EXECUTE call. `fetches`: whether the gateway's version can fetch.
     pub(crate) fn encode(&mut self, now: Time, outcome: Outcome, Notes { calls, hint }: Notes, fetches: bool) -> Bytes {
         let Outcome { origin, batch, result, .. } = outcome;
+        let here = NodeId(self.last.node);
+        let explained = |answer: Bytes| match batch.stopwatch.is_late(now) {
+            true => Executed::with_waits(&answer, batch.stopwatch.report(now, here)),
+            false => answer,
+        };
         let done = match result {
             Ok(done) => done,
-            Err(why) => return hint.map_or_else(|| Executed::encode_refusal(why), |it| Executed::encode_hint(why, it)),
+            Err(why) => {
+                if matches!(why, Refused::NotLeader | Refused::Lost) {
+                    batch.stopwatch.note_until(now, Cause::Leader, None);
+                }
+                return explained(
+                    hint.map_or_else(|| Executed::encode_refusal(why), |it| Executed::encode_hint(why, it)),
+                );
+            }
         };
         if !fetches || done.iter().map(Done::bytes).sum::<usize>() <= self.part_bytes {
-            let answer = Executed::with_calls(Executed::encode_results(&batch, &done), calls);
+            let answer = explained(Executed::with_calls(Executed::encode_results(&batch, &done), calls));
             return if answer.len() < HAND_OVER_BYTES_MIN { answer } else { self.budget.charged(answer) };
         }
         mark!(AnswerKept);
@@ -82,7 +95,7 @@ impl Answers {
         let (answer, pieces) = Executed::encode_kept(&batch, done, self.last);
         let pieces = pieces.into_iter().map(|piece| self.budget.kept(piece)).collect();
         self.kept.insert(self.last.number, Kept { origin, offset: 0, pieces, fetched_at: now, awaited_at: now });
-        Executed::with_calls(answer, calls)
+        explained(Executed::with_calls(answer, calls))
     }
 
     /// Gives out the next part of an answer.

@@ -48,6 +48,7 @@ mod backup_pieces;
 mod backups;
 mod cache_budget;
 mod cluster;
+mod console_history;
 mod descriptors;
 mod group_commit;
 mod host;
@@ -64,6 +65,7 @@ mod range_reports;
 mod ranges;
 mod single_range;
 mod status;
+mod sync_times;
 mod users;
 
 pub use backup_pieces::{BackupDone, BackupRead};
@@ -87,6 +89,7 @@ pub use dstore_range::{
 pub use dstore_wire::Planted;
 pub use dstore_wire::databases::{DatabaseCounts, DatabaseOverview, QuotaOverview};
 pub use dstore_wire::dates::{BackupAges, CertificateExpiry};
+pub use dstore_wire::history::Samples;
 pub use dstore_wire::indexes::IndexOverview;
 pub use dstore_wire::messages::{
     ADMINISTER, Administer, Administered, Check, Descriptor, HandOver, Invite, Join, MemberAddress, Remove, SNAPSHOT,
@@ -101,6 +104,7 @@ pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyCha
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::rollback::{DiskPoint, Witnessed};
 pub use dstore_wire::traffic::{Crossing, Traffic as CommandTraffic};
+pub use dstore_wire::waits::{Cause as WaitCause, Wait};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};
 pub use job::{ReadDone, Reading};

@@ -304,7 +304,7 @@ mod tests {
     fn park(scheduler: &mut Scheduler, connection: u64, reason: Reason, resume: Resume) -> Token {
         let (reply_to, batch) = (
             ReplyTo::Session(dstore_wire::SessionId::new(0, connection).first_lane()),
-            Batch { first: 0, items: Vec::new() }.into(),
+            Batch { first: 0, items: Vec::new(), stopwatch: Default::default() }.into(),
         );
         let request =
             Request { reply_to, origin: origin(connection), is_remembered: false, way: Default::default(), batch };

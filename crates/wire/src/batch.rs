@@ -8,6 +8,8 @@ use dstore_raft::Time;
 use dstore_resp::{CommandFlags, CommandId, CommandSpec, Group, ProtocolVersion, Reply};
 use dstore_storage::layout::key::{self, KeyBuf};
 
+use crate::waits::Stopwatch;
+
 /// A parsed command with its arguments and database.
 #[derive(Clone, Debug)]
 pub struct Command {
@@ -98,6 +100,8 @@ pub struct Batch {
     pub first: u64,
     /// The items; at least one.
     pub items: Vec<Item>,
+    /// What it has waited for.
+    pub stopwatch: Stopwatch,
 }
 
 /// The result of one piece of work.
@@ -267,6 +271,11 @@ impl Work {
 }
 
 impl Batch {
+    /// A batch that takes the place of this one, with other items.
+    pub fn with_items(&self, items: Vec<Item>) -> Arc<Batch> {
+        Arc::new(Batch { first: self.first, items, stopwatch: self.stopwatch.share() })
+    }
+
     /// The blocking command in it, if any. Such a command is alone in its batch.
     #[inline]
     pub fn waiting_command(&self) -> Option<&Command> {

@@ -42,6 +42,9 @@ pub struct RaftBody {
     /// The [durable offset](dstore_storage::Log::durable_offset) of the sender's log; 0 if it does not say.
     #[prost(uint64, tag = "12")]
     pub log_offset: u64,
+    /// How long the message has waited for a write to the sender's log, in microseconds; 0 if it does not say.
+    #[prost(uint64, tag = "13")]
+    pub sync_us: u64,
 }
 
 /// An entry; its index follows from its position.

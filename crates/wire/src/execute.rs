@@ -13,6 +13,7 @@ use crate::large_answer::{KeptAnswer, take_front};
 use crate::limits::DATABASES;
 use crate::refusal::{RefusalCode, Refused};
 use crate::script::{WireCalls, WireOptions};
+use crate::waits::{Stopwatch, Wait};
 
 /// A gateway's request to the leader of a range to execute a batch.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -53,6 +54,9 @@ pub struct Execute {
     /// From feature level 10 on: see [`Way::ToHome`](crate::Way::ToHome).
     #[prost(bool, tag = "12")]
     pub is_for_home: bool,
+    /// If the leader takes so many microseconds, it tells what the batch has waited for.
+    #[prost(uint64, optional, tag = "13")]
+    pub late_in_us: Option<u64>,
 }
 
 /// The leader's answer: results or a refusal.
@@ -76,6 +80,9 @@ pub struct Executed {
     /// What helps the gateway to send a refused batch again.
     #[prost(message, optional, boxed, tag = "6")]
     pub hint: Option<Box<Hint>>,
+    /// The parts of the leader's time, if the batch is late.
+    #[prost(message, repeated, tag = "7")]
+    pub waits: Vec<Wait>,
 }
 
 /// Comes with some refusals.
@@ -172,6 +179,7 @@ impl Execute {
     pub fn set_batch(&mut self, now: Time, batch: &Batch) {
         let came = batch.items.first().map_or(now, |item| item.arrived);
         self.waited_us = now.since(came).as_micros() as u64;
+        self.late_in_us = Some(batch.stopwatch.late_in_us(now));
         self.first = batch.first;
         self.items = batch.items.iter().map(to_wire).collect();
     }
@@ -182,7 +190,9 @@ impl Execute {
         self.first.checked_add(self.items.len() as u64)?;
         let came = Time::from_nanos(now.as_nanos().saturating_sub(self.waited_us.saturating_mul(1000)));
         let items: Option<Vec<Item>> = self.items.into_iter().map(|item| from_wire(item, came, subscribers)).collect();
-        items.filter(|items| !items.is_empty()).map(|items| Batch { first: self.first, items })
+        let late_in_ns = self.late_in_us.map_or(u64::MAX, |us| us.saturating_mul(1000));
+        let stopwatch = Stopwatch::new(now, Time::from_nanos(now.as_nanos().saturating_add(late_in_ns)));
+        items.filter(|items| !items.is_empty()).map(|items| Batch { first: self.first, items, stopwatch })
     }
 }
 
@@ -305,6 +315,11 @@ impl Executed {
         let Some(calls) = calls else { return answer };
         let more = Executed { calls: Some(WireCalls::new(*calls).into()), ..Executed::default() };
         [&answer[..], &more.encode_to_vec()].concat().into()
+    }
+
+    /// Adds what the batch has waited for to an encoded answer.
+    pub fn with_waits(answer: &[u8], waits: Vec<Wait>) -> Bytes {
+        [answer, &Executed { waits, ..Executed::default() }.encode_to_vec()].concat().into()
     }
 
     /// Takes what scripts have called.
@@ -437,7 +452,7 @@ mod tests {
                 arrived: Time::from_millis(7),
             })
             .collect();
-        let batch = Batch { first: 42, items };
+        let batch = Batch { first: 42, items, stopwatch: Stopwatch::new(Time::from_millis(7), Time::from_millis(9)) };
         let mut request = Execute { range: 1, term: 2, ..Execute::default() };
         request.set_batch(Time::from_millis(7), &batch);
         let read = Execute::decode(&request.encode_to_vec()[..]).unwrap();

@@ -16,6 +16,7 @@ pub mod databases;
 pub mod dates;
 pub mod eviction;
 mod execute;
+pub mod history;
 mod id_field;
 pub mod indexes;
 pub mod large_answer;
@@ -36,6 +37,7 @@ pub mod rollback;
 mod script;
 mod tables;
 pub mod traffic;
+pub mod waits;
 
 pub use batch::{
     Batch, Command, Done, Item, Tracks, Watched, Work, array_of, bytes_of, has_caller, joining, publishes,

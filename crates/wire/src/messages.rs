@@ -37,6 +37,7 @@
 //! | 33 | stream | [`SNAPSHOT_REST`]: the rest of a snapshot whose connection broke |
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |
 //! | 35 | message | [`TRAFFIC`](crate::traffic::TRAFFIC): a node tells all others how busy it is, and which of its commands cross ranges |
+//! | 36 | message | [`HISTORY`](crate::history::HISTORY): a node tells all others what its clients have done, for the web console |
 //! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.

@@ -8,6 +8,7 @@ use crate::dates::{BackupAges, CertificateExpiry};
 use crate::indexes::IndexOverview;
 use crate::placement::{Assignment, Policy};
 use crate::traffic::Traffic;
+use crate::waits::Wait;
 
 /// Asks a node for its [`Overview`].
 pub const OVERVIEW: CallMethod<OverviewAsked, Overview> = CallMethod::new(20, "overview");
@@ -74,7 +75,7 @@ pub struct Overview {
     /// Its clients' commands, oldest sample first.
     #[prost(message, repeated, tag = "14")]
     pub samples: Vec<Sample>,
-    /// The last slow commands of its clients, newest first.
+    /// The last slow commands of its clients, newest first. Only consoles and nodes before feature level 14 need this.
     #[prost(message, repeated, tag = "15")]
     pub slow: Vec<SlowCommand>,
     /// The keys that its ranges used most, with commands per second.
@@ -96,6 +97,18 @@ pub struct Overview {
     /// The cluster's indexes.
     #[prost(message, repeated, tag = "22")]
     pub indexes: Vec<IndexOverview>,
+    /// Whether its samples have its slow commands.
+    #[prost(bool, tag = "30")]
+    pub samples_slow_commands: bool,
+    /// The usual duration of its log's syncs lately, in microseconds; none if there were too few.
+    #[prost(uint64, optional, tag = "31")]
+    pub sync_us: Option<u64>,
+    /// Its data directory.
+    #[prost(string, tag = "32")]
+    pub data_dir: String,
+    /// The age of the oldest request that waits for a leader, if that is known.
+    #[prost(uint64, optional, tag = "33")]
+    pub held_ms: Option<u64>,
 }
 
 /// Where the ranges of a cluster are, as one node knows it.
@@ -311,6 +324,27 @@ pub struct Sample {
     /// The same for writes, scripts and transactions.
     #[prost(uint64, repeated, tag = "3")]
     pub writes: Vec<u64>,
+    /// The node. This and all later fields are empty before feature level 14.
+    #[prost(fixed64, tag = "4")]
+    pub node: u64,
+    /// The node's start.
+    #[prost(uint64, tag = "5")]
+    pub incarnation: u64,
+    /// Rises whenever the node tells a sample.
+    #[prost(uint64, tag = "6")]
+    pub revision: u64,
+    /// Whether the sample's time was not over yet.
+    #[prost(bool, tag = "7")]
+    pub is_partial: bool,
+    /// The number of slow commands.
+    #[prost(uint64, tag = "8")]
+    pub slow_count: u64,
+    /// The sums of their waits.
+    #[prost(message, repeated, tag = "9")]
+    pub slow_waits: Vec<Wait>,
+    /// The slowest few of them, slowest first.
+    #[prost(message, repeated, tag = "10")]
+    pub slowest: Vec<SlowCommand>,
 }
 
 /// A slow command.
@@ -331,6 +365,12 @@ pub struct SlowCommand {
     /// The client's address.
     #[prost(string, tag = "5")]
     pub client: String,
+    /// The database of the key, if that is known.
+    #[prost(uint32, optional, tag = "6")]
+    pub db: Option<u32>,
+    /// The parts of its time; empty if they are not known.
+    #[prost(message, repeated, tag = "7")]
+    pub waits: Vec<Wait>,
 }
 
 /// A key with a figure.

@@ -142,9 +142,14 @@ impl Commits {
         Some(self.all.get(&id)?.advanced_at)
     }
 
+    /// The participants whose answers are missing.
+    pub(super) fn pending(&self, id: Id) -> &[Participant] {
+        self.all.get(&id).map_or(&[], |commit| &commit.pending)
+    }
+
     /// A range whose answer is missing.
     pub(super) fn awaited(&self, id: Id) -> Option<RangeId> {
-        Some(self.all.get(&id)?.pending.first()?.range)
+        Some(self.pending(id).first()?.range)
     }
 
     /// Whether each transaction is committed, for those whose parts are being finished.

@@ -8,6 +8,7 @@ use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::Locks;
 use dstore_transaction::messages::TransactionName;
+use dstore_wire::waits::Cause;
 
 use super::clients::Seat;
 use super::group_pause::{CLIENTS_MAX, GroupPause};
@@ -76,6 +77,9 @@ impl Line {
     /// The batch with this name begins.
     pub(super) fn begin(&mut self, now: Time, name: TransactionName, seats: &[Seat]) {
         self.running = Some(name);
+        for seat in seats {
+            seat.member.request.batch.stopwatch.note_until(now, Cause::Lock, None);
+        }
         self.group_pause.note_begun(now, writers(seats));
     }
 

@@ -82,6 +82,14 @@ impl Coordinator {
         }
     }
 
+    /// A range has lost its leader, or has a new one.
+    pub(crate) fn note_leader_change(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
+        let context = self.shared.context(now, ranges);
+        for active in self.transactions.values_mut() {
+            active.note_leader_change(range, &context);
+        }
+    }
+
     /// A range has another span, or is gone.
     pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         for name in Vec::from_iter(self.transactions.keys().copied()) {
@@ -169,13 +177,11 @@ impl Coordinator {
     }
 
     /// Takes a leader's answer.
-    pub(crate) fn handle_answer(
-        &mut self,
-        now: Time,
-        ranges: &mut RangeCache,
-        Answer { subject, verdict, applied }: Answer,
-    ) {
-        let Some(verdict) = verdict else { return };
+    pub(crate) fn handle_answer(&mut self, now: Time, ranges: &mut RangeCache, answer: Answer) {
+        if let Some(active) = self.transactions.get_mut(&answer.subject.name) {
+            active.note_answer(&answer, &self.shared.context(now, ranges));
+        }
+        let Answer { subject, verdict: Some(verdict), applied, .. } = answer else { return };
         if let Some(state) = ranges.state_mut(subject.range) {
             state.heard = state.heard.max(applied);
         }
@@ -183,6 +189,8 @@ impl Coordinator {
         if let Some(scatter) = self.scatters.get_mut(&subject.name).filter(|it| it.id == subject.id) {
             let replies = if let Verdict::Replies(replies) = verdict { Some(replies) } else { None };
             let ended = scatter.handle_replies(subject.range, replies);
+            let leader = ranges.leader(subject.range);
+            ended.iter().for_each(|read| read.note_wait(scatter.began..now, leader));
             if scatter.has_ended() {
                 self.scatters.remove(&subject.name);
             }
@@ -272,7 +280,11 @@ impl Coordinator {
         while self.scatter_deadline() <= now
             && let Some((_, scatter)) = self.scatters.pop_first()
         {
-            self.end_reads(now, ranges, scatter.give_up().collect());
+            let (began, silent) =
+                (scatter.began, scatter.waiting().next().and_then(|(range, _)| ranges.leader(range?)));
+            let ended = Vec::from_iter(scatter.give_up());
+            ended.iter().for_each(|read| read.note_wait(began..now, silent));
+            self.end_reads(now, ranges, ended);
         }
         let due: Vec<TransactionName> =
             self.timers.iter().take_while(|(at, _)| *at <= now).map(|(_, name)| *name).collect();
@@ -354,6 +366,7 @@ impl Coordinator {
         let context = &mut self.shared.context(now, ranges);
         self.timers.remove(&(active.timer(), name));
         self.catching_up.remove(&name);
+        active.note_wait(context);
         input(active, context);
         active.handle_events(context);
         if !active.transaction.has_ended() {

@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
 use dstore_transaction::messages::read::{OUTDATED, Read, Reads, Replies};
 use dstore_transaction::messages::{Action, Id, Participant, TransactionName};
@@ -28,6 +28,12 @@ pub(super) enum Scattered {
 }
 
 impl Scattered {
+    /// Notes that the request has waited for a leader's answer.
+    pub(super) fn note_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
+        let (Scattered::Done(seat, _) | Scattered::Failed(seat)) = self;
+        seat.member.request.batch.stopwatch.note_answer(period, leader, &[]);
+    }
+
     /// The request's work, if that has a result.
     pub(super) fn done(&self) -> Option<&Batch> {
         if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }

@@ -114,7 +114,11 @@ impl Dispatcher {
 
     /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
     pub fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
-        self.sender.set_route(now, range, route)
+        let before = self.sender.set_route(now, range, route);
+        if before.leader != route.leader {
+            self.coordinator.note_leader_change(now, self.sender.ranges_mut(), range);
+        }
+        before
     }
 
     /// Sets what transactions read of a range. Without an applied stamp it is *remote*: this node has no usable replica.

@@ -124,7 +124,9 @@ impl Dispatcher {
             JobResult::Loaded(name) => self.coordinator.handle_loaded(now.mono, self.sender.ranges_mut(), name),
             JobResult::Spilled(id) => self.evaluations.handle_spilled(id),
             JobResult::Pass { token, result, .. } => {
-                if let Some((name, evaluated)) = self.evaluations.handle_pass(token, *result, self.sender.ranges()) {
+                if let Some((name, evaluated)) =
+                    self.evaluations.handle_pass(now.mono, token, *result, self.sender.ranges())
+                {
                     self.deliver_evaluated(now, name, evaluated, ranges);
                 }
             }
@@ -268,7 +270,7 @@ impl Dispatcher {
             FromCoordinator::Load(name, load) => {
                 out.push_back(Output::Job(job(move || Ok(load.run().map(|()| JobResult::Loaded(name))?))).into())
             }
-            FromCoordinator::CancelEvaluation(name) => self.evaluations.cancel(name),
+            FromCoordinator::CancelEvaluation(name) => self.evaluations.cancel(now.mono, name),
         }
         Ok(None)
     }

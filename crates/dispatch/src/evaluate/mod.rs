@@ -32,6 +32,7 @@ use dstore_range::{EVICTION_WAIT_MAX, Job, NodeError, NodePool, Range, STAMP_MAX
 use dstore_storage::{Engine, Reader};
 use dstore_transaction::messages::fetch::Page;
 use dstore_transaction::messages::{Id, TransactionName};
+use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
 use self::data::AllData;
@@ -58,6 +59,10 @@ struct Task {
     cursors: Option<Box<Cursors>>,
     long: Option<Box<Long>>,
     has_begun: bool,
+    /// When its pass on another thread or its round of fetches began.
+    since: Time,
+    /// The node that has sent its latest page.
+    sender: Option<NodeId>,
 }
 
 /// What a long evaluation has beyond a short one.
@@ -105,7 +110,20 @@ pub(crate) struct Evaluations {
 
 impl Task {
     fn new(request: EvaluationRequest) -> Task {
-        Task { request, cursors: None, long: None, has_begun: false }
+        Task { request, cursors: None, long: None, has_begun: false, since: Time::default(), sender: None }
+    }
+
+    /// A round of fetches has ended.
+    fn note_fetched(&self, now: Time) {
+        self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
+    }
+
+    /// A pass on another thread has ended. Unless it is long or a search, it ran there because its data was not in memory.
+    fn note_pass(&mut self, now: Time) {
+        let since = std::mem::replace(&mut self.since, now);
+        if self.long.is_none() && self.request.moment.is_none() {
+            self.request.batches().for_each(|batch| batch.stopwatch.note(since..now, Cause::Read, None));
+        }
     }
 
     /// The cursors for a pass that may not count.
@@ -146,12 +164,17 @@ impl Evaluations {
     }
 
     /// Drops the request of a transaction. Its thread stops.
-    pub(crate) fn cancel(&mut self, name: TransactionName) {
+    pub(crate) fn cancel(&mut self, now: Time, name: TransactionName) {
         self.new.retain(|task| task.request.name != name);
         self.throttled.retain(|request| request.name != name);
         self.long.retain(|(request, _)| request.name != name);
-        self.jobs.retain(|_, (task, _)| task.request.name != name);
-        self.fetching.remove(&name);
+        for (_, (mut task, _)) in self.jobs.extract_if(.., |_, (task, _)| task.request.name == name) {
+            task.note_pass(now);
+        }
+        if let Some(task) = self.fetching.remove(&name) {
+            // The node that has not answered is not the last sender.
+            Task { sender: None, ..task }.note_fetched(now);
+        }
         self.fetches.end(name);
     }
 
@@ -163,6 +186,9 @@ impl Evaluations {
 
     /// Takes a node's answer to a fetch.
     pub(crate) fn handle_page(&mut self, from: NodeId, page: &Page) {
+        if let Some(task) = self.fetching.get_mut(&page.subject.name) {
+            task.sender = Some(from);
+        }
         self.fetches.handle_page(from, page);
     }
 
@@ -215,6 +241,7 @@ impl Evaluations {
         loop {
             let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
                 let task = self.fetching.remove(&name).expect("its round ends with it");
+                task.note_fetched(now.mono);
                 match round {
                     RoundEnd::Done => {
                         self.new.push_back(task);
@@ -224,6 +251,7 @@ impl Evaluations {
                     RoundEnd::TooMuch => (task, Pass::Evaluated(sources::refusal(FETCHES_TOO_MUCH))),
                 }
             } else if let Some(mut task) = self.next() {
+                task.since = now.mono;
                 match self.run_pass(now, &mut task, ranges.clone(), cache, coordinator)? {
                     Begun::Ended(pass) => (task, pass),
                     Begun::Elsewhere { sources, data, is_first } => {
@@ -367,11 +395,13 @@ impl Evaluations {
     /// A pass on another thread has ended. Returns its result, unless it must run again or was cancelled.
     pub(crate) fn handle_pass(
         &mut self,
+        now: Time,
         token: u64,
         (pass, cursors): (Pass, Cursors),
         cache: &RangeCache,
     ) -> Option<(TransactionName, Evaluated)> {
-        let (task, _) = self.jobs.remove(&token)?;
+        let (mut task, _) = self.jobs.remove(&token)?;
+        task.note_pass(now);
         if matches!(pass, Pass::Evaluated(_)) {
             self.cursors.join(cursors);
         }

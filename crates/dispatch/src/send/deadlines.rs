@@ -77,6 +77,7 @@ impl Sender {
             queue.answered = now;
         }
         let (sub_batch, timeout_ms) = (self.sub_batch(id)?, self.timeout.as_millis());
+        sub_batch.note_wait(now, &[]);
         let under_way = sub_batch.place != Place::Held && sub_batch.batch.writes();
         if (under_way || sub_batch.maybe_executed) && !planted!(self, CallUncertainNotExecuted) {
             mark!(BatchToldUncertain);

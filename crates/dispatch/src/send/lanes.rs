@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use dstore_raft::Time;
+use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, LaneId, PerSession, SessionId, SessionLane};
 
 use super::queue::{Queue, Watches};
@@ -158,10 +159,11 @@ impl Sender {
             }
         }
         if lanes.wave.is_empty() {
-            return queue.form(&self.router, self.timeout, watches).then_some(id.first_lane());
+            return queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane());
         }
         let mut formed = lanes.all.iter_mut().filter_map(|(number, Lane { queue, answered })| {
-            (answered.is_empty() && queue.form(&self.router, self.timeout, watches)).then_some(id.lane(*number))
+            (answered.is_empty() && queue.form(&self.router, self.timeout, self.late_after_ns, watches))
+                .then_some(id.lane(*number))
         });
         let first = formed.next();
         self.retries.due.extend(formed);
@@ -181,6 +183,7 @@ impl Sender {
         let lane = lanes.all.get_mut(lanes.wave.front()?)?;
         let answered = lane.answered.pop_front()?;
         lanes.wave.pop_front();
+        answered.batch.stopwatch.note(lane.queue.answered..now, Cause::Connection, None);
         (queue.answered, lane.queue.answered) = (now, now);
         Some(answered)
     }

@@ -19,6 +19,7 @@ mod large_answers;
 mod output;
 mod queue;
 mod router;
+mod waits;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -96,6 +97,8 @@ pub struct Sender {
     /// The highest stamp of any range that this node knows; 0 if the key space is not split.
     stamp: u64,
     timeout: Duration,
+    /// A batch is [late](dstore_wire::waits::Stopwatch::is_late) so long after its first request has arrived.
+    late_after_ns: u64,
     follower_reads: bool,
     router: Router,
     queues: Queues,
@@ -128,6 +131,7 @@ impl Sender {
             epoch: 0,
             stamp: 0,
             timeout: limits.request_timeout,
+            late_after_ns: 0,
             follower_reads: limits.follower_reads,
             router: Router { ranges, homes: Default::default() },
             queues: Queues::default(),
@@ -181,7 +185,7 @@ impl Sender {
         if queue.may_have_lanes() {
             return self.form_by_key(id, watches);
         }
-        queue.form(&self.router, self.timeout, watches).then_some(id.first_lane())
+        queue.form(&self.router, self.timeout, self.late_after_ns, watches).then_some(id.first_lane())
     }
 
     /// Sends a lane's sub-batch to the leader, or holds it until there is one. Returns it if this node executes it.
@@ -232,6 +236,7 @@ impl Sender {
         execute.set_batch(now, &sub_batch.batch);
         let token = self.out.call(leader, EXECUTE.number, &execute, CALL_MAX);
         self.calls.insert(token, id);
+        sub_batch.sent_at = now;
         (sub_batch.place, sub_batch.sent_to) = (Place::Sent { token, leader, term }, Some((range, term)));
         sub_batch.is_recorded |= sub_batch.batch.writes();
         queue.has_remote_state |= sub_batch.is_recorded || sub_batch.batch.waiting_command().is_some();
@@ -291,6 +296,9 @@ impl Sender {
             return None;
         };
         let first = sub_batch.batch.first;
+        if sub_batch.batch.stopwatch.is_late(now) {
+            sub_batch.note_wait(now, if let Ok(Ok(executed)) = &result { &executed.waits } else { &[] });
+        }
         if let Ok(Ok(executed)) = &mut result {
             self.called = executed.take_calls().map(|calls| (id, calls));
         }
@@ -342,7 +350,10 @@ impl Sender {
 
     /// Completes a sub-batch with the outcomes from another node; `None` if they cannot be read.
     fn take_answer(&mut self, now: Time, id: SessionLane, done: Option<Vec<Done>>) -> Option<Finished> {
-        let batch = &self.sub_batch(id)?.batch;
+        let sub_batch @ SubBatch { batch, place, .. } = self.sub_batch(id)?;
+        if matches!(place, Place::Kept(_)) {
+            sub_batch.note_wait(now, &[]);
+        }
         match done.filter(|done| (1..=batch.items.len()).contains(&done.len())) {
             Some(done) => self.complete(now, id, batch.first, done),
             None => self.give_up_unreadable(id, "it makes no sense"),
@@ -369,6 +380,9 @@ impl Sender {
     /// Sets the route to a range, and resends the sub-batches that went to an earlier leader. Returns the previous route.
     pub(crate) fn set_route(&mut self, now: Time, range: RangeId, route: Route) -> Route {
         let before = self.router.ranges.set_route(range, route);
+        if route.leader != before.leader {
+            self.note_leader_change(now, range, before.leader.is_some());
+        }
         if let Some((_, current)) = route.leader.filter(|_| route.leader != before.leader) {
             self.calls.retain(|call, id| {
                 let Some(sub_batch) = self.queues.get_mut(*id).and_then(Queue::sub_batch_mut) else { return false };
@@ -414,6 +428,9 @@ impl Sender {
         held.sort_unstable();
         held.dedup();
         held.retain(|id| self.sub_batch(*id).is_some_and(|sub_batch| sub_batch.place == Place::Held));
+        for sub_batch in held.iter().filter_map(|id| self.sub_batch(*id)) {
+            sub_batch.note_wait(now, &[]);
+        }
         // Blocked clients get their places again in their order, and before others can write to their keys.
         held.sort_by_key(|id| {
             self.sub_batch(*id)

@@ -10,6 +10,7 @@ use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
+use dstore_wire::waits::Stopwatch;
 use dstore_wire::{Batch, Command, Done, Hint, Item, Watched, Way, Work, array_of};
 
 use super::fences::LastSender;
@@ -35,6 +36,8 @@ pub(super) struct SubBatch {
     pub(super) deadline: Time,
     /// When the sub-batch's leader was last asked about it.
     pub(super) asked_at: Time,
+    /// When the sub-batch was last sent to another node.
+    pub(super) sent_at: Time,
     /// Whether a leader that never answered may have executed the sub-batch.
     pub(super) maybe_executed: bool,
     /// The range and the highest term to which the sub-batch was sent. An earlier leader would not know that it has run.
@@ -57,7 +60,7 @@ impl SubBatch {
     pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
-            self.batch = Arc::new(Batch { first: self.batch.first, items });
+            self.batch = self.batch.with_items(items);
         }
         let Some(data_key) = &hint.contended else { return };
         self.contended = Some(hint.home.map_or_else(|| router.ranges.range_at(data_key), RangeId));
@@ -170,9 +173,16 @@ impl Queue {
 
     /// Forms the next sub-batch: the longest run of items for one range that may travel together. False if there is no work, or
     /// a sub-batch in flight.
-    pub(super) fn form(&mut self, router: &Router, timeout: Duration, watches: &mut Watches) -> bool {
+    pub(super) fn form(
+        &mut self,
+        router: &Router,
+        timeout: Duration,
+        late_after_ns: u64,
+        watches: &mut Watches,
+    ) -> bool {
         let (None, Some((first, _))) = (&self.sub_batch, self.unsent.front()) else { return false };
         let (start, joined) = (first.arrived.max(self.answered), self.joined_items(router, watches));
+        let late_at = Time::from_nanos(first.arrived.as_nanos().saturating_add(late_after_ns));
         let mut target = if joined > 0 { Target::Coordinator } else { router.target_of(&first.work) };
         let mut items = Vec::with_capacity(self.unsent.len().min(BATCH_ITEMS_MAX));
         let (mut bytes, mut has_watch, mut deadline, mut xread) = (0, false, start + timeout, None);
@@ -206,7 +216,7 @@ impl Queue {
             }
         }
         self.by_runs_until = self.by_runs_until.max(self.last_number + items.len() as u64);
-        let batch = Arc::new(Batch { first: self.last_number + 1, items });
+        let batch = Arc::new(Batch { first: self.last_number + 1, items, stopwatch: Stopwatch::new(start, late_at) });
         let home = if target == Target::Coordinator { router.home_of_new(&batch) } else { None };
         self.sub_batch = Some(SubBatch {
             target: home.map_or(target, Target::Range),
@@ -215,6 +225,7 @@ impl Queue {
             place: Place::Held,
             deadline,
             asked_at: Time::default(),
+            sent_at: start,
             maybe_executed: false,
             is_recorded: false,
             needs_leader: false,
@@ -263,7 +274,7 @@ impl Queue {
         self.sub_batch = Some(SubBatch {
             target,
             way,
-            batch: Arc::new(Batch { first: sub_batch.batch.first, items: items.to_vec() }),
+            batch: sub_batch.batch.with_items(items.to_vec()),
             place: Place::Held,
             deadline: sub_batch.deadline.max(now + timeout),
             maybe_executed: false,
@@ -299,7 +310,7 @@ impl Queue {
                 return Some(batch);
             }
             // The error of the lookup is the reply.
-            batch = Arc::new(Batch { first, items: vec![*item] });
+            batch = batch.with_items(vec![*item]);
         }
         self.answered = now;
         Some(batch)
@@ -391,7 +402,7 @@ pub(super) mod tests {
             router.ranges.learn(RangeId(range), (&key::encode(0, name), &Bytes::new()), range);
         }
         lines.iter().for_each(|line| queue.push(item(line), None, item(line).work.bytes()));
-        while queue.form(&router, Duration::ZERO, &mut Watches::default()) {
+        while queue.form(&router, Duration::ZERO, 0, &mut Watches::default()) {
             assert!(!queue.can_form(), "one sub-batch at a time");
             let SubBatch { target, batch, .. } = queue.sub_batch().unwrap();
             let (first, len) = (batch.first, batch.items.len());

@@ -20,7 +20,7 @@ use dstore_resp::{Kind, Reply};
 use dstore_rpc::Identity;
 use dstore_storage::PowerHistogram;
 use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
-use dstore_wire::overview::Overview;
+use dstore_wire::overview::{Overview, Sample};
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched};
 use prost::Message as _;
 
@@ -105,7 +105,7 @@ impl Gateway {
             auth: Auth::new(&facts, now.mono),
             erasures: Erasures::default(),
             permits: Permits::default(),
-            stats: Stats::default(),
+            stats: Stats::new(identity.node),
             monitors: Monitors::default(),
             hot_keys: HotKeys::default(),
             cursors: Cursors::new(identity.node.0.wrapping_add(now.wall_us)),
@@ -273,6 +273,7 @@ impl Gateway {
         if env.now.mono >= self.next_check {
             self.next_check = env.now.mono + CHECK_INTERVAL;
             self.collect_from_threads();
+            self.dispatcher.sender.set_slow_after(self.settings.config().slow_after());
             self.check_contact(env);
             self.hot_keys.handle_timeout(env);
             for (id, keys) in self.tracking.moves.take_overdue() {
@@ -293,12 +294,12 @@ impl Gateway {
         }
     }
 
-    /// Housekeeping, once per second.
-    pub fn tick(&mut self, env: Env<'_>) {
+    /// Housekeeping, once per second. Returns the current sample of the clients' commands.
+    pub fn tick(&mut self, env: Env<'_>) -> Sample {
         let now = env.now;
         self.dispatcher.sender.set_default_order(&env.node.shared().order_by_key);
         self.collect_from_threads();
-        self.stats.sample(now);
+        let sample = self.stats.sample(now);
         self.cursors.expire(now.mono);
         self.erasures.tick(now.mono);
         self.abort(self.client_view().idle(now, self.settings.config()));
@@ -306,6 +307,7 @@ impl Gateway {
         self.abort(strangers);
         self.pubsub.tick(now.mono, &mut self.out);
         self.dispatcher.sender.send_forgets();
+        Sample { incarnation: self.settings.identity().incarnation.0, ..sample }
     }
 
     /// Time until [`Gateway::handle_timeout`] has work.
@@ -529,8 +531,12 @@ impl Gateway {
     }
 
     /// Fills in what a gateway knows of a node's overview.
-    pub fn describe_clients(&self, after_s: u64, overview: &mut Overview) {
-        self.stats.describe(after_s, overview);
+    pub fn describe_clients(&self, now: Now, overview: &mut Overview) {
+        self.stats.describe(overview);
+        let held_since = self.dispatcher.sender.held_since(now.mono);
+        overview.held_ms = held_since.map(|since| now.mono.since(since).as_millis() as u64);
+        let dir = self.settings.info().settings.iter().find(|(name, _)| *name == "dir");
+        overview.data_dir = dir.map(|(_, path)| path.clone()).unwrap_or_default();
     }
 
     /// Plants a bug for the simulator to find.

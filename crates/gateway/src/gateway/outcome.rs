@@ -8,6 +8,7 @@ use dstore_raft::Time;
 use dstore_resp::{ProtocolVersion, Reply};
 use dstore_rpc::Status;
 use dstore_wire::channels::ACK_TIMEOUT;
+use dstore_wire::waits::Stopwatch;
 use dstore_wire::{Command, Done, Item, Now, Refused, SessionId, SessionLane, Work};
 
 use super::Gateway;
@@ -107,7 +108,7 @@ impl Gateway {
             self.invalidate([outdated, moved].concat());
         }
         for (number, (item, outcome)) in (batch.first..).zip(batch.items.iter().zip(outcomes)) {
-            self.finish_item(env, id, item, outcome, is_uncertain);
+            self.finish_item(env, id, (item, &batch.stopwatch), outcome, is_uncertain);
             if let Some(session) = self.sessions.get_mut(id) {
                 session.last_answered = number;
                 self.pubsub.release(session, &mut self.out);
@@ -124,7 +125,7 @@ impl Gateway {
         while let Some(LaneOutcome { batch, at, outcome, is_uncertain }) =
             self.dispatcher.sender.pop_answered(env.now.mono, id)
         {
-            self.finish_item(env, id, &batch.items[at], outcome, is_uncertain);
+            self.finish_item(env, id, (&batch.items[at], &batch.stopwatch), outcome, is_uncertain);
             if is_uncertain {
                 return self.abort([id]);
             }
@@ -133,13 +134,23 @@ impl Gateway {
     }
 
     #[inline]
-    fn finish_item(&mut self, env: Env<'_>, id: SessionId, item: &Item, outcome: Done, is_uncertain: bool) {
-        if let Some(session) = self.sessions.get(id).filter(|session| !is_uncertain && !session.client.is_console) {
-            self.stats.record_item(env.now, item, &outcome, &session.client, self.settings.config());
+    fn finish_item(
+        &mut self,
+        env: Env<'_>,
+        id: SessionId,
+        timed @ (item, _): (&Item, &Stopwatch),
+        outcome: Done,
+        is_uncertain: bool,
+    ) {
+        let counted = self.sessions.get(id).filter(|session| !session.client.is_console);
+        if let Some(session) = counted.filter(|_| !is_uncertain) {
+            self.stats.record_item(env.now, timed, &outcome, &session.client, self.settings.config());
             if self.hot_keys.is_active() {
                 self.hot_keys.record(env, item, &outcome);
             }
             self.log_leader_refusals(env.now, id, &item.work, &outcome);
+        } else if let Some(session) = counted {
+            self.stats.record_uncertain(env.now, timed, &session.client, self.settings.config());
         }
         if Erasures::concern(&item.work)
             && let Some(session) = self.sessions.get(id)

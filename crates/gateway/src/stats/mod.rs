@@ -1,8 +1,8 @@
 //! [`Stats`]: what clients have done and how long it took, for INFO, SLOWLOG, LATENCY, metrics and the web console.
 
 mod calls;
-mod history;
 mod latency;
+mod sampler;
 mod slowlog;
 mod threads;
 
@@ -10,15 +10,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::ScriptCalls;
-use dstore_raft::Time;
+use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, CommandSpec, Kind, Reply, help};
 use dstore_storage::PowerHistogram;
-use dstore_wire::overview::Overview;
+use dstore_wire::overview::{Overview, Sample};
+use dstore_wire::waits::Stopwatch;
 use dstore_wire::{Command, Done, Item, Now, SessionId, Work, bytes_of};
 
 use self::calls::Calls;
-use self::history::History;
 use self::latency::Latency;
+use self::sampler::Sampler;
 use self::slowlog::SlowLog;
 pub(crate) use self::threads::ReadCounts;
 use crate::auth::redacted;
@@ -50,7 +51,7 @@ pub(crate) struct Stats {
     counters: Counters,
     /// Microseconds from arrival to reply, by the number of the command's kind.
     command_us: [PowerHistogram; Kind::ALL.len()],
-    history: History,
+    sampler: Sampler,
     slow_log: SlowLog,
     large_requests: SlowLog,
     large_replies: SlowLog,
@@ -58,6 +59,10 @@ pub(crate) struct Stats {
 }
 
 impl Stats {
+    pub(crate) fn new(node: NodeId) -> Stats {
+        Stats { sampler: Sampler::new(node), ..Stats::default() }
+    }
+
     pub(crate) fn count_connection(&mut self) {
         self.counters.totals.connections += 1;
     }
@@ -87,8 +92,8 @@ impl Stats {
         called.errors.iter().filter(|(_, count)| **count > 0).for_each(|(code, count)| self.count_errors(code, *count));
     }
 
-    /// Records an answered command.
-    pub(crate) fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) {
+    /// Records an answered command. True if it was slow.
+    pub(crate) fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) -> bool {
         let (Answered { spec, args, took, failed }, seconds) = (*call, now.wall_us / 1_000_000);
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.command_us[spec.kind() as usize].record(took_us);
@@ -97,11 +102,20 @@ impl Stats {
         if u128::try_from(config.slow_log_slower_us).is_ok_and(|slower_us| took.as_micros() >= slower_us) {
             let shown = redacted(spec.id, args);
             self.slow_log.note(seconds, took_us, shown.as_deref().unwrap_or(args), client, config.slow_log_len_max);
+            return true;
         }
+        false
     }
 
     /// Records an item that a range has answered.
-    pub(crate) fn record_item(&mut self, now: Now, item: &Item, outcome: &Done, client: &Client, config: &Config) {
+    pub(crate) fn record_item(
+        &mut self,
+        now: Now,
+        (item, stopwatch): (&Item, &Stopwatch),
+        outcome: &Done,
+        client: &Client,
+        config: &Config,
+    ) {
         static EXEC: [Bytes; 1] = [Bytes::from_static(b"EXEC")];
         let is_refused = matches!(outcome, Done::Reply(_));
         let (spec, args, failed) = match (&item.work, outcome) {
@@ -129,7 +143,23 @@ impl Stats {
             (Work::Watch { keys, .. }, _) => (CommandSpec::of(CommandId::Watch), &keys[..], is_refused),
             (Work::One(_), _) => return,
         };
-        self.record(now, &Answered { spec, args, took: now.mono.since(item.arrived), failed }, client, config);
+        if self.record(now, &Answered { spec, args, took: now.mono.since(item.arrived), failed }, client, config) {
+            self.sampler.note_slow(now, item, stopwatch, client);
+        }
+    }
+
+    /// Records a request whose outcome is unknown. Only the web console shows it, if it was slow.
+    pub(crate) fn record_uncertain(
+        &mut self,
+        now: Now,
+        (item, stopwatch): (&Item, &Stopwatch),
+        client: &Client,
+        config: &Config,
+    ) {
+        let may_wait = matches!(&item.work, Work::One(command) if command.may_wait());
+        if !may_wait && config.slow_after().is_some_and(|after| now.mono.since(item.arrived) >= after) {
+            self.sampler.note_slow(now, item, stopwatch, client);
+        }
     }
 
     #[inline]
@@ -155,8 +185,8 @@ impl Stats {
         }
     }
 
-    /// Measures the rates of commands and bytes, and continues the history. To be called once per second.
-    pub(crate) fn sample(&mut self, now: Now) {
+    /// Measures the rates of commands and bytes, and returns the current sample. To be called once per second.
+    pub(crate) fn sample(&mut self, now: Now) -> Sample {
         let totals = self.counters.totals;
         if let Some((then, before)) = self.counters.measured.replace((now.mono, totals)) {
             let passed = now.mono.since(then).max(Duration::from_millis(1)).as_secs_f64();
@@ -168,7 +198,7 @@ impl Stats {
                 output_bytes: rate(|it| it.traffic.output_bytes),
             };
         }
-        self.history.note(now, &self.command_us);
+        self.sampler.take(now, &self.command_us)
     }
 
     /// CONFIG RESETSTAT
@@ -228,9 +258,8 @@ impl Stats {
     }
 
     /// Fills in what a gateway knows of a node's overview.
-    pub(crate) fn describe(&self, after_s: u64, overview: &mut Overview) {
+    pub(crate) fn describe(&self, overview: &mut Overview) {
         overview.commands_per_second = self.counters.per_second;
-        overview.samples = self.history.after(after_s);
         overview.slow = self.slow_log.newest();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::io::Write;
 
 use bytes::Bytes;
-use dstore_resp::{CommandId, Reply, help, parse_i64, resolve, wrong_subcommand};
+use dstore_resp::{CommandId, CommandSpec, Reply, help, parse_i64, resolve, wrong_subcommand};
 use dstore_wire::overview::SlowCommand;
 
 use crate::session::Client;
@@ -54,7 +54,7 @@ impl SlowLog {
         self.entries.truncate(entries_max);
     }
 
-    /// The newest entries for the web console, without the values in them.
+    /// The newest entries for the web console of an older node, without the values in them.
     pub(crate) fn newest(&self) -> Vec<SlowCommand> {
         self.entries.iter().take(SHOWN_MAX).map(show).collect()
     }
@@ -91,10 +91,23 @@ fn show(entry: &Entry) -> SlowCommand {
     SlowCommand {
         at_s: entry.time_s,
         took_us: entry.amount,
-        command: spec.map_or("?", |spec| spec.full_name).replace('|', " ").to_uppercase(),
+        command: spec.map_or("?".to_owned(), shown_name),
         key: spec.and_then(|spec| spec.keys(&arguments).next().cloned()),
         client: entry.address.clone(),
+        ..SlowCommand::default()
     }
+}
+
+/// The name of a command on the web console.
+pub(super) fn shown_name(spec: &CommandSpec) -> String {
+    spec.full_name.replace('|', " ").to_uppercase()
+}
+
+/// A copy of an argument, shortened as in an entry.
+pub(super) fn shortened(argument: &Bytes) -> Bytes {
+    let mut entry = Entry::default();
+    entry.set_arguments(std::slice::from_ref(argument));
+    entry.text.into()
 }
 
 fn describe(entry: &Entry) -> Reply {

@@ -30,7 +30,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, HOMES, LEVEL, NodePool, RangeCommand, SYSTEM_RANGE};
+use dstore_range::{Event, HOMES, LEVEL, NodePool, RangeCommand, SHARED_HISTORY, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -48,6 +48,7 @@ use crate::cluster::membership::{Member, Membership};
 use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::cluster::store::Store;
 use crate::cluster::traffic::Totals;
+use crate::console_history::ConsoleHistory;
 use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
 use crate::job::ReadDone;
@@ -55,6 +56,7 @@ use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
 use crate::ranges::{Ranges, Resources, libraries, reporting};
+use crate::sync_times::SyncTimes;
 
 /// Interval of the parts' periodic work.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
@@ -113,6 +115,8 @@ pub struct Node<E> {
     caches: CacheBudget,
     answers: Answers,
     operator_calls: OperatorCalls,
+    history: ConsoleHistory,
+    sync_times: SyncTimes,
     process: Process,
     outputs: Outbox,
     /// Events from ranges. They are handled after every range has ended its turn.
@@ -174,6 +178,8 @@ impl<E: Engine> Node<E> {
             streams: Streams::default(),
             backups: Backups::default(),
             operator_calls: OperatorCalls::default(),
+            history: ConsoleHistory::default(),
+            sync_times: SyncTimes::default(),
             process: Process::new(parts.host, now),
             outputs,
             events: Vec::new(),
@@ -476,7 +482,11 @@ impl<E: Engine> Node<E> {
             self.caches.tick(&self.ranges);
             self.ranges.engine().tick();
             self.ranges.grow_use_table()?;
-            self.gateway.tick(at!(self, now));
+            let sample = self.gateway.tick(at!(self, now));
+            let peers =
+                if self.cluster.level() >= SHARED_HISTORY { self.cluster.registry().peers() } else { Vec::new() };
+            self.history.tick(now, sample, &peers, &mut self.outputs);
+            self.sync_times.tick(now.mono, &self.process.host().log().sync_us);
             self.gateway.dispatcher.renew_tickets(now, &mut self.ranges);
             let counts = own_counts(&self.gateway.counts().lookups, &self.ranges.resources().pool.removals());
             let indexes = reporting::led_indexes(&self.ranges);

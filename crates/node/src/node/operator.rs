@@ -6,9 +6,10 @@ use dstore_range::{Applied, SYSTEM_RANGE};
 use dstore_resp::Reply;
 use dstore_rpc::{NodeId, Status};
 use dstore_storage::{Engine, LogIndex, RangeId};
+use dstore_wire::history::Samples;
 use dstore_wire::messages::{ADMINISTER, Administer, Administered};
 use dstore_wire::operations::Inspect;
-use dstore_wire::overview::{Cut, OVERVIEW, Overview, PlacedRange, PlacementOverview};
+use dstore_wire::overview::{Cut, OVERVIEW, Overview, PlacedRange, PlacementOverview, Sample};
 use dstore_wire::traffic::Crossing;
 use dstore_wire::{Now, SessionId};
 use prost::Message as _;
@@ -223,10 +224,21 @@ impl<E: Engine> Node<E> {
         })
     }
 
+    /// What the clients of all nodes have done in the last hour, as far as this node has heard.
+    pub fn samples(&self) -> &Samples {
+        self.history.samples()
+    }
+
     /// This node's overview, with the samples that begin after `after_s`.
     pub fn overview(&self, now: Now, after_s: u64) -> Result<Overview, NodeError> {
         let mut overview = overview(&self.view(), now, self.status()?);
-        self.gateway.describe_clients(after_s, &mut overview);
+        self.gateway.describe_clients(now, &mut overview);
+        let recent = self.samples().iter().rev().take_while(|sample| sample.at_s > after_s);
+        let own = recent.filter(|sample| sample.node == self.ranges.me().0 && !sample.is_partial);
+        overview.samples = own.map(|sample| Sample::clone(sample)).collect();
+        overview.samples.reverse();
+        overview.samples_slow_commands = true;
+        overview.sync_us = self.sync_times.median_us();
         // A few nodes are enough to tell of all ranges.
         let system = self.ranges.get(SYSTEM_RANGE).filter(|system| system.leader().is_some());
         if system.is_none_or(|system| system.leads() || system.status().members.is_voter(self.ranges.me())) {

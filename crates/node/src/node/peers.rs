@@ -1,6 +1,7 @@
 //! Events from other nodes: each message, call and snapshot is admitted, decoded, and passed to its part.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_dispatch::Notice;
@@ -12,6 +13,7 @@ use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_wire::channels::CLIENTS;
 use dstore_wire::databases::DATABASE_REPORT;
 use dstore_wire::eviction::USES;
+use dstore_wire::history::{HISTORY, HistoryReport};
 use dstore_wire::large_answer::{DISCARD, FETCH};
 use dstore_wire::messages::{self, AWAITED, Awaited, WORKING};
 use dstore_wire::operations::INSPECT;
@@ -133,6 +135,10 @@ impl<E: Engine> Node<E> {
                 self.cluster.database_reports.hear(now.mono, from, decode(body))
             }
             number if number == TRAFFIC.number => self.cluster.traffic.hear(now.mono, from, decode(body)),
+            // Decoded from a slice, so that the names of keys do not keep the connection's buffer.
+            number if number == HISTORY.number => {
+                self.history.hear(now, from, HistoryReport::decode(&body[..]).unwrap_or_default(), out)
+            }
             number if number == INVALIDATION.number => self.handle_invalidation(now, peer, decode(body)),
             _ => {
                 mark!(UnknownMessage);
@@ -149,6 +155,7 @@ impl<E: Engine> Node<E> {
             return Ok(());
         }
         let range = RangeId(body.range);
+        let sync = Duration::from_micros(body.sync_us);
         let Some(message) = body.message(peer.node, self.ranges.me()) else { return Ok(()) };
         if let Body::Append { entries, .. } = &message.body {
             let is_backlogged = self.ranges.load().unwritten_bytes > self.ranges.resources().limits.inflight_bytes_max;
@@ -159,11 +166,11 @@ impl<E: Engine> Node<E> {
         }
         let is_heartbeat = matches!(message.body, Body::Heartbeat { .. } | Body::HeartbeatReply { .. });
         if !is_heartbeat || self.ranges.is_everywhere(range) || !self.ranges.is_untouched(range) {
-            return self.ranges.handle_message(now, range, message);
+            return self.ranges.handle_message(now, range, message, sync);
         }
         // An idle range gets no turn for this. A follower still has one at the deadline that the heartbeat has postponed.
         self.ranges.touch_if(range, |replica| {
-            replica.handle_message(now, message);
+            replica.handle_message(now, message, sync);
             let Some(answers) = replica.messages_if_idle() else { return Ok(true) };
             for answer in answers {
                 let (to, body) = (answer.to, RaftBody::of(range, answer).encode_to_vec().into());

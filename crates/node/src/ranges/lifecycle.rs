@@ -12,6 +12,7 @@
 //! 3. A replica that has a log begins again without it only after its range has removed this node.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
@@ -118,13 +119,19 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Passes on a message of consensus. A range that is described but missing here is created empty; its leader will send it everything.
-    pub(crate) fn handle_message(&mut self, now: Now, id: RangeId, message: Message) -> Result<(), NodeError> {
+    pub(crate) fn handle_message(
+        &mut self,
+        now: Now,
+        id: RangeId,
+        message: Message,
+        sync: Duration,
+    ) -> Result<(), NodeError> {
         if let Some(replica) = self.get_mut(id) {
-            replica.handle_message(now, message);
+            replica.handle_message(now, message, sync);
         } else if self.needs_empty_replica(id)? {
             tracing::info!("range {id}: this node now holds a replica");
             self.add(now, id, &[], None)?;
-            self.handle_message(now, id, message)?;
+            self.handle_message(now, id, message, sync)?;
         } else if !matches!(message.body, Body::Append { .. }) && !self.is_gone(id) {
             self.lifecycle.early.drain(..(self.lifecycle.early.len() + 1).saturating_sub(EARLY_MESSAGES_MAX));
             self.lifecycle.early.push_back((id, message));
@@ -343,7 +350,7 @@ impl<E: Engine> Ranges<E> {
         resident.range.succeed(now.mono, &self.all[&parent].range);
         self.all.insert(child, resident);
         for (id, message) in std::mem::take(&mut self.lifecycle.early) {
-            self.handle_message(now, id, message)?;
+            self.handle_message(now, id, message, Duration::ZERO)?;
         }
         self.reshaped.extend([parent, child]);
         self.replay_splits(now);

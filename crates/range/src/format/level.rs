@@ -14,7 +14,7 @@
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
-//! level 14   vector sets; FT.HYBRID; the records of evictions and of the last backup
+//! level 14   vector sets; FT.HYBRID; the records of evictions and of the last backup; copies of the console's history
 //! ```
 
 use bytes::Bytes;
@@ -72,6 +72,9 @@ pub(crate) const VECTOR_SETS: u32 = 14;
 
 /// The level that adds the record of evictions, and that of the last backup.
 pub const BACKUP_RECORDS: u32 = 14;
+
+/// The level that adds the copies of all nodes' samples for the web console.
+pub const SHARED_HISTORY: u32 = 14;
 
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {

@@ -140,7 +140,7 @@ mod tests {
             has_waited: false,
             arrived: Time::default(),
         };
-        Batch { first, items: vec![item; len] }
+        Batch { first, items: vec![item; len], stopwatch: Default::default() }
     }
 
     #[test]

@@ -148,7 +148,7 @@ impl Leader {
         record: Option<&RequestRecord>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Ran, ViewError> {
-        let Batch { first, items } = task.batch();
+        let Batch { first, items, .. } = task.batch();
         let mut run = Progress { task, done: Vec::with_capacity(items.len()), begun: None, is_unrecorded: false };
         let mut bytes = 0;
         for (at, item) in items.iter().enumerate() {

@@ -8,7 +8,6 @@
 //! 3. That part holds the guest's request record, and Finish stores it. Until then, a copy of the request is told that its outcome is unknown.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -104,11 +103,11 @@ impl Guests {
 
     /// Hands the first items of a batch to the coordinator. The gateway sends the rest again.
     pub(super) fn hand_over(&mut self, now: Now, task: Task, scheduler: &mut Scheduler) {
-        let Batch { first, items } = task.batch();
+        let items = &task.batch().items;
         let count = if task.batch().taker().is_some() { 1 } else { joining(items).count() };
         let batch = match count {
             0 => return scheduler.refuse(task, Refused::Unbatched),
-            count if count < items.len() => Arc::new(Batch { first: *first, items: items[..count].to_vec() }),
+            count if count < items.len() => task.batch().with_items(items[..count].to_vec()),
             _ => task.request.batch.clone(),
         };
         mark!(BatchHandedOver);

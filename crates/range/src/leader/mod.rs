@@ -268,8 +268,9 @@ impl Leader {
     /// After entries were applied: sends their results, and goes on with a long write. True if there is more work for this turn.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.keep_census(context)?;
+        self.proposals.results().note_waits(context.now.mono, context.replica);
         self.proposals.release(context.replica, context.scheduler);
-        self.participant.release(context.replica.state().applied().stamp, context.scheduler);
+        self.participant.release(context.now.mono, context.replica, context.scheduler);
         if self.long_writes.first().is_some() && self.serves(context.replica) {
             let step = self.long_writes.poll(&mut self.proposals, &mut self.concurrency, context)?;
             self.step_long_write(step, context)?;

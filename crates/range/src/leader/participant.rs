@@ -33,6 +33,15 @@ use crate::scheduler::{Scheduler, Task};
 /// More coordinators than a term sees: a peer that names more is faulty.
 const VOTE_FLOORS_MAX: usize = 100_000;
 
+/// An answer that waits until the entry with its stamp is applied.
+#[derive(Debug)]
+struct HeldAnswer {
+    stamp: Stamp,
+    since: Time,
+    to: NodeId,
+    answer: Box<Answer>,
+}
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct ParticipantState {
@@ -48,9 +57,9 @@ pub(super) struct ParticipantState {
     /// only, so a No is final without being logged.
     vote_floors: BTreeMap<NodeId, Id>,
     /// Each is sent when the entry with its stamp is applied.
-    answers: VecDeque<(Stamp, NodeId, Box<Answer>)>,
+    answers: VecDeque<HeldAnswer>,
     /// The same for the answers to Finish and Forget, if no client waits for them.
-    receipts: VecDeque<(Stamp, NodeId, Box<Answer>)>,
+    receipts: VecDeque<HeldAnswer>,
 }
 
 impl ParticipantState {
@@ -180,27 +189,25 @@ impl ParticipantState {
         Some(Why::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
-    /// Holds an answer back until the entry with this stamp is applied.
-    fn answer_at(&mut self, stamp: Stamp, to: NodeId, answer: Box<Answer>, is_awaited: bool) {
-        if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back((stamp, to, answer));
-    }
-
     /// Adds the answers that clients wait for to the writers. The log ends at `sealed`. True if the open entry has a Finish or a Forget.
     pub(super) fn count(&self, sealed: Stamp, load: &mut Uncommitted) -> bool {
-        let sealed_answers = self.answers.partition_point(|(stamp, ..)| *stamp <= sealed);
+        let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
         load.open_writers += self.answers.len() - sealed_answers;
-        self.receipts.back().is_some_and(|(stamp, ..)| *stamp > sealed)
+        self.receipts.back().is_some_and(|held| held.stamp > sealed)
     }
 
     /// Sends the answers whose entries are applied.
     #[inline]
-    pub(super) fn release(&mut self, applied: Stamp, scheduler: &mut Scheduler) {
+    pub(super) fn release(&mut self, now: Time, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
+        let applied = replica.state().applied().stamp;
         while self.aborting.pop_front_if(|(stamp, _)| *stamp <= applied).is_some() {}
-        for answers in [&mut self.answers, &mut self.receipts] {
-            while let Some((_, to, answer)) = answers.pop_front_if(|(stamp, ..)| *stamp <= applied) {
-                scheduler.push(Output::Answer(to, answer));
-            }
+        while let Some(mut held) = self.answers.pop_front_if(|held| held.stamp <= applied) {
+            held.answer.waits = replica.commits().waits.explain(held.since, now, replica.raft().id());
+            scheduler.push(Output::Answer(held.to, held.answer));
+        }
+        while let Some(held) = self.receipts.pop_front_if(|held| held.stamp <= applied) {
+            scheduler.push(Output::Answer(held.to, held.answer));
         }
     }
 
@@ -255,7 +262,8 @@ impl ParticipantState {
     ) {
         proposals.keep_time(now, replica);
         let answer = Box::new(Answer::new(subject, verdict));
-        self.answer_at(proposals.stamp(now, replica), to, answer, is_awaited);
+        let held = HeldAnswer { stamp: proposals.stamp(now, replica), since: now.mono, to, answer };
+        if is_awaited { &mut self.answers } else { &mut self.receipts }.push_back(held);
     }
 
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]

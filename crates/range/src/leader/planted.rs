@@ -80,7 +80,7 @@ pub(super) fn hide_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
     if let Work::One(command) = &mut items[0].work {
         command.caller = None;
     }
-    Arc::new(Batch { first: batch.first, items })
+    batch.with_items(items)
 }
 
 /// The second half.

@@ -648,6 +648,10 @@ impl Proposals {
         self.results.release(applied, scheduler);
     }
 
+    pub(crate) fn results(&self) -> &PendingResults {
+        &self.results
+    }
+
     /// Leadership is lost: only the results are left.
     pub(super) fn into_results(self) -> PendingResults {
         self.results

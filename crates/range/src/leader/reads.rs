@@ -119,7 +119,7 @@ pub(super) fn read(
     if items.is_empty() || since > applied || !executor.has_library(ownership.library_version()) {
         return Ok(Response::Now(Verdict::Replies(Replies::default())));
     }
-    let batch = Batch { first: 0, items };
+    let batch = Batch { first: 0, items, stopwatch: Default::default() };
     executor.note_batch(now, &batch, replica);
     executor.begin_batch(&batch, replica);
     let changed = concurrency.changed_keys(if planted!(replica, ReadWithoutStamp) { applied } else { since }, &[]);

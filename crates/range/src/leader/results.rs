@@ -1,12 +1,18 @@
 //! [`PendingResults`]: results that wait for their entries; and [`Unresolved`]: those that a step-down leaves in doubt.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
+use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex, Position};
+use dstore_wire::waits::Cause;
 use dstore_wire::{Done, Outgoing, Refused, planted};
 
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
+
+/// A write to the log that takes so long is noted before it ends: the requests that wait for it may time out first.
+const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch that has run.
 #[derive(Debug)]
@@ -19,7 +25,7 @@ pub(super) struct Pending {
 
 /// Results and messages in the order of their entries.
 #[derive(Debug, Default)]
-pub(super) struct PendingResults {
+pub(crate) struct PendingResults {
     /// Those of the sealed entries, then those of the open one.
     results: VecDeque<Pending>,
     /// How many of them belong to the open entry.
@@ -52,6 +58,35 @@ impl PendingResults {
     /// How many results wait for the open entry, and how many for sealed ones.
     pub(super) fn counts(&self) -> (usize, usize) {
         (self.open, self.results.len() - self.open)
+    }
+
+    /// Notes what the late results of the applied entries have waited for.
+    #[inline]
+    pub(super) fn note_waits(&self, now: Time, replica: &Replica<impl Engine>) {
+        let (applied, commits) = (replica.state().applied().position.index, &replica.commits().waits);
+        let mut stopwatches = self.results.iter().map(|result| &result.task.batch().stopwatch);
+        for sealed in self.sealed.iter().take_while(|sealed| sealed.position.index <= applied) {
+            for stopwatch in stopwatches.by_ref().take(sealed.results) {
+                if stopwatch.is_late(now)
+                    && let Some(commit) = commits.of_entry(sealed.position.index)
+                {
+                    commit.note(now, stopwatch);
+                }
+            }
+        }
+    }
+
+    /// Notes the wait so far, if nothing is committed while this node's own disk stands still.
+    pub(crate) fn note_stall(&self, now: Time, replica: &Replica<impl Engine>) {
+        let Some((written, proposed)) = replica.writes().oldest().zip(replica.commits().first_proposed_at()) else {
+            return;
+        };
+        let since = written.max(proposed);
+        if now.since(since) >= STALL_MIN {
+            for result in &self.results {
+                result.task.batch().stopwatch.note(since..now, Cause::Sync, Some(replica.raft().id()));
+            }
+        }
     }
 
     /// Sends what waits for the entries up to `applied`.
@@ -90,6 +125,13 @@ impl PendingResults {
 pub(crate) struct Unresolved(Vec<(Position, Pending)>);
 
 impl Unresolved {
+    /// The results have waited for the next leader until now.
+    pub(crate) fn note_waits(&self, now: Time) {
+        for (_, result) in &self.0 {
+            result.task.batch().stopwatch.note_until(now, Cause::Leader, None);
+        }
+    }
+
     /// The log will never decide them.
     pub(crate) fn give_up(&mut self, scheduler: &mut Scheduler) {
         self.0.drain(..).for_each(|(_, result)| scheduler.refuse(result.task, Refused::Lost));

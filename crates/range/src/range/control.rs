@@ -1,6 +1,7 @@
 //! What a node asks of a range and tells it, besides requests and turns: consensus, snapshots, settings, checks and figures.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_kv::{Limits, Shared, View};
@@ -66,8 +67,9 @@ impl<E: Engine> Range<E> {
     }
 
     /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
-    pub fn handle_message(&mut self, now: Now, message: Message) {
-        self.replica.handle_message(now, message);
+    /// `sync` is the time for which the message has waited for its sender's log.
+    pub fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
+        self.replica.handle_message(now, message, sync);
     }
 
     /// After a heartbeat or its answer: the messages to send, if that is all. The range then needs no turn.

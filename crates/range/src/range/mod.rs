@@ -101,6 +101,7 @@ impl<E: Engine> Range<E> {
         }
         let Range { replica, leader, executor, scheduler, .. } = self;
         if let Some(leader) = serving(leader, replica) {
+            leader.proposals().results().note_stall(now.mono, replica);
             leader.handle_timeout(holds_sweeps, &mut Context { now, replica, executor, scheduler })?;
         }
         self.long_reads.cancel_overdue(now.mono, &mut self.scheduler);
@@ -160,8 +161,10 @@ impl<E: Engine> Range<E> {
         if let Some(leader) = leader {
             has_more |= leader.end_turn(&mut Context { now, replica, executor, scheduler })?;
         }
+        replica.note_released();
         executor.tell_uses(now, replica, scheduler);
         tell_applied(replica, scheduler);
+        self.unresolved.note_waits(now.mono);
         self.unresolved.resolve(replica, scheduler);
         let waits_for_memory = long_reads.waits_for_memory() || leader.as_deref().is_some_and(Leader::waits_for_memory);
         self.claims_at = waits_for_memory.then(|| now.mono + CLAIM_INTERVAL);

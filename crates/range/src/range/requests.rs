@@ -15,6 +15,7 @@ use dstore_rpc::Incarnation;
 use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED};
+use dstore_wire::waits::Cause;
 use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Way, Work, planted};
 
 use super::{Range, serving};
@@ -241,8 +242,21 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
+    /// Notes a wait that is over on the stopwatch of its batch.
+    fn note_wait(&self, now: Now, waiter: &ParkedTask, waited: Reason) {
+        let raft = self.replica.raft();
+        let (cause, node) = match waited {
+            Reason::Quorum => (Cause::Peer, raft.leader().filter(|leader| *leader != raft.id())),
+            Reason::Disk => (Cause::Read, None),
+            Reason::Lock => (Cause::Lock, None),
+            Reason::NextTurn | Reason::Backlog | Reason::Key | Reason::LongRead | Reason::LongWrite => return,
+        };
+        waiter.task.batch().stopwatch.note(waiter.since..now.mono, cause, node);
+    }
+
     /// Goes on with a batch whose wait is over.
     pub(super) fn resume(&mut self, now: Now, waiter: ParkedTask, waited: Reason) -> Result<(), NodeError> {
+        self.note_wait(now, &waiter, waited);
         match waiter.resume {
             Resume::Read => self.read(now, waiter.task, Some(waited))?,
             Resume::LongRead => self.long_reads.push(now.mono, waiter.task, &self.executor, &mut self.scheduler),
@@ -279,6 +293,7 @@ impl<E: Engine> Range<E> {
             && let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true)
         {
             mark!(BatchLeavesLock);
+            self.note_wait(now, &waiter, Reason::Lock);
             self.scheduler.refuse(waiter.task, Refused::Locked);
         }
         while self.may_leave_backlog(now)
@@ -305,6 +320,7 @@ impl<E: Engine> Range<E> {
         let Range { replica, leader, executor, scheduler, long_reads, .. } = self;
         let (token, read) = (done.token, done.result?);
         if let Some(waiter) = scheduler.take(Reason::Disk, token) {
+            self.note_wait(now, &waiter, Reason::Disk);
             return self.resume_prefetched(now, waiter, read);
         }
         match read {

@@ -6,6 +6,8 @@ use std::time::Duration;
 use dstore_raft::{LogIndex, Time};
 use dstore_storage::PowerHistogram;
 
+use super::commit_waits::CommitWaits;
+
 /// The smoothed time of a commit follows each sample by one part in so many.
 const SMOOTHING: u32 = 8;
 
@@ -52,6 +54,7 @@ pub(crate) struct Commits {
     queueing: Duration,
     /// Microseconds from proposal to commit.
     pub(crate) took_us: PowerHistogram,
+    pub(crate) waits: CommitWaits,
 }
 
 impl Commits {
@@ -59,6 +62,7 @@ impl Commits {
     pub(crate) fn note_proposed(&mut self, now: Time, last: LogIndex) {
         if last > self.last {
             self.waiting.push_back((last, now));
+            self.waits.note_proposed(now, last);
             self.last = last;
         }
     }
@@ -87,6 +91,7 @@ impl Commits {
     /// This node leads no more: the next leader decides about its entries.
     pub(crate) fn forget(&mut self) {
         self.waiting.clear();
+        self.waits.clear();
         self.last = LogIndex::ZERO;
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct LogWrites {
 pub(crate) struct Write {
     ticket: u64,
     /// Its submission time.
-    since: Time,
+    pub(crate) since: Time,
     bytes: usize,
     /// Its number in the Raft group; `None` if nothing waits for it.
     pub(crate) number: Option<u64>,

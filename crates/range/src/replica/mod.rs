@@ -10,6 +10,7 @@
 
 pub(crate) mod applied;
 pub(crate) mod boundary;
+pub(crate) mod commit_waits;
 pub(crate) mod commits;
 pub(crate) mod contact;
 pub(crate) mod date;
@@ -36,9 +37,11 @@ use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::SpanSum;
 use dstore_storage::{Engine, LogIndex, LogOp, Position, RangeId, Term};
 use dstore_wire::messages::Sum;
+use dstore_wire::waits::micros;
 use dstore_wire::{Now, RaftBody, messages, planted};
 use prost::Message as _;
 
+use self::commit_waits::TOLD_MIN;
 use self::commits::Commits;
 use self::contact::Contact;
 use self::date::Verdict;
@@ -186,6 +189,11 @@ impl<E: Engine> Replica<E> {
         &self.commits
     }
 
+    /// The results of all applied entries were sent.
+    pub(crate) fn note_released(&mut self) {
+        self.commits.waits.note_released(self.state.applied().position.index);
+    }
+
     pub(crate) fn counts(&self) -> RangeCounts {
         self.counts
     }
@@ -281,7 +289,7 @@ impl<E: Engine> Replica<E> {
     }
 
     /// Handles a consensus message from another replica. An invalid one is dropped: to consensus it looks lost.
-    pub(crate) fn handle_message(&mut self, now: Now, message: Message) {
+    pub(crate) fn handle_message(&mut self, now: Now, message: Message, sync: Duration) {
         let is_of_leader = matches!(message.body, Body::Append { .. } | Body::Heartbeat { .. });
         let (from, term) = (message.from, message.term);
         if !self.ignores(&message)
@@ -290,6 +298,7 @@ impl<E: Engine> Replica<E> {
         {
             tracing::warn!("range {}: {error}", self.id());
         }
+        self.commits.waits.note_written(now.mono, self.raft.commit(), from, sync);
         if is_of_leader && self.raft.leader() == Some(from) && self.raft.term() == term {
             self.contact = Some(Contact::renewed(self.contact, now.mono, term, self.election_timeout));
         }
@@ -306,10 +315,12 @@ impl<E: Engine> Replica<E> {
 
     /// The writes up to `ticket` are durable.
     pub(crate) fn handle_durable(&mut self, now: Time, ticket: u64) {
-        while let Some(Write { number, messages, .. }) = self.writes.pop(ticket) {
+        while let Some(Write { number, messages, since, .. }) = self.writes.pop(ticket) {
             let Some(number) = number else { continue };
-            self.send(messages);
+            let sync = now.since(since);
+            self.send_after_sync(messages, if sync < TOLD_MIN { 0 } else { micros(sync) });
             self.raft.persisted(now, number);
+            self.commits.waits.note_written(now, self.raft.commit(), self.raft.id(), sync);
         }
     }
 
@@ -359,11 +370,16 @@ impl<E: Engine> Replica<E> {
     }
 
     pub(crate) fn send(&mut self, messages: Vec<Message>) {
+        self.send_after_sync(messages, 0);
+    }
+
+    fn send_after_sync(&mut self, messages: Vec<Message>, sync_us: u64) {
         for message in messages {
             let is_snapshot = matches!(message.body, Body::Snapshot(_));
             let to = message.to;
             let mut body = RaftBody::of(self.id(), message);
             body.log_offset = self.raft.storage().durable_offset();
+            body.sync_us = sync_us;
             let body = Bytes::from(body.encode_to_vec());
             if is_snapshot {
                 self.tell(Event::SnapshotReady(to, body));

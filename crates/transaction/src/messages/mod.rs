@@ -141,6 +141,9 @@ pub struct Answer {
     /// The leader has applied the entries up to this stamp.
     #[prost(uint64, tag = "2")]
     pub applied: u64,
+    /// What the answer has waited for at the leader, if that took long.
+    #[prost(message, repeated, tag = "3")]
+    pub waits: Vec<dstore_wire::waits::Wait>,
 }
 
 /// A leader's answer.
@@ -555,7 +558,7 @@ impl Step {
 impl Answer {
     /// The leader's node adds what it has applied.
     pub fn new(subject: Subject, verdict: Verdict) -> Answer {
-        Answer { subject, verdict: Some(verdict), applied: 0 }
+        Answer { subject, verdict: Some(verdict), applied: 0, waits: Vec::new() }
     }
 }
 

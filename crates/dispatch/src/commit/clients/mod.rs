@@ -9,6 +9,7 @@ mod feed;
 mod moment;
 mod search;
 mod single;
+mod waits;
 
 pub(super) use self::batch::{BatchClient, BatchFailure, Seat};
 use std::sync::Arc;
@@ -51,9 +52,15 @@ enum Client {
 pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: Client,
+    /// The waits of its requests are noted up to this time. It is in the future before the first input.
+    noted_until: Time,
 }
 
 impl ActiveTransaction {
+    fn new(transaction: Transaction, client: Client) -> ActiveTransaction {
+        ActiveTransaction { transaction, client, noted_until: Time::FAR_FUTURE }
+    }
+
     /// The transaction for a request of this node that runs alone.
     pub(super) fn alone(seat: Seat) -> ActiveTransaction {
         let name = TransactionName::Lane(seat.member.request.origin.lane);
@@ -90,7 +97,7 @@ impl ActiveTransaction {
             .map(|wait| wait.timeout);
         let transaction =
             Transaction::new(request.batch.clone(), Locking::new(name), deadline + timeout.unwrap_or_default());
-        ActiveTransaction { transaction, client: client(SingleClient { request, is_long }, timeout) }
+        ActiveTransaction::new(transaction, client(SingleClient { request, is_long }, timeout))
     }
 
     /// The transaction for one attempt of these members, of which there is at least one.
@@ -104,7 +111,7 @@ impl ActiveTransaction {
         let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
         let transaction =
             Transaction::new(seats[0].member.request.batch.clone(), Locking::for_batch(name, locks), deadline);
-        ActiveTransaction { transaction, client: Client::Batch(BatchClient::new(now, seats, line)) }
+        ActiveTransaction::new(transaction, Client::Batch(BatchClient::new(now, seats, line)))
     }
 
     /// The transaction that freezes a moment. `work` is that of its first search.
@@ -115,7 +122,7 @@ impl ActiveTransaction {
         deadline: Time,
     ) -> ActiveTransaction {
         let transaction = Transaction::new(work, Locking::new(name), deadline);
-        ActiveTransaction { transaction, client: Client::Moment(MomentClient::new(moment)) }
+        ActiveTransaction::new(transaction, Client::Moment(MomentClient::new(moment)))
     }
 
     pub(super) fn moment(&self) -> Option<&MomentClient> {

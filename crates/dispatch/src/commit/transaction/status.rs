@@ -1,6 +1,9 @@
 //! What operators see of a transaction.
 
-use dstore_transaction::messages::InDoubt;
+use dstore_raft::NodeId;
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Id, InDoubt};
+use dstore_wire::waits::Cause;
 
 use super::{Obstacle, Phase, Transaction};
 use crate::cache::RangeCache;
@@ -9,6 +12,46 @@ use crate::commit::locking::Awaits;
 use crate::status::OpenTransaction;
 
 impl Transaction {
+    /// What the transaction waits for, and at which node. None while it is evaluated, or while leaders vote: these tell their own waits.
+    pub(in crate::commit) fn wait(&self, ranges: &RangeCache, commits: &Commits) -> Option<(Cause, Option<NodeId>)> {
+        let at_leader = |cause, range| ranges.leader(range).map_or((Cause::Leader, None), |node| (cause, Some(node)));
+        Some(match &self.phase {
+            Phase::Backoff => match self.obstacle {
+                Obstacle::Range(_) => (Cause::Leader, None),
+                Obstacle::Busy(range) => at_leader(Cause::Peer, range),
+                Obstacle::Replicas => (Cause::Peer, None),
+                Obstacle::InDoubt(_) | Obstacle::Conflicts | Obstacle::Prepared | Obstacle::Queue => {
+                    (Cause::Lock, None)
+                }
+            },
+            Phase::Locking(Awaits::Leader(_)) => (Cause::Leader, None),
+            Phase::Locking(Awaits::Grant(range)) => at_leader(Cause::Lock, *range),
+            Phase::Locking(Awaits::Replica(range)) => at_leader(Cause::Peer, *range),
+            Phase::Validating { pending, .. } => at_leader(Cause::Peer, pending.first()?.range),
+            Phase::Staging(staging) => at_leader(Cause::Peer, staging.range()?),
+            Phase::Voting(id) if ranges.leader(commits.awaited(*id)?).is_none() => (Cause::Leader, None),
+            Phase::Idle => (Cause::Lock, None),
+            Phase::Voting(_) | Phase::Evaluating { .. } | Phase::Ended => return None,
+        })
+    }
+
+    /// Whether the transaction waits for an answer of this range's leader.
+    pub(in crate::commit) fn awaits_range(&self, range: RangeId, commits: &Commits) -> bool {
+        match &self.phase {
+            Phase::Voting(id) => commits.pending(*id).iter().any(|participant| participant.range == range),
+            Phase::Validating { pending, .. } => pending.iter().any(|participant| participant.range == range),
+            Phase::Locking(awaits) => matches!(awaits, Awaits::Grant(asked) if *asked == range),
+            Phase::Staging(staging) => staging.range() == Some(range),
+            Phase::Backoff | Phase::Evaluating { .. } | Phase::Idle | Phase::Ended => false,
+        }
+    }
+
+    /// Whether the transaction waits for the leaders to confirm this attempt, or to log its portions.
+    pub(in crate::commit) fn awaits_answers(&self, attempt: Id) -> bool {
+        matches!(self.phase, Phase::Voting(id) | Phase::Validating { id, .. } if id == attempt)
+            || matches!(self.phase, Phase::Staging(_))
+    }
+
     pub(in crate::commit) fn status(&self, ranges: &RangeCache, commits: &Commits) -> OpenTransaction {
         let (phase, range) = match (&self.phase, &self.obstacle) {
             (Phase::Backoff, Obstacle::Range(range) | Obstacle::Busy(range)) => ("backoff", Some(*range)),

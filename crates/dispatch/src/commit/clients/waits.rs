@@ -1,0 +1,51 @@
+//! Notes the waits of a transaction on the stopwatches of its requests.
+
+use dstore_raft::{NodeId, Time};
+use dstore_storage::RangeId;
+use dstore_transaction::messages::{Answer, Verdict};
+use dstore_wire::waits::{Cause, Wait};
+
+use super::ActiveTransaction;
+use crate::commit::context::Context;
+
+impl ActiveTransaction {
+    /// Notes the wait until now. Must come before each input, which may end that wait.
+    pub(in crate::commit) fn note_wait(&mut self, context: &Context<'_>) {
+        if self.noted_until < context.now
+            && let Some((cause, node)) = self.transaction.wait(context.outbox.ranges, context.commits)
+        {
+            self.note(context.now, &[], cause, node);
+        } else if !self.transaction.is_voting() {
+            self.noted_until = context.now;
+        }
+    }
+
+    /// Notes the wait for a leader's answer. Of several leaders, each accounts for the time since the previous answer.
+    pub(in crate::commit) fn note_answer(&mut self, answer: &Answer, context: &Context<'_>) {
+        if self.transaction.awaits_answers(answer.subject.id) && !matches!(answer.verdict, Some(Verdict::Waiting(()))) {
+            let (cause, node) = match context.outbox.ranges.leader(answer.subject.range) {
+                None => (Cause::Leader, None),
+                Some(leader) if leader == context.outbox.last_id.node => (Cause::Work, Some(leader)),
+                leader => (Cause::Peer, leader),
+            };
+            self.note(context.now, &answer.waits, cause, node);
+        }
+    }
+
+    /// If the transaction has waited for a range whose leader has changed, the change was the cause.
+    pub(in crate::commit) fn note_leader_change(&mut self, range: RangeId, context: &Context<'_>) {
+        if self.transaction.awaits_range(range, context.commits) {
+            self.note(context.now, &[], Cause::Leader, None);
+        }
+    }
+
+    fn note(&mut self, now: Time, parts: &[Wait], rest: Cause, node: Option<NodeId>) {
+        let since = std::mem::replace(&mut self.noted_until, now);
+        let Some(batch) = self.batch() else {
+            return self.transaction.work.stopwatch.note_parts(since..now, parts, rest, node);
+        };
+        for seat in batch.seats.iter().chain(&batch.postponed) {
+            seat.member.request.batch.stopwatch.note_parts(since..now, parts, rest, node);
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! Notes how long sub-batches have waited for a leader, or for its answer.
+
+use std::time::Duration;
+
+use dstore_raft::{NodeId, Time};
+use dstore_storage::RangeId;
+use dstore_wire::waits::{Cause, Wait};
+
+use super::queue::{Place, SubBatch};
+use super::{Sender, Target};
+
+impl SubBatch {
+    /// Notes the wait at the sub-batch's place until now, with the parts of it that a leader has `told`.
+    pub(super) fn note_wait(&self, now: Time, told: &[Wait]) {
+        let stopwatch = &self.batch.stopwatch;
+        match self.place {
+            // A range on this node notes its waits by itself, unless it has lost its leadership or its quorum.
+            Place::Held | Place::Here => stopwatch.note_until(now, Cause::Leader, None),
+            Place::Sent { leader, .. } => stopwatch.note_answer(self.sent_at..now, Some(leader), told),
+            Place::Kept(answer) => stopwatch.note_answer(self.sent_at..now, Some(NodeId(answer.node)), told),
+        }
+    }
+}
+
+impl Sender {
+    /// Sets the duration from which on a request is slow; none if no request is.
+    pub fn set_slow_after(&mut self, slow_after: Option<Duration>) {
+        // Half of it, because a leader on another node cannot know how long the network takes.
+        self.late_after_ns = slow_after.and_then(|after| u64::try_from(after.as_nanos() / 2).ok()).unwrap_or(u64::MAX);
+    }
+
+    /// When the oldest request arrived that waits for a leader. Blocking commands do not count: they may have waited for data.
+    pub fn held_since(&self, now: Time) -> Option<Time> {
+        let held = self.retries.held.iter().filter_map(|id| Some(&self.sub_batch(*id)?.batch));
+        held.map(|batch| if batch.waiting_command().is_some() { now } else { batch.items[0].arrived }).min()
+    }
+
+    /// The leader of a range has changed. The sub-batches that were sent to it have waited for that node, or for an election.
+    pub(super) fn note_leader_change(&self, now: Time, range: RangeId, had_leader: bool) {
+        let sent = self.calls.values().filter_map(|id| self.sub_batch(*id));
+        for sub_batch in sent.filter(|sub_batch| sub_batch.target == Target::Range(range)) {
+            if had_leader {
+                sub_batch.note_wait(now, &[]);
+            } else {
+                sub_batch.batch.stopwatch.note(sub_batch.sent_at..now, Cause::Leader, None);
+            }
+        }
+    }
+}
