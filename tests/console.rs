@@ -67,6 +67,8 @@ fn the_page_says_within_two_seconds_that_a_node_is_dead() {
     log_in(&mut browser, "look");
     browser.wait_for("document.getElementById('verdict').innerText.includes('3 of 3 nodes')");
     browser.wait_for(&format!("document.getElementById('slow').innerText.includes(\"{HARMFUL}\")"));
+    browser.evaluate("document.querySelector('#slow-minutes button:enabled').click()");
+    browser.wait_for("/ at \\d\\d:\\d\\d. The time went to:/.test(document.getElementById('slow-summary').innerText)");
     dstore_testkit::ranges::split(cluster.address(0), HARMFUL_CUT);
     browser.wait_for(&format!("document.getElementById('keyspace').innerText.includes('{HARMFUL_CUT}')"));
     browser.wait_for("document.querySelectorAll('#keyspace .leader, #keyspace .copy').length == 6");

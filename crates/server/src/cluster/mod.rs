@@ -11,6 +11,7 @@ pub mod command;
 pub mod crossings;
 mod drain;
 pub mod info;
+pub mod lasting;
 pub mod link;
 mod operations;
 pub mod placement;

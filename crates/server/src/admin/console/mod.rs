@@ -2,8 +2,8 @@
 //!
 //! | path | answer |
 //! |---|---|
-//! | `/` | the page; `/console.css`, `/console.js`, `/chart.js` and `/icon.svg` belong to it |
-//! | `/console/state?after=S` | everything on it as JSON, with the points of its charts after this second |
+//! | `/` | the page; `/console.css`, the scripts and `/icon.svg` belong to it |
+//! | `/console/state?after=S` | everything on it as JSON, with the points of its charts after this second; `slow=slowest`, `minute=S` and `skip=N` choose the slow requests |
 //! | `/data` | the page that shows keys and values; the files below `/data/` belong to it |
 //! | `/console/data/...` | `POST`: what that page asks, see [`data`] |
 //! | `/console/login` | `POST` of `{"name": ..., "password": ...}`: begins a session |
@@ -18,8 +18,11 @@
 mod data;
 mod databases;
 mod history;
+mod key_names;
 mod page;
 mod sessions;
+mod slow;
+mod slow_disks;
 mod warnings;
 
 use std::net::IpAddr;
@@ -36,6 +39,7 @@ use self::history::History;
 use self::page::Page;
 use self::sessions::Sessions;
 use super::http::{DATA_PREFIX, Method, Request, Response};
+use crate::cluster::lasting::Lasting;
 use crate::cluster::stalls::Stalls;
 use crate::cluster::status::judge;
 use crate::random;
@@ -91,6 +95,7 @@ pub(super) struct Console {
     sessions: Sessions,
     history: History,
     stalls: Stalls,
+    lasting: Lasting,
     cluster: Option<(Instant, ClusterOverview)>,
 }
 
@@ -106,6 +111,7 @@ impl Console {
             sessions: Sessions::default(),
             history: History::default(),
             stalls: Stalls::default(),
+            lasting: Lasting::default(),
             cluster: None,
         }
     }
@@ -120,6 +126,8 @@ impl Console {
             (Method::Get, "/console.css") => file("text/css; charset=utf-8", include_str!("web/console.css")),
             (Method::Get, "/console.js") => file("text/javascript; charset=utf-8", include_str!("web/console.js")),
             (Method::Get, "/chart.js") => file("text/javascript; charset=utf-8", include_str!("web/chart.js")),
+            (Method::Get, "/slow.js") => file("text/javascript; charset=utf-8", include_str!("web/slow.js")),
+            (Method::Get, "/elements.js") => file("text/javascript; charset=utf-8", include_str!("web/elements.js")),
             (Method::Get, "/icon.svg") => file("image/svg+xml", include_str!("web/icon.svg")),
             (Method::Get, "/console/state") => {
                 let is_fresh = |at: Instant| now.saturating_duration_since(at) < SURVEY_LASTS;
@@ -166,11 +174,7 @@ impl Console {
 
     /// All nodes have answered, or did not in time.
     pub(super) fn learn(&mut self, now: Instant, mut cluster: ClusterOverview) {
-        for (node, answer) in &mut cluster.nodes {
-            if let Ok(overview) = answer {
-                self.history.add(*node, std::mem::take(&mut overview.samples));
-            }
-        }
+        self.history.learn(&mut cluster);
         self.cluster = Some((now, cluster));
     }
 
@@ -195,12 +199,18 @@ impl Console {
         match viewer {
             Some(viewer) if viewer.is_open() && !is_local(request, from) => error(401, NO_PASSWORD),
             Some(viewer) if viewer.may_look() => {
-                let after_s =
-                    request.query.strip_prefix("after=").and_then(|after_s| after_s.parse().ok()).unwrap_or(0);
                 let asked = page::asked(cluster);
                 let mut status = judge(&asked);
                 status.note_stalls(*surveyed_at, &mut self.stalls);
-                let page = Page::new(cluster, &asked, status, &self.history, (viewer, has_session), after_s);
+                let page = Page::new(
+                    cluster,
+                    &asked,
+                    status,
+                    &self.history,
+                    (&mut self.lasting, *surveyed_at),
+                    (viewer, has_session),
+                    &request.query,
+                );
                 let state = State { page, largest: self.data.largest(viewer, from) };
                 Response::new(200, JSON, serde_json::to_vec(&state).expect("plain data has a JSON form"))
             }

@@ -1,6 +1,7 @@
 //! [`Page`]: what the web console shows, as the JSON that its script fetches once a second.
 
 use std::collections::BTreeMap;
+use std::time::Instant;
 
 use dstore_driver::ClusterOverview;
 use dstore_node::{
@@ -12,13 +13,17 @@ use serde::Serialize;
 
 use super::databases;
 use super::history::{History, Point};
+use super::key_names::{HIDDEN, text};
+use super::slow::{Choice, SlowRequests};
+use super::slow_disks::slow_disks;
 use super::warnings::{Warning, warnings};
 use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
+use crate::cluster::lasting::Lasting;
 use crate::cluster::placement::Placement;
 use crate::cluster::status::{ClusterStatus, Verdict, newest_placement};
 use crate::identity::node_text;
 
-/// Rows of the lists of commands and keys.
+/// Rows of the lists of keys.
 const ROWS_MAX: usize = 8;
 
 /// Everything on the page.
@@ -31,6 +36,8 @@ pub(super) struct Page {
     /// The node that serves the page.
     here: String,
     verdict: Verdict,
+    /// False while the verdict may rest on a passing state.
+    is_settled: bool,
     summary: String,
     warnings: Vec<Warning>,
     commands_per_second: u64,
@@ -44,7 +51,10 @@ pub(super) struct Page {
     /// None if the key space is not cut.
     transactions: Option<Transactions>,
     points: Vec<Point>,
-    slow: Vec<Slow>,
+    /// The time of the oldest point. A node that has restarted gets earlier ones from its peers.
+    first_point_s: Option<u64>,
+    #[serde(flatten)]
+    slow: SlowRequests,
     busy_keys: Vec<Key>,
 }
 
@@ -54,6 +64,8 @@ struct Node {
     address: String,
     /// `ok`, or the problem, as in `dstore cluster status`.
     state: String,
+    /// False while the state may be a passing one.
+    is_settled: bool,
     part: String,
     overall_part: String,
     /// Number of ranges that it leads.
@@ -72,6 +84,7 @@ struct Figures {
     commands_per_second: u64,
     memory_bytes: u64,
     disk_free_bytes: Option<u64>,
+    sync_us: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -113,15 +126,6 @@ struct Transactions {
 }
 
 #[derive(Serialize)]
-struct Slow {
-    at_s: u64,
-    took_us: u64,
-    command: String,
-    key: Option<String>,
-    client: String,
-}
-
-#[derive(Serialize)]
 struct Key {
     db: u32,
     name: String,
@@ -129,14 +133,15 @@ struct Key {
 }
 
 impl Page {
-    /// The page for a user, with the points of its charts after a time.
+    /// The page for a user, with the points and the slow requests that the query asks for.
     pub(super) fn new(
         cluster: &ClusterOverview,
         asked: &[Asked],
         mut status: ClusterStatus,
         history: &History,
+        (lasting, surveyed_at): (&mut Lasting, Instant),
         (viewer, has_session): (&Viewer, bool),
-        after_s: u64,
+        query: &str,
     ) -> Page {
         status.placement.iter_mut().for_each(|it| it.crossings.hide_keys(|db, name| viewer.may_see(db, name)));
         let placed = newest_placement(asked).map_or(&[][..], |overview| &overview.ranges);
@@ -147,31 +152,42 @@ impl Page {
         let own = answers().find(|(node, _)| *node == cluster.identity.node);
         let databases = own.map_or(&[][..], |(_, overview)| &overview.databases);
         let sum = |figure: fn(&Overview) -> u64| answers().map(|(_, overview)| figure(overview)).sum();
-        let mut slow: Vec<Slow> = answers().flat_map(|(_, overview)| slow_commands(overview, viewer)).collect();
-        slow.sort_by_key(|command| std::cmp::Reverse((command.at_s, command.took_us)));
-        slow.truncate(ROWS_MAX);
+        let number = |name| parameter(query, name).and_then(|value| value.parse().ok());
+        let choice = Choice {
+            is_by_duration: parameter(query, "slow") == Some("slowest"),
+            minute_s: number("minute"),
+            skipped: number("skip").unwrap_or(0),
+        };
+        let warnings = warnings(&status, &named, databases, &slow_disks(cluster, history));
+        lasting.look(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
         Page {
             user: String::from_utf8_lossy(viewer.name()).into_owned(),
             has_session,
             cluster: cluster.identity.cluster.to_string(),
             here: node_text(cluster.identity.node),
             verdict: status.verdict,
+            is_settled: status.is_settled(lasting),
             summary: status.summary.clone(),
-            warnings: warnings(&status, &named, databases),
+            warnings: warnings.into_iter().filter_map(|warning| warning.shown(lasting)).collect(),
             commands_per_second: sum(|overview| overview.commands_per_second),
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
-            nodes: nodes(&status, cluster),
+            nodes: nodes(&status, cluster, lasting),
             databases: databases::rows(databases),
             indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,
             transactions: transactions(&Vec::from_iter(answers().filter_map(|(_, overview)| overview.transactions))),
-            points: history.after(after_s),
-            slow,
+            points: history.after(number("after").unwrap_or(0)),
+            first_point_s: history.first_s(),
+            slow: SlowRequests::new(cluster, history, viewer, choice),
             busy_keys: keys(answers().flat_map(|(_, overview)| &overview.busy_keys), viewer),
         }
     }
+}
+
+fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
+    query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
 }
 
 /// The answers in the form of `dstore cluster status`, whose verdict and words the page shares.
@@ -237,7 +253,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
     }
 }
 
-fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
+fn nodes(status: &ClusterStatus, cluster: &ClusterOverview, lasting: &Lasting) -> Vec<Node> {
     let row = |node: &crate::cluster::status::NodeStatus| {
         let overview = cluster.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
         let overview = overview.and_then(|(_, answer)| answer.as_ref().ok());
@@ -246,6 +262,7 @@ fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
             node: node.node.clone(),
             address: node.address.clone(),
             state: node.state.clone(),
+            is_settled: node.is_settled(lasting),
             part: node.part.clone(),
             overall_part: node.overall_part.clone(),
             leads: overview.map_or(0, leads),
@@ -257,6 +274,7 @@ fn nodes(status: &ClusterStatus, cluster: &ClusterOverview) -> Vec<Node> {
                 commands_per_second: overview.commands_per_second,
                 memory_bytes: overview.resident_bytes,
                 disk_free_bytes: overview.disk_free_bytes,
+                sync_us: overview.sync_us,
             }),
         }
     };
@@ -316,19 +334,6 @@ fn ranges(cluster: &ClusterOverview, placed: &[PlacedRange], viewer: &Viewer) ->
         .collect()
 }
 
-fn slow_commands<'a>(overview: &'a Overview, viewer: &'a Viewer) -> impl Iterator<Item = Slow> + 'a {
-    overview.slow.iter().map(|command| Slow {
-        at_s: command.at_s,
-        took_us: command.took_us,
-        command: command.command.clone(),
-        key: command.key.as_ref().map(|key| if viewer.may_see_anywhere(key) { text(key) } else { HIDDEN.to_owned() }),
-        client: command.client.clone(),
-    })
-}
-
-/// Stands for the name of a key that the user has no right to read.
-const HIDDEN: &str = "(hidden from you)";
-
 /// Adds up the figures that several nodes have for a key.
 fn keys<'a>(all: impl Iterator<Item = &'a KeyFigure>, viewer: &Viewer) -> Vec<Key> {
     let mut joined: Vec<KeyFigure> = Vec::new();
@@ -341,14 +346,6 @@ fn keys<'a>(all: impl Iterator<Item = &'a KeyFigure>, viewer: &Viewer) -> Vec<Ke
     joined.retain(|key| viewer.may_see(key.db, &key.name));
     joined.sort_by_key(|key| std::cmp::Reverse(key.figure));
     joined.iter().take(ROWS_MAX).map(|key| Key { db: key.db, name: text(&key.name), figure: key.figure }).collect()
-}
-
-/// The name of a key for people: printable, with escapes for other bytes.
-fn text(name: &[u8]) -> String {
-    match std::str::from_utf8(name) {
-        Ok(text) => crate::console::printable(text).into_owned(),
-        Err(_) => name.escape_ascii().to_string(),
-    }
 }
 
 #[derive(Serialize)]

@@ -13,6 +13,8 @@ use serde_json::Value;
 
 use super::*;
 
+mod explanations;
+
 const SOMEBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
@@ -55,7 +57,7 @@ pub fn cluster() -> ClusterOverview {
             disk_space: "ample".to_owned(),
             ranges: vec![range(0), range(1)],
             members: (1..=3).map(member).collect(),
-            samples: vec![Sample { at_s: 1000, reads: vec![0, 20], writes: vec![] }],
+            samples: vec![Sample { at_s: 1000, reads: vec![0, 20], ..Sample::default() }],
             busy_keys: vec![key("app:<b>\u{202e}", 7), key("other", 9)],
             slow: vec![SlowCommand { command: "GET".to_owned(), key: Some("other".into()), ..SlowCommand::default() }],
             ..Overview::default()
@@ -67,7 +69,13 @@ pub fn cluster() -> ClusterOverview {
         (NodeId(3), Err("no connection".to_owned())),
     ]);
     let identity = Identity { cluster: ClusterId(7), node: NodeId(2), incarnation: Incarnation(1) };
-    ClusterOverview { identity, nodes, users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]) }
+    ClusterOverview {
+        identity,
+        nodes,
+        history: Vec::new(),
+        now_s: 1010,
+        users: users([ann(), user("default", &["on", ">other", "+@all", "~*"])]),
+    }
 }
 
 fn users<const N: usize>(users: [Viewer; N]) -> BTreeMap<Bytes, Option<Viewer>> {
@@ -89,6 +97,31 @@ fn console(cluster: ClusterOverview) -> (Console, Instant) {
     (console, now)
 }
 
+/// The last page for `ann`, after looks at these milliseconds.
+fn watch(looks_ms: &[u64], query: &str, cluster_at: impl Fn(u64) -> ClusterOverview) -> Value {
+    let (mut console, now) = console(cluster_at(0));
+    let request = Request { query: query.to_owned(), ..session(&mut console, now, ann()) };
+    let mut page = Value::Null;
+    for ms in looks_ms {
+        let at = now + Duration::from_millis(*ms);
+        console.learn(at, cluster_at(*ms));
+        page = json(&console.show(at, &request, SOMEBODY));
+    }
+    page
+}
+
+/// Three nodes that answer and are well, apart from the change.
+fn changed(change: impl Fn(u64, &mut Overview)) -> ClusterOverview {
+    let mut cluster = cluster();
+    cluster.nodes.insert(NodeId(3), cluster.nodes[&NodeId(2)].clone());
+    for (node, answer) in &mut cluster.nodes {
+        let overview = answer.as_mut().unwrap();
+        overview.ranges.iter_mut().for_each(|range| range.applied = range.commit);
+        change(node.0, overview);
+    }
+    cluster
+}
+
 fn json(response: &Response) -> Value {
     serde_json::from_slice(&response.body).unwrap()
 }
@@ -104,9 +137,7 @@ fn session(console: &mut Console, now: Instant, viewer: Viewer) -> Request {
 
 #[test]
 fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
-    let (mut console, now) = console(cluster());
-    let request = session(&mut console, now, ann());
-    let page = json(&console.show(now, &request, SOMEBODY));
+    let page = watch(&[0, 2000], "", |_| cluster());
     assert_eq!((&page["user"], &page["verdict"], &page["clients"]), (&"ann".into(), &"degraded".into(), &3.into()));
     assert_eq!(page["nodes"][2]["state"], "does not answer: no connection");
     assert_eq!((&page["nodes"][0]["leads"], &page["nodes"][1]["lag"]), (&2.into(), &1.into()));
@@ -119,17 +150,16 @@ fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
     let keys = serde_json::json!([{ "db": 0, "name": "app:<b>\\u{202e}", "figure": 14 }]);
     assert_eq!(page["busy_keys"], keys);
     assert_eq!(page["slow"][0]["key"], HIDDEN_KEY);
-    let later = Request { query: "after=1000".to_owned(), ..request };
-    assert_eq!(json(&console.show(now, &later, SOMEBODY))["points"], serde_json::json!([]));
+    assert_eq!(watch(&[0], "after=1000", |_| cluster())["points"], serde_json::json!([]));
 }
 
 #[test]
 fn replicas_that_differ_are_one_urgent_warning_and_a_lost_node_is_removed_before_another_joins() {
-    let mut cluster = cluster();
-    cluster.nodes.values_mut().flatten().for_each(|overview| overview.ranges[1].suspects = vec![2]);
-    let (mut console, now) = console(cluster);
-    let request = session(&mut console, now, ann());
-    let page = json(&console.show(now, &request, SOMEBODY));
+    let page = watch(&[0, 2000], "", |_| {
+        let mut cluster = cluster();
+        cluster.nodes.values_mut().flatten().for_each(|overview| overview.ranges[1].suspects = vec![2]);
+        cluster
+    });
     let [differ, lost] = &page["warnings"].as_array().unwrap()[..] else { panic!("{page}") };
     assert_eq!(differ["what"], "Replicas of range 1 differ. Suspect nodes: 0000000000000002.");
     assert_eq!(differ["is_urgent"], true);
@@ -178,7 +208,9 @@ fn databases_are_summed_up_and_those_in_trouble_are_warnings() {
         ..DatabaseOverview::default()
     };
     let all = [(0, 950, "noeviction"), (1, 990, "allkeys-lru"), (2, 1010, "noeviction"), (3, 50, "noeviction")];
-    let page = page_after(&[0], |it| it.databases = all.map(|(db, bytes, policy)| database(db, bytes, policy)).into());
+    let page = watch(&[0, 2000], "", |_| {
+        changed(|_, it| it.databases = all.map(|(db, bytes, policy)| database(db, bytes, policy)).into())
+    });
     let expected = [
         "Database 2 is full: writes that add data are refused.",
         "The space that databases share is 95 % full, and evicts nothing.",
@@ -239,16 +271,23 @@ fn nobody_looks_without_a_password_except_on_the_machine_of_a_node_that_wants_no
 }
 
 #[test]
-fn each_problem_is_a_warning_with_advice_and_urgent_ones_come_first() {
+fn each_problem_that_lasts_is_a_warning_with_advice_and_urgent_ones_come_first() {
     let change = |node: u64, change: fn(&mut Overview)| {
-        let mut cluster = cluster();
-        let follower = cluster.nodes[&NodeId(2)].clone();
-        cluster.nodes.insert(NodeId(3), follower);
-        let Some(Ok(overview)) = cluster.nodes.get_mut(&NodeId(node)) else { panic!("it answers") };
-        change(overview);
-        let (mut console, now) = console(cluster);
-        let request = session(&mut console, now, ann());
-        let page = json(&console.show(now, &request, SOMEBODY));
+        let troubled = |is_on: bool| {
+            changed(|own, overview| {
+                if is_on && own == node {
+                    change(overview)
+                }
+            })
+        };
+        let first_load: &[u64] = &[0];
+        for looks_ms in [first_load, &[0, 1000], &[0, 1000, 1500, 2000, 3000], &[0, 60_000]] {
+            let page = watch(looks_ms, "", |ms| troubled(ms != 1500));
+            assert_eq!(warned(&page), [""; 0], "{looks_ms:?}");
+            assert_eq!(page["is_settled"], page["verdict"] == "healthy");
+        }
+        let page = watch(&[0, 1000, 2000], "", |_| troubled(true));
+        assert_eq!(page["is_settled"], true);
         let warnings = page["warnings"].as_array().unwrap().clone();
         assert!(warnings.iter().all(|warning| !warning["advice"].as_str().unwrap().is_empty()), "{page}");
         assert!(warnings.is_sorted_by_key(|warning| warning["is_urgent"] == false), "{page}");
@@ -259,7 +298,7 @@ fn each_problem_is_a_warning_with_advice_and_urgent_ones_come_first() {
     assert!(change(1, |it| it.disk_stalled = true).contains("does not respond"));
     assert!(change(2, |it| it.requests_held = 5).contains("5 requests at node 0000 wait for a leader."));
     assert!(change(2, |it| "0.2.0".clone_into(&mut it.version)).contains("different versions: 0.1.0, 0.2.0"));
-    assert!(change(1, |it| it.members.truncate(2)).contains("stops when either fails"));
+    assert!(change(1, |it| it.members.truncate(2)).contains("Only 2 of 3 nodes vote"));
     let lost = change(1, |it| it.ranges.iter_mut().for_each(|range| "candidate".clone_into(&mut range.role)));
     assert!(lost.starts_with("The cluster does not serve clients."), "{lost}");
 }

@@ -1,17 +1,29 @@
 //! What is wrong with a cluster, in words, and what to do about it.
+//!
+//! A warning is shown only once its problem has [lasted](Lasting), unless it says otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
 use serde::Serialize;
 
+use super::slow_disks::SlowDisk;
 use crate::cluster::info::VOTER;
+use crate::cluster::lasting::{LASTS_AFTER, Lasting};
 use crate::cluster::placement::Placement;
 use crate::cluster::stalls::STUCK;
 use crate::cluster::status::{ClusterStatus, NodeStatus, Verdict};
+use crate::identity::node_text;
 
 /// A quota that evicts nothing is nearly full from this percentage on, as for the alert `DstoreQuotaNearlyFull`.
 const NEARLY_FULL_PERCENT: u64 = 90;
+
+/// The share of commands across ranges is a mean of five seconds, so a short burst stays in it for that long.
+const CROSSINGS_LAST_AFTER: Duration = Duration::from_secs(8);
+
+/// While ranges change, each look may find other requests that wait for a moment.
+const HELD_MS_MIN: u64 = 500;
 
 /// A warning on the page.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -22,13 +34,53 @@ pub(super) struct Warning {
     what: String,
     /// What to do.
     advice: String,
+    /// The names of its problems. It is shown once one of them has lasted for `patience`.
+    #[serde(skip)]
+    problems: Vec<String>,
+    #[serde(skip)]
+    patience: Duration,
+    /// Whether it is shown before that too, without its advice.
+    #[serde(skip)]
+    is_announced: bool,
 }
 
-fn urgent(what: impl Into<String>, advice: impl Into<String>) -> Warning {
-    Warning { is_urgent: true, what: what.into(), advice: advice.into() }
+impl Warning {
+    /// Names its problems. By default the name is its text, which must then have no figures that change.
+    fn about(self, problems: impl IntoIterator<Item = String>) -> Warning {
+        Warning { problems: problems.into_iter().collect(), ..self }
+    }
+
+    /// For a problem that is known to have lasted already.
+    pub(super) fn at_once(self) -> Warning {
+        Warning { patience: Duration::ZERO, ..self }
+    }
+
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.problems.clone()
+    }
+
+    /// What the page shows of it now.
+    pub(super) fn shown(self, lasting: &Lasting) -> Option<Warning> {
+        if self.problems.iter().any(|problem| lasting.age(problem) >= self.patience) {
+            return Some(self);
+        }
+        self.is_announced.then(|| Warning { advice: String::new(), ..self })
+    }
 }
 
-fn mild(what: impl Into<String>, advice: impl Into<String>) -> Warning {
+pub(super) fn urgent(what: impl Into<String>, advice: impl Into<String>) -> Warning {
+    let what = what.into();
+    Warning {
+        is_urgent: true,
+        problems: vec![what.clone()],
+        what,
+        advice: advice.into(),
+        patience: LASTS_AFTER,
+        is_announced: false,
+    }
+}
+
+pub(super) fn mild(what: impl Into<String>, advice: impl Into<String>) -> Warning {
     Warning { is_urgent: false, ..urgent(what, advice) }
 }
 
@@ -37,23 +89,25 @@ pub(super) fn warnings(
     status: &ClusterStatus,
     nodes: &[(String, &Overview)],
     databases: &[DatabaseOverview],
+    slow_disks: &[SlowDisk<'_>],
 ) -> Vec<Warning> {
     let mut all = Vec::new();
     if status.verdict == Verdict::NoQuorum {
         let is_cut = status.placement.as_ref().is_some_and(|placement| placement.ranges > 1);
         let served = if is_cut { "all keys" } else { "clients" };
         let what = format!("The cluster does not serve {served}. {}.", sentence(&status.summary));
-        all.push(urgent(
-            what,
-            "Start the nodes that do not answer, or repair the network between them. Nothing is lost.",
-        ));
+        all.push(
+            urgent(what, "Start the nodes that do not answer, or repair the network between them. Nothing is lost.")
+                .about(status.outages()),
+        );
     }
     all.extend(of_replicas(nodes));
     all.extend(silent(status));
     all.extend(stuck(status));
+    all.extend(slow_disks.iter().filter_map(|disk| of_slow_disk(disk, status)));
     all.extend(of_databases(databases));
     nodes.iter().for_each(|(name, overview)| all.extend(of_node(name, overview)));
-    all.extend(status.placement.iter().flat_map(of_placement));
+    all.extend(status.placement.iter().flat_map(|placement| of_placement(placement, status)));
     all.extend(of_members(status));
     all.extend(of_versions(nodes));
     all.sort_by_key(|warning| !warning.is_urgent);
@@ -78,7 +132,7 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
              and then let a new node join.",
             &node.node[..8]
         );
-        urgent(format!("Node {} does not answer.", name_of(node)), advice)
+        Warning { is_announced: true, ..urgent(format!("Node {} does not answer.", name_of(node)), advice) }
     })
 }
 
@@ -86,7 +140,37 @@ fn stuck(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
     let advice =
         "It is behind and does not catch up. Look at its log, and at the network between it and the range's leader.";
     let stuck = status.nodes.iter().filter(|node| node.state.starts_with(STUCK));
-    stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice))
+    stuck.map(move |node| urgent(format!("Node {} {}.", name_of(node), node.state), advice).at_once())
+}
+
+fn of_slow_disk(disk: &SlowDisk<'_>, status: &ClusterStatus) -> Option<Warning> {
+    let node = status.nodes.iter().find(|node| node.node == node_text(disk.node))?;
+    let others = disk.others_us.map(|us| format!(", and {:.1} ms on the other nodes", us as f64 / 1000.0));
+    let what = format!(
+        "The disk of node {} is slow: a sync in {} takes {} ms{}.",
+        name_of(node),
+        disk.directory,
+        disk.sync_us / 1000,
+        others.unwrap_or_default()
+    );
+    let repair = format!(
+        "Look at what else uses the disk, and run `dstore doctor` on that machine. To replace the node, let a new one \
+         join, and then run `dstore cluster remove {}`.",
+        &node.node[..8]
+    );
+    if !disk.is_awaited {
+        return Some(mild(what, format!("Writes hardly wait for it at the moment. {repair}")).at_once());
+    }
+    let relief = if status.nodes.iter().any(|node| node.info.is_none()) {
+        "Start the nodes that do not answer: writes then have a majority without this disk."
+    } else if status.nodes.len() < 3 {
+        "With three nodes, writes have a majority without this disk: `dstore start --join`."
+    } else if status.placement.as_ref().is_some_and(|placement| placement.replicas < 3) {
+        "With three copies, writes have a majority without this disk: `dstore cluster placement --replicas 3`."
+    } else {
+        "They need it while another copy is slow too, far away, or still catching up."
+    };
+    Some(urgent(format!("{what} Writes wait for it."), format!("{relief} {repair}")).at_once())
 }
 
 fn of_databases(databases: &[DatabaseOverview]) -> Vec<Warning> {
@@ -112,7 +196,10 @@ fn of_quota(name: &str, setting: &str, quota: &QuotaOverview) -> Option<Warning>
         return Some(urgent(format!("{name} is full: writes that add data are refused."), advice));
     }
     let is_near = quota.policy == "noeviction" && percent >= NEARLY_FULL_PERCENT;
-    is_near.then(|| mild(format!("{name} is {percent} % full, and evicts nothing."), advice))
+    is_near.then(|| {
+        mild(format!("{name} is {percent} % full, and evicts nothing."), advice)
+            .about([format!("{name} is nearly full")])
+    })
 }
 
 /// One warning for each range whose replicas differ, however many nodes report it.
@@ -125,7 +212,7 @@ fn of_replicas(nodes: &[(String, &Overview)]) -> impl Iterator<Item = Warning> {
         let names: Vec<String> = suspects.iter().map(|node| format!("{node:016x}")).collect();
         let advice = "Run `dstore cluster check` while all nodes are up. If a majority agrees, remove each node that differs from it, \
                       keep its directory, and then let a new node join. If not, copy all directories before you change anything.";
-        urgent(format!("Replicas of range {range} differ. Suspect nodes: {}.", names.join(", ")), advice)
+        urgent(format!("Replicas of range {range} differ. Suspect nodes: {}.", names.join(", ")), advice).at_once()
     })
 }
 
@@ -133,9 +220,10 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     let mut all = Vec::new();
     let free = overview.disk_free_bytes.map(|bytes| format!(" {} MB are free.", bytes / 1_000_000)).unwrap_or_default();
     let make_room = "Enlarge its filesystem, or delete keys or other files. It recovers by itself.";
+    let lacks_room = [format!("node {name} has {} space", overview.disk_space)];
     match &*overview.disk_space {
-        "low" => all.push(mild(format!("The disk of node {name} is nearly full.{free}"), make_room)),
-        "critical" => all.push(urgent(format!("The disk of node {name} is full.{free}"), make_room)),
+        "low" => all.push(mild(format!("The disk of node {name} is nearly full.{free}"), make_room).about(lacks_room)),
+        "critical" => all.push(urgent(format!("The disk of node {name} is full.{free}"), make_room).about(lacks_room)),
         _ => {}
     }
     if overview.disk_stalled {
@@ -147,20 +235,28 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
         let what = format!("Writes that add data are refused: {}.", overview.growth_refused);
         all.push(urgent(what, "Make room on the disks. Reading and deleting work."));
     }
-    if overview.requests_held > 0 {
+    if overview.requests_held > 0 && overview.held_ms.is_none_or(|ms| ms >= HELD_MS_MIN) {
         let what = format!("{} requests at node {name} wait for a leader.", overview.requests_held);
-        all.push(urgent(
-            what,
-            "An election takes a moment. If this stays, a majority of some range's replicas does not answer.",
-        ));
+        all.push(
+            urgent(
+                what,
+                "An election takes a moment. If this stays, a majority of some range's replicas does not answer.",
+            )
+            .about([format!("node {name} holds requests")]),
+        );
     }
     all
 }
 
-fn of_placement(placement: &Placement) -> Vec<Warning> {
-    let shortage = placement.shortage().map(|what| urgent(what + ".", sentence(&placement.repair()) + "."));
+fn of_placement(placement: &Placement, status: &ClusterStatus) -> Vec<Warning> {
+    let shortage = placement
+        .shortage()
+        .map(|what| urgent(what + ".", sentence(&placement.repair()) + ".").about(status.shortages()));
     let advice = "It repairs and balances nothing until `dstore cluster placement --resume`.";
-    let crossings = Some(&placement.crossings).filter(|it| it.are_notable()).map(|it| mild(it.summary(), it.advice()));
+    let crossings = Some(&placement.crossings).filter(|it| it.are_notable()).map(|it| Warning {
+        patience: CROSSINGS_LAST_AFTER,
+        ..mild(it.summary(), it.advice()).about(["commands cross ranges".to_owned()])
+    });
     shortage
         .into_iter()
         .chain(placement.paused.then(|| mild("The planner is paused.", advice)))
@@ -169,13 +265,22 @@ fn of_placement(placement: &Placement) -> Vec<Warning> {
 }
 
 fn of_members(status: &ClusterStatus) -> Option<Warning> {
-    let voters = status.nodes.iter().filter(|node| node.part == VOTER).count();
+    let nodes = status.nodes.iter().filter(|node| node.state != "removed").count();
+    // Not `part`: it leaves out the nodes that vote in only one of the cluster's own two ranges, as while their votes move.
+    let voters = status.nodes.iter().filter(|node| node.overall_part == VOTER).count();
     if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 0 && it.copies < 3 && voters >= 3) {
-        let what = format!("A range stops when one of its nodes fails: it has only {}.", placement.copies);
+        let what = format!(
+            "A range stops when one of its nodes fails: the number of its copies is only {}.",
+            placement.copies
+        );
         return Some(mild(what, "Keep three copies: `dstore cluster placement --replicas 3`."));
     }
     let advice = "Let nodes join until there are three: `dstore start --join`.";
     match voters {
+        1 | 2 if nodes >= 3 => Some(mild(
+            format!("Only {voters} of {nodes} nodes vote, so one failure can stop the cluster."),
+            "A node that joins votes once it has caught up. If none is catching up, see `dstore cluster placement`.",
+        )),
         1 => Some(mild("There is one copy of the data.", advice)),
         2 => Some(mild("With two nodes, the cluster stops when either fails.", advice)),
         _ => None,

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::access::Credentials;
 use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
+use super::lasting::Lasting;
 use super::placement::Placement;
 use super::quorum::{Quorum, unreached};
 use super::stalls::{Laggard, STUCK, Stalls};
@@ -21,8 +22,8 @@ use crate::identity::node_text;
 /// A healthy node may be this many entries behind.
 const LAG_MAX: u64 = 1000;
 
-/// How often, and at which interval, nodes are asked that all answer but disagree.
-const LOOKS_MAX: usize = 5;
+/// For how long at most, and at which interval, nodes are asked while they have only problems that may pass.
+const LOOK_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Nodes still name a failed leader for a while. So if the verdict rests on their word, they are asked again after this time: two
@@ -88,6 +89,20 @@ pub struct NodeStatus {
     pub info: Option<NodeInfo>,
 }
 
+impl NodeStatus {
+    /// The name of its problem, for [`Lasting`].
+    fn problem(&self) -> Option<String> {
+        (self.state != "ok").then(|| format!("node {} {}", self.node, self.state))
+    }
+
+    /// Whether its state is more than a passing one. A silent node must show at once, and a stuck one has been watched already.
+    pub fn is_settled(&self, lasting: &Lasting) -> bool {
+        self.info.is_none()
+            || self.state.starts_with(STUCK)
+            || self.problem().is_none_or(|problem| lasting.has(&problem))
+    }
+}
+
 impl ClusterStatus {
     /// Queries the nodes at `addresses` and all nodes that they name.
     ///
@@ -125,9 +140,37 @@ impl ClusterStatus {
         self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
     }
 
-    /// The status at one moment.
+    /// The names of all problems, for [`Lasting`].
+    pub fn problems(&self) -> Vec<String> {
+        self.outages().chain(self.shortages()).chain(self.nodes.iter().filter_map(NodeStatus::problem)).collect()
+    }
+
+    /// The names of the problems that are ranges without a quorum.
+    pub fn outages(&self) -> impl Iterator<Item = String> {
+        self.down.iter().map(|range| format!("range {range} is down"))
+    }
+
+    /// The names of the problems that are ranges with too few copies.
+    pub fn shortages(&self) -> impl Iterator<Item = String> {
+        let short = self.placement.iter().flat_map(|all| all.notable.iter().filter(|it| it.live_copies < all.copies));
+        short.map(|short| format!("range {} lacks copies", short.range))
+    }
+
+    /// Whether the verdict rests on more than a passing state.
+    pub fn is_settled(&self, lasting: &Lasting) -> bool {
+        match self.verdict {
+            Verdict::Healthy => true,
+            Verdict::NoQuorum => self.outages().any(|outage| lasting.has(&outage)),
+            Verdict::Degraded | Verdict::Unknown => {
+                self.nodes.iter().any(|node| node.problem().is_some() && node.is_settled(lasting))
+                    || self.shortages().any(|shortage| lasting.has(&shortage))
+            }
+        }
+    }
+
+    /// The status at one moment, unless that is a passing one.
     fn look(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let (mut looks, mut is_confirmed) = (1, false);
+        let (begun, mut lasting, mut is_confirmed) = (Instant::now(), Lasting::default(), false);
         loop {
             let survey = survey::gather(addresses, credentials);
             if survey.nodes.is_empty() {
@@ -138,17 +181,17 @@ impl ClusterStatus {
                 bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
             let status = judge(&survey.nodes);
+            lasting.look(Instant::now(), status.problems());
             if status.is_hearsay && !std::mem::replace(&mut is_confirmed, true) {
                 std::thread::sleep(CONFIRM_AFTER);
                 continue;
             }
             // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.
-            let may_pass =
-                survey.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
-            if status.verdict == Verdict::Healthy || !may_pass || looks == LOOKS_MAX {
+            let may_pass = status.verdict == Verdict::NoQuorum
+                || survey.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
+            if !may_pass || status.is_settled(&lasting) || begun.elapsed() >= LOOK_MAX {
                 return Ok(status);
             }
-            looks += 1;
             std::thread::sleep(LOOK_AGAIN);
         }
     }
@@ -270,7 +313,9 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let (scene, overview) = (Scene::of(&core), newest_placement(asked));
     let heard = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
     let heard = BTreeSet::from_iter(heard.map(|node| node_text(NodeId(node.node))));
-    let mut status = judge_range(&core, &scene, &heard);
+    // Not the nodes' parts: those count only who also votes in the system range, which follows the library a moment later.
+    let (core_voters, _) = replicas.members(METADATA_RANGE.0, None);
+    let mut status = judge_range(&core, &Scene { voters: &core_voters, ..Scene::of(&core) }, &heard);
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }

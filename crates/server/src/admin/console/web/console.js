@@ -3,56 +3,14 @@
 
 import { chart } from "/chart.js";
 import { showLargest } from "/data/largest.js";
+import { $, age, bytes, clock, count, duration, h, plural, short, show, table } from "/elements.js";
+import { onSlowChoice, showSlow, slowQuery } from "/slow.js";
 
 const HOUR = 3600;
 /// Rows of the table of moves.
 const MOVES_MAX = 12;
 /// The busiest range has the full colour if it serves at least so many commands a second.
 const HOT = 100;
-const $ = (id) => document.getElementById(id);
-
-/// Makes an element. `attributes` may be left out.
-function h(name, attributes = {}, ...children) {
-  const element = document.createElement(name);
-  for (const [key, value] of Object.entries(attributes)) element.setAttribute(key, value);
-  element.append(...children.filter((child) => child !== null));
-  return element;
-}
-
-const number = new Intl.NumberFormat("en");
-const count = (value) => (value > 0 && value < 10 ? number.format(Math.round(value * 10) / 10) : number.format(Math.round(value)));
-const plural = (value, word) => `${count(value)} ${word}${value === 1 ? "" : "s"}`;
-
-/// A value with the largest unit in which it is at least 1, as [digits, unit].
-function scaled(value, units) {
-  const [size, unit] = units.find(([size]) => value >= size) ?? units.at(-1);
-  const digits = value / size;
-  return [digits >= 10 || size === 1 ? number.format(Math.round(digits)) : String(Math.round(digits * 10) / 10), unit];
-}
-const duration = (us) => scaled(us, [[1e6, "s"], [1e3, "ms"], [1, "µs"]]);
-const bytes = (value) => scaled(value, [[1e12, "TB"], [1e9, "GB"], [1e6, "MB"], [1e3, "KB"], [1, "B"]]).join(" ");
-const age = (s) => scaled(s, [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]]).join(" ");
-const clock = (date) => date.toLocaleTimeString("en-GB");
-
-const shown = new Map();
-/// Fills an element if its content has changed. So the page stays calm, and selected text stays selected.
-function show(id, data, render) {
-  const text = JSON.stringify(data);
-  if (shown.get(id) !== text) {
-    shown.set(id, text);
-    $(id).replaceChildren(...render(data));
-  }
-}
-
-/// A table's rows. Columns are [heading, cell of a row, class]; a cell is text or an element.
-function table(rows, columns, nothing) {
-  if (rows.length === 0) return [h("tbody", {}, h("tr", {}, h("td", { class: "empty" }, nothing)))];
-  const head = columns.map(([heading, , style = ""]) => h("th", { scope: "col", class: style }, heading));
-  const cell = (row, [heading, content, style = ""], place) =>
-    h("td", { class: style, ...(place > 0 && { "data-label": heading }) }, content(row) ?? "–");
-  const body = rows.map((row) => h("tr", {}, ...columns.map((column, place) => cell(row, column, place))));
-  return [h("thead", {}, h("tr", {}, ...head)), h("tbody", {}, ...body)];
-}
 
 /// A number with a bar that shows its share, so that an imbalance strikes the eye.
 function share(value, all) {
@@ -64,17 +22,26 @@ function share(value, all) {
 
 const VERDICTS = {
   healthy: ["well", "✓", "Healthy"],
+  checking: ["", "…", "Checking"],
   degraded: ["urgent", "!", "Degraded"],
   unknown: ["urgent", "?", "Unknown"],
   "no-quorum": ["urgent", "✕", "Not serving"],
 };
 const mark = (sign) => h("span", { class: "mark", "aria-hidden": "true" }, sign);
-const short = (node) => node.slice(0, 4);
 
 /// Text whose parts between backticks are commands.
 const withCode = (text) => text.split("`").map((part, place) => (place % 2 ? h("code", {}, part) : part));
 
-function showVerdict({ verdict, summary, warnings }) {
+/// The last verdict that rested on more than a passing state, and until when it stands in for one that does not.
+let settled = { until: 0 };
+const SETTLED_MS = 4000;
+const CHECKING = { verdict: "checking", summary: "checking: something is changing; the page waits to see whether it lasts" };
+
+function showVerdict(state) {
+  const { is_settled, warnings } = state;
+  if (is_settled) settled = { verdict: state.verdict, summary: state.summary, until: performance.now() + SETTLED_MS };
+  const stands = is_settled || (performance.now() < settled.until && !warnings.some((warning) => warning.is_urgent));
+  const { verdict, summary } = stands ? settled : CHECKING;
   const [style, sign, word] = VERDICTS[verdict];
   const details = summary.slice(summary.indexOf(":") + 2).replace(/^\d+ of \d+(?! nodes)/, "$& nodes");
   $("verdict").className = style;
@@ -106,8 +73,10 @@ function showNodes({ nodes, here, placement }) {
   const [commands, clients] = [all("commands_per_second"), all("clients")];
   const name = ({ node, address }) =>
     h("span", {}, h("strong", {}, short(node)), " ", h("span", { class: "soft" }, address + (node === here ? " · this page" : "")));
-  const state = ({ state }) =>
-    h("span", { class: state === "ok" ? "well" : "urgent" }, mark(state === "ok" ? "✓" : "!"), state === "ok" ? "well" : state);
+  const state = ({ state, is_settled }) => {
+    if (!is_settled) return h("span", { class: "soft" }, mark("…"), "changing");
+    return h("span", { class: state === "ok" ? "well" : "urgent" }, mark(state === "ok" ? "✓" : "!"), state === "ok" ? "well" : state);
+  };
   show("nodes", nodes, () =>
     table(nodes, [
       ["Node", name],
@@ -117,12 +86,13 @@ function showNodes({ nodes, here, placement }) {
       ["Clients", (node) => share(node.clients, clients), "number"],
       ["Entries behind", (node) => (node.lag === null ? null : count(node.lag)), "number"],
       ["Memory", (node) => (node.memory_bytes ? bytes(node.memory_bytes) : null), "number"],
+      ["Disk sync", (node) => (node.sync_us ? duration(node.sync_us).join(" ") : null), "number"],
       ["Free disk", (node) => (node.disk_free_bytes ? bytes(node.disk_free_bytes) : null), "number"],
       ["Up for", (node) => (node.version ? age(node.uptime_s) : null), "number"],
       ["Version", (node) => node.version, "number"],
     ]),
   );
-  const moving = nodes.filter(({ state }) => /joining|catching up|leaving/.test(state));
+  const moving = nodes.filter(({ state, is_settled }) => is_settled && /joining|catching up|leaving/.test(state));
   const sentences = moving.map(({ node, state }) => `Node ${short(node)} is ${state}.`);
   if (placement?.crossings.percent) sentences.push(`${placement.crossings.percent} % of the commands need several ranges.`);
   if (placement?.ranges_moving) sentences.push(`${plural(placement.ranges_moving, "range")} on the move.`);
@@ -242,15 +212,7 @@ function showPlacement({ ranges, placement }) {
   );
 }
 
-function showLists({ slow, busy_keys }) {
-  show("slow", slow, () =>
-    table(slow, [
-      ["Command", (row) => h("span", {}, row.command, " ", row.key === null ? null : h("code", {}, row.key)), "name"],
-      ["Took", (row) => duration(row.took_us).join(" "), "number"],
-      ["At", (row) => clock(new Date(1000 * row.at_s)), "number extra"],
-      ["Client", (row) => row.client, "number extra"],
-    ], "None yet."),
-  );
+function showLists({ busy_keys }) {
   show("busy", busy_keys, () => table(busy_keys, [["Key", key, "name"], ["Commands/s", (row) => count(row.figure), "number"]], "None yet."));
 }
 
@@ -288,6 +250,7 @@ function showRanges({ ranges, transactions }) {
 }
 
 let points = [];
+let lacksPoints = false;
 const rate = chart($("rate"), { lines: [["reads", "reads"], ["writes", "writes"]], format: count });
 const latency = chart($("latency"), {
   lines: [["reads", "reads"], ["writes", "writes"]],
@@ -310,9 +273,12 @@ function showState(state) {
   $("lost").hidden = true;
   $("page").classList.remove("stale");
   take(state.points);
+  // A node that has restarted gets the earlier points from its peers a moment later.
+  lacksPoints = points.length > 0 && state.first_point_s < points[0][0] - 10;
   showVerdict(state);
   showFigures(state, points.at(-1));
   showNodes(state);
+  showSlow(state);
   showDatabases(state);
   showIndexes(state);
   showPlacement(state);
@@ -346,11 +312,13 @@ function showLogin(reason) {
 const post = (path, body) =>
   fetch(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body) });
 
+let nextLook;
+
 async function look() {
   const begun = performance.now();
   try {
-    const after = points.length < 3 ? 0 : points.at(-3)[0];
-    const answer = await fetch(`/console/state?after=${after}`, { signal: AbortSignal.timeout(1500) });
+    const after = points.length < 3 || lacksPoints ? 0 : points.at(-3)[0];
+    const answer = await fetch(`/console/state?after=${after}&${slowQuery()}`, { signal: AbortSignal.timeout(1500) });
     if (answer.status === 401) return showLogin((await answer.json()).error);
     if (!answer.ok) throw new Error(await answer.text());
     showState(await answer.json());
@@ -358,7 +326,8 @@ async function look() {
     console.warn(error);
     showLoss();
   }
-  setTimeout(look, Math.max(100, 1000 - (performance.now() - begun)));
+  clearTimeout(nextLook);
+  nextLook = setTimeout(look, Math.max(100, 1000 - (performance.now() - begun)));
 }
 
 $("login").addEventListener("submit", async (event) => {
@@ -382,5 +351,7 @@ $("logout").addEventListener("click", async () => {
   await post("/console/logout", {});
   location.reload();
 });
+
+onSlowChoice(look);
 
 look();
