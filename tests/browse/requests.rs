@@ -146,6 +146,23 @@ fn counts_are_exact_over_pages_and_ranges_and_need_no_transaction() {
 }
 
 #[test]
+fn kv_sizes_works_for_clients_across_ranges_and_in_scripts() {
+    let site = &mut Site::start(1);
+    site.call("SET a value");
+    site.repeat(300, "'hset','n',i,('v'):rep(99)");
+    dstore_testkit::ranges::split(site.cluster.address(0), "m");
+    let [a, n] = [("a", "string"), ("n", "hash")].map(|(key, kind)| {
+        vec![Reply::Bulk(key.into()), Reply::Simple(kind.into()), site.call(format!("MEMORY USAGE {key}"))]
+    });
+    assert_eq!(site.call("KV.SIZES a z COUNT 1"), Reply::Array(vec![n[0].clone(), Reply::Array(a.clone())]));
+    let both = Reply::Array(vec![Reply::Null, Reply::Array([a, n].concat())]);
+    assert_eq!(site.call("KV.SIZES a "), both);
+    assert_eq!(site.call("EVAL redis.call('set','zz',1)return(redis.call('kv.sizes','a','z')) 0"), both);
+    assert_eq!(site.call("KV.SIZES z a"), Reply::Array(vec![Reply::Null, Reply::Array(Vec::new())]));
+    assert!(matches!(site.client.call(&[b"KV.SIZES", b"a", b"z", b"COUNT", b"0"]), Ok(Reply::Error(_))));
+}
+
+#[test]
 fn pages_give_each_member_once_and_are_no_use_of_their_key() {
     let site = &mut Site::start(1);
     site.call("CONFIG SET maxmemory-policy allkeys-lfu");

@@ -43,7 +43,7 @@ const COLUMNS = {
   Rank: [count, "narrow"],
   ID: [entryId, "narrow"],
   Score: [(cell) => cell.text, "score"],
-  Expires: [(cell) => (cell?.error ? unknown(cell) : cell > 0 && h("span", { title: date(cell) ?? "" }, remaining(cell))), "number soft"],
+  Expires: [(cell) => (cell?.error ? unknown(cell) : cell > 0 && h("span", { title: date(cell) ?? "" }, remaining(cell))), "number soft deadline"],
   Fields: [fields],
   Vector: [vector],
   Key: [(cell, view) => link(view, { db: 0, [cell.is_cut ? "prefix" : "key"]: cell.text }, name(cell.text))],
