@@ -85,15 +85,9 @@ impl Embedding<'_> {
         let distance = match settings.quantization {
             Quantization::None => 1.0 - float_product(&self.raw, &other.raw),
             Quantization::Int8 => {
-                let pairs = self.raw.iter().zip(other.raw.iter());
-                let products = pairs.map(|(&a, &b)| i32::from(a as i8).wrapping_mul(i32::from(b as i8)));
-                1.0 - products.fold(0, i32::wrapping_add) as f32 * ((self.range / STEPS) * (other.range / STEPS))
+                1.0 - dot(&self.raw, &other.raw) as f32 * ((self.range / STEPS) * (other.range / STEPS))
             }
-            Quantization::Binary => {
-                let pairs = self.raw.as_chunks().0.iter().zip(other.raw.as_chunks().0);
-                let differing = pairs.map(|(a, b)| (u64::from_le_bytes(*a) ^ u64::from_le_bytes(*b)).count_ones());
-                2.0 * differing.sum::<u32>() as f32 / settings.dim as f32
-            }
+            Quantization::Binary => 2.0 * different_bits(&self.raw, &other.raw) as f32 / settings.dim as f32,
         };
         distance.clamp(0.0, 2.0)
     }
@@ -108,4 +102,28 @@ fn float_product(a: &[u8], b: &[u8]) -> f32 {
         }
     }
     sums.into_iter().chain(floats(a_rest).zip(floats(b_rest)).map(|(a, b)| a * b)).sum()
+}
+
+/// The product of signed bytes. With parts of a fixed length, the compiler finds instructions that are more than twice as fast.
+pub(super) fn dot(left: &[u8], right: &[u8]) -> i32 {
+    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<32>(), right.as_chunks::<32>());
+    let mut sum = short_dot(left_rest, right_rest);
+    for (left, right) in left.iter().zip(right) {
+        sum = sum.wrapping_add(short_dot(left, right));
+    }
+    sum
+}
+
+#[inline(always)]
+fn short_dot(left: &[u8], right: &[u8]) -> i32 {
+    let mut sum = 0_i32;
+    for at in 0..left.len() {
+        sum = sum.wrapping_add(i32::from(left[at] as i8).wrapping_mul(i32::from(right[at] as i8)));
+    }
+    sum
+}
+
+pub(super) fn different_bits(left: &[u8], right: &[u8]) -> u32 {
+    let pairs = left.as_chunks().0.iter().zip(right.as_chunks().0);
+    pairs.map(|(left, right)| (u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right)).count_ones()).sum()
 }

@@ -10,6 +10,8 @@ use std::collections::BinaryHeap;
 use dstore_rdb::{VectorEncoding, VectorSetElement, VectorSetHeader, VectorSetLink};
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::embedding::{different_bits, dot};
+
 /// A new element chooses M links in each layer, within these bounds.
 const LINKS_MIN: usize = 16;
 const LINKS_MAX: usize = 32;
@@ -111,30 +113,6 @@ impl Points {
         };
         Near { distance_bits: distance.clamp(0.0, 2.0).to_bits(), id }
     }
-}
-
-/// With parts of a fixed length, the compiler finds instructions that are more than twice as fast.
-fn dot(left: &[u8], right: &[u8]) -> i32 {
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<32>(), right.as_chunks::<32>());
-    let mut sum = short_dot(left_rest, right_rest);
-    for (left, right) in left.iter().zip(right) {
-        sum = sum.wrapping_add(short_dot(left, right));
-    }
-    sum
-}
-
-#[inline(always)]
-fn short_dot(left: &[u8], right: &[u8]) -> i32 {
-    let mut sum = 0_i32;
-    for at in 0..left.len() {
-        sum = sum.wrapping_add(i32::from(left[at] as i8).wrapping_mul(i32::from(right[at] as i8)));
-    }
-    sum
-}
-
-fn different_bits(left: &[u8], right: &[u8]) -> u32 {
-    let pairs = left.as_chunks().0.iter().zip(right.as_chunks().0);
-    pairs.map(|(left, right)| (u64::from_le_bytes(*left) ^ u64::from_le_bytes(*right)).count_ones()).sum()
 }
 
 struct Graph {
