@@ -7,7 +7,7 @@ use super::contender::Contender;
 use super::data::{Data, UNFILTERED};
 use super::rates::restart_seconds;
 use super::resp::{Kind, Store};
-use super::sweep::{Curve, Searchers};
+use super::sweep::{Curve, Searchers, Speed};
 use super::{Settings, attempt};
 use crate::search::Results;
 
@@ -17,6 +17,7 @@ const RECALL: f64 = 0.95;
 /// A query among all vectors should cost at most so many among a tenth.
 const GROWTH_TARGET: f64 = 4.0;
 const MEMORY_MIB_MIN: usize = 64;
+const SWEEPS: usize = 3;
 
 /// It takes minutes, so only the first contender runs.
 pub(super) fn run(settings: &Settings, results: &mut Results) {
@@ -35,10 +36,7 @@ fn measure(name: &str, kind: Kind, results: &mut Results) -> anyhow::Result<()> 
     for (data, stored) in [(&tenth, None), (&all, Some(&tenth))] {
         store.load(data, stored)?;
         println!("  peak resident memory so far: {:.0} MiB", store.peak_memory_mib());
-        let (mut searchers, mut curve) = (Searchers::of(&mut store, data)?.with_patience(), Curve::default());
-        searchers.warm_up(UNFILTERED)?;
-        searchers.sweep(&mut curve, UNFILTERED, RECALL)?;
-        speeds.push(curve.at(RECALL).inspect(|speed| {
+        speeds.push(steady_speed(&mut store, data)?.inspect(|speed| {
             println!("  recall {RECALL} among {}: {:.0} req/s, {:.0} CPU us", data.len(), speed.rate, speed.cpu_us);
         }));
     }
@@ -53,4 +51,17 @@ fn measure(name: &str, kind: Kind, results: &mut Results) -> anyhow::Result<()> 
     restart_seconds(&mut store, &all)?;
     ensure!(peak_mib <= bound_mib, "the node has exceeded its bound on memory");
     Ok(())
+}
+
+/// The median of several sweeps. The first one does not count: it fills the caches, and the last compactions of the load run beside it.
+fn steady_speed(store: &mut Store, data: &Data) -> anyhow::Result<Option<Speed>> {
+    let mut speeds = Vec::new();
+    for sweep in 0..=SWEEPS {
+        let mut curve = Curve::default();
+        Searchers::of(store, data)?.with_patience().sweep(&mut curve, UNFILTERED, RECALL)?;
+        speeds.extend(curve.at(RECALL).filter(|_| sweep > 0));
+        store.rest()?;
+    }
+    speeds.sort_by(|one, other| one.cpu_us.total_cmp(&other.cpu_us));
+    Ok(speeds.get(SWEEPS / 2).copied())
 }
