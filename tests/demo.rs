@@ -18,7 +18,7 @@ use crate::ranges::listed;
 const NODES: u16 = 3;
 
 /// A demo in `dir`, and the addresses of its nodes.
-fn start_demo(scratch: &Scratch, dir: &Path, flags: &[&str]) -> (Server, Vec<SocketAddr>) {
+pub(crate) fn start_demo(scratch: &Scratch, dir: &Path, flags: &[&str]) -> (Server, Vec<SocketAddr>) {
     for _ in 0..10 {
         let port = demo_port();
         let mut command = Command::new(dstore_program());

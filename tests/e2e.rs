@@ -46,6 +46,7 @@ mod stock;
 mod tls;
 mod tools;
 mod transfers;
+mod undo;
 mod unix_socket;
 mod upgrade;
 mod waiting;

@@ -71,6 +71,13 @@ fn a_cluster_is_restored_from_a_bucket() {
         let value: String = redis::cmd("GET").arg(format!("key:{key}")).query(&mut connection).unwrap();
         assert_eq!(value, format!("value {key} ").repeat(100));
     }
+
+    redis::cmd("FLUSHALL").exec(&mut connect(server.address())).unwrap();
+    let listed = list();
+    let end = listed.split_once(" to ").unwrap().1.split_once(" UTC").unwrap().0;
+    let mut undo = service.dstore(&["undo", place, "--connect", &node, "--to", end, "--match", "key:2*", "--work-dir"]);
+    run(undo.arg(scratch.path()), b"");
+    assert_eq!(keys(&server), 1111);
 }
 
 #[test]

@@ -229,6 +229,22 @@ def check_sharding(program, release):
     program.run(f"cluster check {cluster.access}")
 
 
+def check_undo(program) -> None:
+    """An undo into an empty node gives the same keys as a restore. Versions, users, scripts and settings differ."""
+    node = program.node("undone")
+    client, time = node.connect(), Path("time").read_text()
+    line = f"undo backup --connect {node.address()} --work-dir ."
+    assert "add --other-cluster" in program.attempt(line, "--to", time).stderr
+    program.run(line, "--other-cluster", "--to", time)
+    for words, expected in map(json.loads, Path("at-time.jsonl").read_text().splitlines()):
+        if words[0] in ("AUTH", "ACL"):
+            break
+        if re.match("SELECT|KEYS|TYPE|GET|PEXPIRETIME|SMEMBERS|[HLXZ]", words[0]):
+            assert answer(client, words) == expected, words
+    assert client("DBSIZE") > 0
+    node.kill()
+
+
 def check_backup(program, release, archive="backup.tar.xz"):
     def restore(transcript, directory, *flags):
         program.run(f"restore backup --data-dir {directory}", *flags)
@@ -241,6 +257,7 @@ def check_backup(program, release, archive="backup.tar.xz"):
     [name] = [manifest.name for manifest in Path("backup/backups").iterdir()]
     assert name in program.run("backup list backup")
     program.run("export backup dump.rdb --for valkey")
+    check_undo(program)
     restore("at-time", "until-a-time", "--to", Path("time").read_text()).kill()
     node = restore("all", "everything")
     # The directory takes new backups, which do not harm the old one.
