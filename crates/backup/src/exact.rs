@@ -1,6 +1,7 @@
 //! Replays the archive up to an exact stamp, which need not be a point.
 //!
-//! An entry counts by its first stamp. A transaction across ranges counts as a whole, by the stamp of its evaluation: that is above all
+//! An entry counts by its last stamp: none of its writes was acknowledged earlier.
+//! A transaction across ranges counts as a whole, by the stamp of its evaluation: that is above all
 //! that it has read, and each Prepare moves its range beyond it. So the writes before any stamp are a consistent state.
 //!
 //! Only a Finish proves a commit, and it may come much later than the reply. So the replay reads on, up to a complete point.
@@ -27,7 +28,7 @@ const LOOK_AHEAD_MS: u64 = 1000;
 /// What one log entry does to the data and to the feature level.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// The stamp of the entry.
+    /// The last stamp of the entry.
     pub stamp: Stamp,
     /// The writes that belong to the state.
     pub earlier: Vec<WriteOp>,
@@ -55,7 +56,7 @@ struct Divider {
 impl Divider {
     fn divide(&mut self, range: RangeId, entry: Entry) -> Result<Effects, String> {
         let finished = self.follow_transactions(&entry)?;
-        let (Entry { stamp, mut ops, .. }, span) = (entry, self.span(range)?);
+        let (Entry { last_stamp: stamp, mut ops, .. }, span) = (entry, self.span(range)?);
         if let Some(shape) = ops.last().and_then(Shape::written_by) {
             self.spans.extend(shape.child().map(|(child, shape)| (child, shape.span)));
             self.spans.insert(range, shape.span);
@@ -176,7 +177,7 @@ impl Store {
                 return Ok(ControlFlow::Continue(()));
             }
             let entry = Entry::decode(&Bytes::copy_from_slice(payload));
-            let Entry { stamp, ops, .. } = entry.map_err(|error| self.damaged("", error.to_string()))?;
+            let Entry { last_stamp: stamp, ops, .. } = entry.map_err(|error| self.damaged("", error.to_string()))?;
             let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (Vec::new(), ops) };
             seen_ms = seen_ms.max(stamp.ms());
             taken = take(Effects { stamp, earlier, later });
@@ -233,7 +234,10 @@ mod tests {
             (22, vec![flush.clone(), record(8, None)], vec![flush]),
         ] {
             let stamp = Stamp::from_u64(stamp);
-            assert_eq!(divider.divide(RANGE, Entry { stamp, last_stamp: stamp, ops }).unwrap().earlier, expected);
+            assert_eq!(
+                divider.divide(RANGE, Entry { stamp: Stamp::ZERO, last_stamp: stamp, ops }).unwrap().earlier,
+                expected
+            );
         }
         assert!(divider.prepared.is_empty());
     }

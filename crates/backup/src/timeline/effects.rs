@@ -1,6 +1,6 @@
 //! [`EffectReader`]: reads from the operations of log entries what has happened to keys, why, and at which stamp.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 
 use anyhow::Context;
@@ -49,8 +49,8 @@ pub(super) enum Effect<'a> {
 /// A prepared part of a transaction across ranges.
 struct Prepared {
     stamp: Stamp,
-    /// The keys that it will write. A flush has the start of its span.
-    keys: HashSet<Vec<u8>>,
+    /// The records that it will write or remove. A flush has the start of its span.
+    changes: HashMap<Bytes, Option<Bytes>>,
 }
 
 /// See the [module](self). It begins at a backup, where no part that writes is prepared.
@@ -60,7 +60,7 @@ pub(super) struct EffectReader {
 }
 
 impl EffectReader {
-    /// The effects of a range's next entry. Each has the stamp of the entry, or that of its transaction across ranges.
+    /// The effects of a range's next entry. Each has the last stamp of the entry, or that of its transaction across ranges.
     pub(super) fn of<'a>(&mut self, range: RangeId, entry: &'a Entry) -> anyhow::Result<Vec<(Stamp, Effect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
@@ -69,23 +69,28 @@ impl EffectReader {
             prepared.remove(&id);
         }
         let (causes, mut effects) = (Causes::of(range, entry), Vec::new());
-        for effect in entry.ops.iter().enumerate().filter_map(|(at, op)| causes.effect(at as u64, op)) {
-            let locked = match &effect {
-                Effect::Written { key, .. } | Effect::Removed { key, .. } | Effect::SubRecord { key, .. } => *key,
-                Effect::Flushed { span, db } => &span.start[..1 + usize::from(db.is_some())],
+        for (at, op) in entry.ops.iter().enumerate() {
+            let Some(effect) = causes.effect(at as u64, op) else { continue };
+            let (key, record) = match op {
+                WriteOp::Put { key, value } => (&key[..], Some(value)),
+                WriteOp::Delete { key } => (&key[..], None),
+                WriteOp::DeleteRange { start, .. } => {
+                    (&start[..start.len().min(2 - usize::from(causes.flushes_all))], None)
+                }
             };
-            let part = prepared.values().find(|part| part.keys.contains(locked));
-            effects.push((part.map_or(entry.stamp, |part| part.stamp), effect));
+            // A later command in the entry of a Finish replaces its operation on the same key.
+            let part = prepared.values().find(|part| part.changes.get(key).map(Option::as_ref) == Some(record));
+            effects.push((part.map_or(entry.last_stamp, |part| part.stamp), effect));
         }
         for (id, op) in records {
             let WriteOp::Put { value, .. } = op else { continue };
             let Record { part, is_committed, .. } =
-                Record::decode(value.clone()).context("a transaction is malformed")?;
+                Record::decode(Bytes::copy_from_slice(value)).context("a transaction is malformed")?;
             if is_committed {
                 prepared.remove(&id);
             } else {
-                let keys = part.changes.iter().map(|change| key::head(&change.key).unwrap_or(&change.key).to_vec());
-                prepared.insert(id, Prepared { stamp: Stamp::from_u64(part.assumptions.stamp), keys: keys.collect() });
+                let changes = part.changes.into_iter().map(|change| (change.key, change.record)).collect();
+                prepared.insert(id, Prepared { stamp: Stamp::from_u64(part.assumptions.stamp), changes });
             }
         }
         Ok(effects)
@@ -141,5 +146,26 @@ impl<'a> Causes<'a> {
             None if self.expired.contains(key) => Effect::Removed { key, cause: Cause::Expired },
             None => Effect::Removed { key, cause: Cause::Deleted },
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_transaction::messages::WireChange;
+
+    use super::*;
+
+    #[test]
+    fn a_deletion_that_replaces_the_write_of_a_finish_is_later_than_the_transaction() {
+        let (range, names, mut record) = (RangeId(1), [b"a", b"b"].map(|name| key::encode(0, name)), Record::default());
+        record.part.assumptions.stamp = 1;
+        for (key, value) in names.iter().zip([None, Some(Bytes::new())]) {
+            record.part.changes.push(WireChange { key: key.clone(), record: value, ..WireChange::default() });
+        }
+        let prepare = WriteOp::Put { key: local::transaction_key(range, [1; 3]), value: record.encode_to_vec().into() };
+        let entry = |stamp, ops| Entry { stamp: Stamp::from_u64(stamp), last_stamp: Stamp::from_u64(stamp + 1), ops };
+        let (mut reader, finish) = (EffectReader::default(), entry(4, names.map(|key| WriteOp::Delete { key }).into()));
+        reader.of(range, &entry(2, vec![prepare])).unwrap();
+        assert_eq!(Vec::from_iter(reader.of(range, &finish).unwrap().iter().map(|(stamp, _)| stamp.as_u64())), [1, 5]);
     }
 }

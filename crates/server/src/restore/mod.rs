@@ -425,7 +425,8 @@ fn check_archived(store: &Store, manifest: &Manifest, until_ms: u64, resumes_ms:
     for range in &manifest.ranges {
         let mut is_passed = false;
         let read = store.read_log::<Failure>((manifest, range), until_ms, |payload| {
-            is_passed = !payload.is_empty() && Entry::decode(&Bytes::copy_from_slice(payload))?.stamp.ms() > until_ms;
+            is_passed =
+                !payload.is_empty() && Entry::decode(&Bytes::copy_from_slice(payload))?.last_stamp.ms() > until_ms;
             Ok(if is_passed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         });
         let (covered_ms, cause) = match read {
@@ -524,8 +525,9 @@ impl<'a> Restoring<'a> {
                 return Ok(ControlFlow::Continue(()));
             }
             let Entry { stamp, last_stamp, ops } = Entry::decode(&Bytes::copy_from_slice(payload))?;
-            seen_ms = seen_ms.max(stamp.ms());
-            if stamp.ms() > until_ms {
+            seen_ms = seen_ms.max(last_stamp.ms());
+            // No write of an entry is acknowledged before its last one is made.
+            if last_stamp.ms() > until_ms {
                 return Ok(ControlFlow::Break(()));
             }
             self.apply(ops)?;
