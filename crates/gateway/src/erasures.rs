@@ -179,3 +179,35 @@ fn group_of(name: &[u8]) -> &[u8] {
 fn date(ms: u64) -> String {
     time(ms).replace(' ', "T") + "Z"
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_groups_share_a_sum_and_the_sums_are_bounded() {
+        let (mut erasures, now) = (Erasures::default(), Time::from_millis(0));
+        for source in 0..2 * SUMS_MAX as u64 {
+            for (name, since_ms) in [("user:1:cart", 9), ("user:2:cart", 7)] {
+                let deleted = Erasure { db: 0, keys: Some(1), text: name.into() };
+                erasures.end_group(Sum {
+                    source,
+                    user: String::new(),
+                    client: String::new(),
+                    deleted,
+                    since_ms,
+                    first: now,
+                    last: now,
+                });
+            }
+        }
+        erasures.tick(now + PAUSE);
+        let Sum { deleted, since_ms, .. } = &erasures.shared[&0];
+        assert_eq!(
+            (erasures.shared.len(), deleted.keys, &deleted.text[..], *since_ms),
+            (SUMS_MAX, Some(2), &b"user:"[..], 7)
+        );
+        erasures.tick(now + 2 * PAUSE);
+        assert!(erasures.shared.is_empty());
+    }
+}
