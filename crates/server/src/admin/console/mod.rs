@@ -15,6 +15,7 @@
 //! Against other web sites in the same browser: the session's cookie is `SameSite=Strict`; a `POST` must contain JSON, which no form can
 //! send; a page without a login is only served under a numeric address or `localhost`, so no name can be pointed at it later.
 
+mod ages;
 mod data;
 mod databases;
 mod history;

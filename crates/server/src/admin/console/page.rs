@@ -11,6 +11,7 @@ use dstore_node::{
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
+use super::ages::{self, Ages};
 use super::databases;
 use super::history::{History, Point};
 use super::key_names::{HIDDEN, text};
@@ -46,6 +47,7 @@ pub(super) struct Page {
     nodes: Vec<Node>,
     databases: Vec<databases::Row>,
     indexes: Vec<Index>,
+    ages: Vec<ages::Row>,
     ranges: Vec<Range>,
     placement: Option<Placement>,
     /// None if the key space is not cut.
@@ -158,7 +160,10 @@ impl Page {
             minute_s: number("minute"),
             skipped: number("skip").unwrap_or(0),
         };
-        let warnings = warnings(&status, &named, databases, &slow_disks(cluster, history));
+        let ages = Ages::of(&named, crate::clock::now().wall_ms() / 1000);
+        let mut warnings = warnings(&status, &named, databases, &slow_disks(cluster, history));
+        warnings.extend(ages.warnings());
+        warnings.sort_by_key(|warning| !warning.is_urgent);
         lasting.look(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
         Page {
             user: String::from_utf8_lossy(viewer.name()).into_owned(),
@@ -174,6 +179,7 @@ impl Page {
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
             nodes: nodes(&status, cluster, lasting),
             databases: databases::rows(databases),
+            ages: ages.rows(),
             indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
             ranges: ranges(cluster, placed, viewer),
             placement: status.placement,

@@ -29,7 +29,7 @@ const HELD_MS_MIN: u64 = 500;
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Warning {
     /// Whether clients are affected, or soon will be.
-    is_urgent: bool,
+    pub(super) is_urgent: bool,
     /// What is wrong.
     what: String,
     /// What to do.

@@ -126,6 +126,10 @@ function showDatabases({ databases }) {
   );
 }
 
+function showAges({ ages }) {
+  show("ages", ages, () => table(ages, [["What", (row) => row.what], ["When", (row) => row.state, "number"]], ""));
+}
+
 function showIndexes({ indexes }) {
   $("search").hidden = indexes.length === 0;
   show("indexes", indexes, () =>
@@ -280,6 +284,7 @@ function showState(state) {
   showNodes(state);
   showSlow(state);
   showDatabases(state);
+  showAges(state);
   showIndexes(state);
   showPlacement(state);
   showLists(state);
