@@ -178,7 +178,10 @@ fn pages_give_each_member_once_and_are_no_use_of_their_key() {
     ] {
         site.repeat(200, &format!("'{key}','{key}',{}", arguments.replace('M', "('m'):rep(99)..i")));
         let uses = site.call(format!("OBJECT FREQ {key}"));
+        site.call("CONFIG RESETSTAT");
         let all = pages(console, "data/value", json!({ "db": 0, "key": key }));
+        let Reply::Bulk(stats) = site.call("INFO commandstats") else { panic!("INFO is text") };
+        assert!(!String::from_utf8(stats).unwrap().replace("cmdstat_config", "").contains("cmdstat_"), "{key}");
         let distinct = BTreeSet::from_iter(rows(&all).map(Value::to_string));
         assert_eq!((all.len(), rows(&all).count(), distinct.len()), (4, 200, 200), "{key}");
         assert_eq!(pages(console, "data/keys", json!({ "db": 0, "prefix": key }))[0]["bytes"], all[0]["bytes"]);

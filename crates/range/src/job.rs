@@ -24,7 +24,7 @@ pub enum JobPurpose {
     Consensus,
     /// Clients may wait for it.
     Clients,
-    /// It searches an index. The indexer and the writers go first, or the next search would have more to read.
+    /// It searches an index, or runs KV.SIZES. The indexer and the writers go first, or the next search would have more to read.
     Search,
     /// It fills an index, or merges its segments. A new index has such a job in each range, for a long time.
     Indexing,

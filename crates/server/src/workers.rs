@@ -34,8 +34,8 @@ const BACKUPS_MAX: usize = 2;
 /// One checksum per range.
 const SUMS_MAX: usize = 2;
 
-/// By how much threads for searches, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
-const YIELDING: i32 = 5;
+/// By how much threads for searches, browsing, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
+pub const YIELDING: i32 = 5;
 
 /// The engine of a node, shared between its loop and its workers.
 pub type SharedEngine = Arc<RocksEngine>;

@@ -1,12 +1,19 @@
 //! The sessions through which the web console reads data.
 
 use bytes::Bytes;
+use dstore_resp::{CommandId, CommandSpec};
 use dstore_wire::SessionId;
 
 use super::Gateway;
 use crate::auth::{TurnedAway, Viewer, Visitor};
 use crate::env::Env;
-use crate::session::ClientAddress;
+use crate::session::{ClientAddress, Session};
+
+/// Whether the console runs a command on its own account. It filters the keys of KV.SIZES by [`Viewer::listed_patterns`], which also works for
+/// patterns that are no spans. The commands inside its MULTI need the user's rights.
+pub(super) fn needs_no_right(session: &Session, spec: &CommandSpec) -> bool {
+    session.client.is_console && matches!(spec.id, CommandId::KvSizes | CommandId::Multi | CommandId::Exec)
+}
 
 impl Gateway {
     /// Opens a session that has the rights of a visitor, and whose reads do not count as uses of keys.

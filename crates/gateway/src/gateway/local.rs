@@ -42,7 +42,7 @@ impl Gateway {
         let is_recorded = !matches!(spec.id, CommandId::Exec | CommandId::Watch);
         let from = self.out.end();
         if let Some(reply) = self.run_alone(env, id, command).unwrap_or_else(Some) {
-            if is_recorded && let Some(session) = self.sessions.get(id) {
+            if is_recorded && let Some(session) = self.sessions.get(id).filter(|session| !session.client.is_console) {
                 let call = Answered { spec, args, took: Duration::ZERO, failed: error_text(&reply).is_some() };
                 self.stats.record(env.now, &call, &session.client, self.settings.config());
             }
@@ -381,7 +381,7 @@ impl Gateway {
         let version = session.client.resp;
         let leader_publishes = multi.any(publishes) && leader_publishes_for(env, &multi);
         let queued = multi.into_commands();
-        self.stats.count_commands(queued.len());
+        self.stats.count_commands(if session.client.is_console { 0 } else { queued.len() });
         let (mut commands, mut steps) = (Vec::new(), Vec::with_capacity(queued.len()));
         for (spec, args) in queued {
             let user = self.sessions.get(id).and_then(|session| restricted_user(session, spec));

@@ -11,6 +11,7 @@ use dstore_wire::channels::ACK_TIMEOUT;
 use dstore_wire::{Command, Item, Now, Request, SessionId, SessionLane, Work, bytes_of};
 
 use super::Gateway;
+use super::console::needs_no_right;
 use crate::auth::{Gate, Refusal, may_be_guessing, redacted, restricted_user};
 use crate::commands::{monitor, script_kill};
 use crate::env::Env;
@@ -140,8 +141,7 @@ impl Gateway {
             None => Err(unknown),
         })?;
         let in_multi = session.transaction.is_open();
-        // The console filters the keys of KV.SIZES by `Viewer::listed_patterns`, which also works for patterns that are no spans.
-        if self.auth.admit(session, spec)? && !(session.client.is_console && spec.id == CommandId::KvSizes) {
+        if self.auth.admit(session, spec)? && !needs_no_right(session, spec) {
             if let Err(denied) = session.user().check(spec, args, session.next_db()) {
                 let reply = denied.reply(session.user().name(), spec);
                 let refusal = Refusal::new(denied, (spec, args), session.user().name(), in_multi);
@@ -337,7 +337,7 @@ impl Gateway {
 
     /// Checks the rights of a command again, since they may have changed, and logs a refusal.
     pub(super) fn recheck(&mut self, now: Now, id: SessionId, command: &Command, in_multi: bool) -> Option<Denied> {
-        let user = self.sessions.get(id)?.user();
+        let user = self.sessions.get(id).filter(|session| !needs_no_right(session, command.spec))?.user();
         let denied = user.check(command.spec, &command.args, command.db).err()?;
         self.log_refusal(now, id, Refusal::new(denied, (command.spec, &command.args), user.name(), in_multi));
         Some(denied)

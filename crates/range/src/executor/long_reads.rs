@@ -222,7 +222,10 @@ impl Running {
         let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
         let mut cursors = executor.cursors.branch(&work.cursors());
         let searches = work.commands().iter().any(|command| {
-            matches!(command.spec.id, CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtHybrid)
+            matches!(
+                command.spec.id,
+                CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtHybrid | CommandId::KvSizes
+            )
         });
         let job = Reading::new(range, self.read.token, move || {
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());

@@ -39,7 +39,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
         beside(node, "open their prefix", || count(console, &json!({ "db": 0, "prefix": "key:" }), keys))?,
         beside(node, "search for a pattern", || count(console, &json!({ "db": 0, "pattern": "*fields" }), 2))?,
         beside(node, "all pages, fields of 1 KB", || page_through(console, "small-fields", 1000 * mb))?,
-        beside(node, "all pages, fields of 1 MB", || page_through(console, "large-fields", mb))?,
+        beside(node, "all pages, fields of 10 MB", || page_through(console, "large-fields", mb.div_ceil(10)))?,
     ];
     // Each step of a count makes the next write copy the write buffer.
     let writers = Load { verb: Verb::Set(100), connections: 50, pipeline: 1, keys };
@@ -58,7 +58,9 @@ fn fill(node: SocketAddr, keys: usize, mb: usize) -> anyhow::Result<()> {
     for part in 0..mb {
         let fields = Vec::from_iter((0..1000).map(|field| format!("{part}.{field} {value}")));
         call(&mut client, &format!("HSET small-fields {}", fields.join(" ")))?;
-        call(&mut client, &format!("HSET large-fields {part} {}", value.repeat(1000)))?;
+    }
+    for part in 0..mb.div_ceil(10) {
+        call(&mut client, &format!("HSET large-fields {part} {}", value.repeat(10_000)))?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 use dstore_driver::{Visit, Visited};
 use dstore_node::{KeyLocation, TurnedAway, Viewer, Visitor};
+use dstore_resp::Reply;
 
 use super::excerpt::{Excerpt, Limits};
 
@@ -22,7 +23,7 @@ impl Failure {
 }
 
 /// Turns the error of a command into a failure.
-fn checked(reply: Excerpt) -> Result<Excerpt, Failure> {
+pub(super) fn checked(reply: Excerpt) -> Result<Excerpt, Failure> {
     let Excerpt::Error(text) = reply else { return Ok(reply) };
     let status = match text.split(' ').next() {
         Some("NOPERM") => 403,
@@ -68,6 +69,23 @@ impl Client {
     pub(super) fn call(&self, words: &[&[u8]], mut limits: Limits) -> Result<Excerpt, Failure> {
         let reply = self.visit(b"", vec![command(words)])?.replies.pop();
         checked(reply.map_or(Excerpt::Null, |reply| Excerpt::of(reply, &mut limits)))
+    }
+
+    /// Runs a command on a key outside of the leader's loop. The reply may be an error.
+    ///
+    /// The loop learns the size of a record only by reading it, and one member may have many megabytes. So the command shares a MULTI with a
+    /// KV.SIZES of no keys, which always moves to another thread. That also keeps its records out of the record cache.
+    pub(super) fn read(&self, key: &[u8], request: Vec<Bytes>, mut limits: Limits) -> Result<Excerpt, Failure> {
+        let bound = [key, b"\0"].concat();
+        let block =
+            vec![command(&[b"MULTI"]), command(&[b"KV.SIZES", &bound, &bound]), request.clone(), command(&[b"EXEC"])];
+        let reply = match <[Reply; 4]>::try_from(self.visit(b"", block)?.replies) {
+            Ok([_, _, refusal @ Reply::Error(_), _]) => Some(refusal),
+            // Some node is too old for KV.SIZES.
+            Ok([_, Reply::Error(_), _, _]) | Err(_) => self.visit(b"", vec![request])?.replies.pop(),
+            Ok([.., executed]) => return Ok(Excerpt::of_second(executed, &mut limits)),
+        };
+        Ok(reply.map_or(Excerpt::Null, |reply| Excerpt::of(reply, &mut limits)))
     }
 
     fn visit(&self, key: &[u8], commands: Vec<Vec<Bytes>>) -> Result<Visited, Failure> {

@@ -48,8 +48,17 @@ pub(super) enum Excerpt {
 
 impl Excerpt {
     pub(super) fn of(reply: Reply, limits: &mut Limits) -> Excerpt {
-        let mut pieces = Pieces(PieceEncoder::encode(reply, ProtocolVersion::Resp2).into());
-        pieces.decode(limits, 0).unwrap_or_else(|| Excerpt::Error("ERR the reply has an unexpected form".to_owned()))
+        Pieces::of(reply).excerpt(limits)
+    }
+
+    /// The second of two replies of an EXEC, or its error.
+    pub(super) fn of_second(reply: Reply, limits: &mut Limits) -> Excerpt {
+        let mut pieces = Pieces::of(reply);
+        if pieces.0.iter().find_map(|piece| piece.first()) == Some(&b'*') {
+            pieces.line();
+            pieces.excerpt(&mut Limits { text_bytes: 0, ..Limits::NONE });
+        }
+        pieces.excerpt(limits)
     }
 
     /// None unless it is an integer and not negative.
@@ -77,6 +86,14 @@ impl Excerpt {
 struct Pieces(VecDeque<Bytes>);
 
 impl Pieces {
+    fn of(reply: Reply) -> Pieces {
+        Pieces(PieceEncoder::encode(reply, ProtocolVersion::Resp2).into())
+    }
+
+    fn excerpt(&mut self, limits: &mut Limits) -> Excerpt {
+        self.decode(limits, 0).unwrap_or_else(|| Excerpt::Error("ERR the reply has an unexpected form".to_owned()))
+    }
+
     fn decode(&mut self, limits: &mut Limits, depth: usize) -> Option<Excerpt> {
         let line = self.line()?;
         let len = || usize::try_from(parse_i64(&line[1..])?).ok();

@@ -41,6 +41,7 @@ use self::listing::{Listings, Scope};
 use self::text::Text;
 use super::{JSON, error};
 use crate::admin::http::{DATA_PREFIX, Request, Response};
+use crate::workers::YIELDING;
 
 /// Requests that run at a time. Further ones are refused, and the page repeats them.
 const REQUESTS_MAX: usize = 8;
@@ -81,6 +82,8 @@ impl Threads {
         }
         let place = self.0.clone();
         let run = move || {
+            // On Linux, this is about the calling thread. Without it, the work is done as well.
+            let _ = rustix::process::nice(YIELDING);
             work();
             drop(place);
         };

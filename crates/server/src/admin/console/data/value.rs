@@ -5,7 +5,7 @@ use dstore_driver::node_text;
 use dstore_storage::layout::head::Kind;
 use serde::{Deserialize, Serialize};
 
-use super::client::{Client, Failure, command};
+use super::client::{Client, Failure, checked, command};
 use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
 use super::table::{Cell, Table, cells, next_offset, offset};
 use super::text::{Text, whole_characters};
@@ -63,11 +63,12 @@ enum Content {
 
 pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
     let key = &wanted.key[..];
-    let kind = kind_of(&client.call(&[b"TYPE", key], Limits::PAGE)?);
+    let fact = |request| client.read(key, request, Limits::PAGE);
+    let kind = kind_of(&checked(fact(command(&[b"TYPE", key]))?)?);
     let kind = kind.ok_or_else(|| Failure::new(404, "There is no such key. It may have expired, or been deleted."))?;
-    let facts = vec![command(&[b"MEMORY", b"USAGE", key]), length_command(kind, key), command(&[b"PEXPIRETIME", key])];
-    let facts = client.call_all(facts, Limits::PAGE)?;
-    let (bytes, len) = (facts.item(0).number(), facts.item(1).number());
+    let bytes = fact(command(&[b"MEMORY", b"USAGE", key]))?.number();
+    let len = fact(length_command(kind, key))?.number();
+    let deadline = Cell::of(&fact(command(&[b"PEXPIRETIME", key]))?);
     let member_bytes = bytes.zip(len).map_or(0, |(bytes, len)| bytes / len.max(1));
     let count = (PAGE_BYTES / member_bytes.max(1)).clamp(1, MEMBERS_MAX);
     let pager = Pager { client, key, from: &wanted.from, count, len: len.unwrap_or(u64::MAX) };
@@ -77,7 +78,7 @@ pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
     };
     let location = client.locate(key)?;
     let (range, leader) = (location.range.0, location.leader.map(node_text));
-    Ok(Value { kind: kind.name(), bytes, len, deadline: Cell::of(facts.item(2)), range, leader, content })
+    Ok(Value { kind: kind.name(), bytes, len, deadline, range, leader, content })
 }
 
 fn length_command(kind: Kind, key: &[u8]) -> Vec<Bytes> {
@@ -131,15 +132,19 @@ impl Pager<'_> {
         table.map(Content::Table)
     }
 
+    fn call(&self, words: &[&[u8]], limits: Limits) -> Result<Excerpt, Failure> {
+        checked(self.client.read(self.key, command(words), limits)?)
+    }
+
     fn string(&self) -> Result<Content, Failure> {
         // One byte more than a page tells whether another page follows.
         let (first, last) = (offset(self.from), offset(self.from) + TEXT_BYTES_MAX as u64);
-        self.text(&self.client.call(&[b"GETRANGE", self.key, &digits(first), &digits(last)], Limits::PAGE)?, first)
+        self.text(&self.call(&[b"GETRANGE", self.key, &digits(first), &digits(last)], Limits::PAGE)?, first)
     }
 
     /// A page of a text that no command reads in parts.
     fn window(&self, words: &[&[u8]]) -> Result<Content, Failure> {
-        self.text(&self.client.call(words, Limits { skipped_bytes: offset(self.from) as usize, ..Limits::PAGE })?, 0)
+        self.text(&self.call(words, Limits { skipped_bytes: offset(self.from) as usize, ..Limits::PAGE })?, 0)
     }
 
     /// The page of a reply that began at the byte `first` of its text.
@@ -154,7 +159,7 @@ impl Pager<'_> {
     /// The reply of HSCAN or SSCAN, and its cursor unless that is the end.
     fn scan(&self, name: &[u8]) -> Result<(Excerpt, Option<Text>), Failure> {
         let (cursor, count) = (digits(offset(self.from)), digits(self.count));
-        let reply = self.client.call(&[name, self.key, &cursor, b"COUNT", &count], Limits::PAGE)?;
+        let reply = self.call(&[name, self.key, &cursor, b"COUNT", &count], Limits::PAGE)?;
         let next = reply.item(0).whole().filter(|cursor| *cursor != "0").cloned().map(Text);
         Ok((reply, next))
     }
@@ -169,9 +174,9 @@ impl Pager<'_> {
         let pairs = reply.item(1).items().chunks_exact(2);
         let mut ask = command(&[b"HPEXPIRETIME", self.key, b"FIELDS", &digits(pairs.len() as u64)]);
         ask.extend(pairs.clone().map(|pair| pair[0].whole().cloned().unwrap_or_default()));
-        let deadlines = self.client.call_all(vec![ask], Limits::PAGE)?;
+        let deadlines = self.client.read(self.key, ask, Limits::PAGE)?;
         let row = |(at, pair): (usize, &[Excerpt])| {
-            let deadline = match deadlines.item(0) {
+            let deadline = match &deadlines {
                 _ if pair[0].whole().is_none() => Cell::Unknown { error: "The name is too long.".to_owned() },
                 refusal @ Excerpt::Error(_) => Cell::of(refusal),
                 all => Cell::of(all.item(at)),
@@ -184,7 +189,7 @@ impl Pager<'_> {
     fn by_index(&self, name: &[u8], options: &[&[u8]], columns: &'static [&'static str]) -> Result<Table, Failure> {
         let first = offset(self.from);
         let ends = [digits(first), digits(first + self.count - 1)];
-        let reply = self.client.call(&[&[name, self.key, &ends[0], &ends[1]], options].concat(), Limits::PAGE)?;
+        let reply = self.call(&[&[name, self.key, &ends[0], &ends[1]], options].concat(), Limits::PAGE)?;
         let mut rows = Vec::from_iter(reply.items().chunks_exact(columns.len() - 1).map(cells));
         for (row, index) in rows.iter_mut().zip(first..) {
             row.insert(0, Cell::Number(index.cast_signed()));
@@ -197,7 +202,7 @@ impl Pager<'_> {
     fn stream(&self) -> Result<Table, Failure> {
         let from = if self.from.is_empty() { b"+" } else { self.from };
         let reply =
-            self.client.call(&[b"XREVRANGE", self.key, from, b"-", b"COUNT", &digits(self.count + 1)], Limits::PAGE)?;
+            self.call(&[b"XREVRANGE", self.key, from, b"-", b"COUNT", &digits(self.count + 1)], Limits::PAGE)?;
         let rows = reply.items().iter().take(self.count as usize).map(|entry| cells(entry.items())).collect();
         let next = reply.item(self.count as usize).item(0).whole().cloned().map(Text);
         Ok(Table { columns: &["ID", "Fields"], rows, next })
@@ -205,7 +210,7 @@ impl Pager<'_> {
 
     fn vector_set(&self) -> Result<Table, Failure> {
         let from = if self.from.is_empty() { b"-".to_vec() } else { [b"[", self.from].concat() };
-        let reply = self.client.call(&[b"VRANGE", self.key, &from, b"+", &digits(self.count + 1)], Limits::NONE)?;
+        let reply = self.call(&[b"VRANGE", self.key, &from, b"+", &digits(self.count + 1)], Limits::NONE)?;
         let mut rows = Vec::new();
         // One call for each element keeps long vectors from adding up in one turn of the node's loop.
         for name in reply.items().iter().take(self.count as usize) {
@@ -222,7 +227,7 @@ impl Pager<'_> {
     fn suggestions(&self, beginning: &[u8]) -> Result<Table, Failure> {
         let count = digits(self.count);
         let words: [&[u8]; 7] = [b"FT.SUGGET", self.key, beginning, b"MAX", &count, b"WITHSCORES", b"WITHPAYLOADS"];
-        let rows = self.client.call(&words, Limits::PAGE)?.items().chunks_exact(3).map(cells).collect();
+        let rows = self.call(&words, Limits::PAGE)?.items().chunks_exact(3).map(cells).collect();
         Ok(Table { columns: &["Suggestion", "Score", "Payload"], rows, next: None })
     }
 }
