@@ -54,11 +54,13 @@ pub(super) struct ActiveTransaction {
     client: Client,
     /// The waits of its requests are noted up to this time. It is in the future before the first input.
     noted_until: Time,
+    /// Whether a leader has changed during the current vote. The new one answers only when it is asked again.
+    has_lost_leader: bool,
 }
 
 impl ActiveTransaction {
     fn new(transaction: Transaction, client: Client) -> ActiveTransaction {
-        ActiveTransaction { transaction, client, noted_until: Time::FAR_FUTURE }
+        ActiveTransaction { transaction, client, noted_until: Time::FAR_FUTURE, has_lost_leader: false }
     }
 
     /// The transaction for a request of this node that runs alone.

@@ -11,6 +11,7 @@ use crate::commit::context::Context;
 impl ActiveTransaction {
     /// Notes the wait until now. Must come before each input, which may end that wait.
     pub(in crate::commit) fn note_wait(&mut self, context: &Context<'_>) {
+        self.has_lost_leader &= self.transaction.is_voting();
         if self.noted_until < context.now
             && let Some((cause, node)) = self.transaction.wait(context.outbox.ranges, context.commits)
         {
@@ -23,11 +24,12 @@ impl ActiveTransaction {
     /// Notes the wait for a leader's answer. Of several leaders, each accounts for the time since the previous answer.
     pub(in crate::commit) fn note_answer(&mut self, answer: &Answer, context: &Context<'_>) {
         if self.transaction.awaits_answers(answer.subject.id) && !matches!(answer.verdict, Some(Verdict::Waiting(()))) {
-            let (cause, node) = match context.outbox.ranges.leader(answer.subject.range) {
-                None => (Cause::Leader, None),
-                Some(leader) if leader == context.outbox.last_id.node => (Cause::Work, Some(leader)),
-                leader => (Cause::Peer, leader),
-            };
+            let (cause, node) =
+                match context.outbox.ranges.leader(answer.subject.range).filter(|_| !self.has_lost_leader) {
+                    None => (Cause::Leader, None),
+                    Some(leader) if leader == context.outbox.last_id.node => (Cause::Work, Some(leader)),
+                    leader => (Cause::Peer, leader),
+                };
             self.note(context.now, &answer.waits, cause, node);
         }
     }
@@ -35,6 +37,7 @@ impl ActiveTransaction {
     /// If the transaction has waited for a range whose leader has changed, the change was the cause.
     pub(in crate::commit) fn note_leader_change(&mut self, range: RangeId, context: &Context<'_>) {
         if self.transaction.awaits_range(range, context.commits) {
+            self.has_lost_leader = true;
             self.note(context.now, &[], Cause::Leader, None);
         }
     }

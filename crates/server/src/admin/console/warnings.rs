@@ -22,6 +22,9 @@ const NEARLY_FULL_PERCENT: u64 = 90;
 /// The share of commands across ranges is a mean of five seconds, so a short burst stays in it for that long.
 const CROSSINGS_LAST_AFTER: Duration = Duration::from_secs(8);
 
+/// A node that has just joined gets so much time to start.
+const FIRST_START: Duration = Duration::from_secs(15);
+
 /// While ranges change, each look may find other requests that wait for a moment.
 const HELD_MS_MIN: u64 = 500;
 
@@ -132,7 +135,10 @@ fn silent(status: &ClusterStatus) -> impl Iterator<Item = Warning> {
              and then let a new node join.",
             &node.node[..8]
         );
-        Warning { is_announced: true, ..urgent(format!("Node {} does not answer.", name_of(node)), advice) }
+        let warning = urgent(format!("Node {} does not answer.", name_of(node)), advice);
+        // A node tells its address for clients at the end of its first start.
+        let patience = if node.address == node.peer_address { FIRST_START } else { LASTS_AFTER };
+        Warning { is_announced: true, patience, ..warning.about([format!("node {} is silent", node.node)]) }
     })
 }
 
@@ -266,7 +272,7 @@ fn of_placement(placement: &Placement, status: &ClusterStatus) -> Vec<Warning> {
 
 fn of_members(status: &ClusterStatus) -> Option<Warning> {
     let nodes = status.nodes.iter().filter(|node| node.state != "removed").count();
-    // Not `part`: it leaves out the nodes that vote in only one of the cluster's own two ranges, as while their votes move.
+    // Not `part`: it leaves out a node until that votes in all ranges that every node holds.
     let voters = status.nodes.iter().filter(|node| node.overall_part == VOTER).count();
     if let Some(placement) = status.placement.as_ref().filter(|it| it.ranges > 0 && it.copies < 3 && voters >= 3) {
         let what = format!(
