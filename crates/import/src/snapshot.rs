@@ -75,10 +75,9 @@ pub(crate) fn load(
             Some(Event::Key { key, kind, deadline_ms }) => {
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
                 let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
-                let copied = if applier.only_adds() {
-                    missing::copy(&value, &mut reader, &mut feed, applier)
-                } else {
-                    value.copy(&mut reader, &mut feed, applier)
+                let copied = match applier.only_adds() {
+                    true => missing::copy(&value, &mut reader, &mut feed, applier),
+                    false => value.copy(&mut reader, &mut feed, applier),
                 };
                 match copied.with_context(|| format!("the key {key}"))? {
                     Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {

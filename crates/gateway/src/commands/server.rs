@@ -12,7 +12,7 @@ use dstore_wire::messages::Administer;
 use dstore_wire::{Command, Now};
 
 use crate::auth::{audit, text_of};
-use crate::output::{BackupStep, Outbox, Output};
+use crate::output::{BackupStep, OperatorRequest, Outbox, Output};
 use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail, one_line};
 use crate::session::Session;
 
@@ -55,7 +55,7 @@ pub(crate) enum BackupAnswer {
     Node,
     Coordinator,
     /// The leader of the system range, as for KV.CLUSTER.
-    System(Box<Administer>),
+    System,
 }
 
 /// Backup programs go by the code. Older ones do not know it, and give up at the last words.
@@ -130,7 +130,9 @@ pub(crate) fn back_up(
             if backed_up == Some(BackupTimes::default()) {
                 audit(session, "requested", || text_of(&command.args));
             }
-            return Ok(BackupAnswer::System(Box::new(Administer { backed_up, ..Administer::default() })));
+            let request = Box::new(Administer { backed_up, ..Administer::default() });
+            out.push(Output::Operator(session.id(), OperatorRequest::Administer(request)));
+            return Ok(BackupAnswer::System);
         }
         (b"NEXT", []) => BackupStep::Next,
         (b"END", []) => BackupStep::End,

@@ -107,10 +107,7 @@ impl Gateway {
             CommandId::KvBackup => match server::back_up(session, command, self.dispatcher.ranges(), out)? {
                 BackupAnswer::Here(reply) => return Ok(Some(reply)),
                 BackupAnswer::Node => self.sessions.block(id, Blocked::Backup, Time::FAR_FUTURE),
-                BackupAnswer::System(request) => {
-                    out.push(Output::Operator(id, OperatorRequest::Administer(request)));
-                    self.sessions.block(id, Blocked::Operator(None), Time::FAR_FUTURE);
-                }
+                BackupAnswer::System => self.sessions.block(id, Blocked::Operator(None), Time::FAR_FUTURE),
                 BackupAnswer::Coordinator => self.submit(env, id, Work::One(command.clone()), None, Expects::Reply),
             },
             CommandId::KvSharding => {

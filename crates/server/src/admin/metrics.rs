@@ -140,13 +140,8 @@ fn indexes(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
 }
 
 fn backups(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
-    if let Some(age_s) = snapshot.backup_age_s {
-        page.gauge("backup_age", "Age of the last complete backup", Some(Unit::Seconds), age_s)?;
-    }
-    if let Some(age_s) = snapshot.archive_age_s {
-        page.gauge("archive_age", "Time since the reported end of the archive", Some(Unit::Seconds), age_s)?;
-    }
-    Ok(())
+    page.age("backup_age", "Age of the last complete backup", snapshot.backup_age_s)?;
+    page.age("archive_age", "Time since the reported end of the archive", snapshot.archive_age_s)
 }
 
 fn times(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
@@ -256,6 +251,12 @@ impl Page<'_> {
     fn gauge(&mut self, name: &str, help: &str, unit: Option<Unit>, value: u64) -> Result<(), Error> {
         let encoder = self.0.encode_descriptor(name, help, unit.as_ref(), MetricType::Gauge)?;
         ConstGauge::new(value).encode(encoder)
+    }
+
+    /// Adds a gauge of seconds that has no sample while the age is unknown.
+    fn age(&mut self, name: &str, help: &str, age_s: Option<u64>) -> Result<(), Error> {
+        let encoder = self.0.encode_descriptor(name, help, Some(&Unit::Seconds), MetricType::Gauge)?;
+        age_s.map_or(Ok(()), |age_s| ConstGauge::new(age_s).encode(encoder))
     }
 
     fn counter(&mut self, name: &str, help: &str, unit: Option<Unit>, value: u64) -> Result<(), Error> {

@@ -365,6 +365,31 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
     }
 }
 
+#[cfg(test)]
+fn sample_databases() -> Databases {
+    let quota = |bytes, bytes_max, policy: &str| dstore_node::QuotaOverview {
+        bytes: Some(bytes),
+        bytes_max,
+        policy: policy.to_owned(),
+        is_full: false,
+    };
+    let counts = |hits| dstore_node::DatabaseCounts { hits, misses: 2, evicted: 5, evicted_in_use: 1, expired: 4 };
+    let database = |db, quota: dstore_node::QuotaOverview| dstore_node::DatabaseOverview {
+        db,
+        keys: 3,
+        expiring_keys: 1,
+        bytes: quota.bytes,
+        quota,
+        is_shared: db == 0,
+        counts: counts(70),
+        own_counts: counts(7),
+        evicts_keys_in_use: false,
+    };
+    let shared = quota(90, 1000, "noeviction");
+    let used = vec![database(0, shared.clone()), database(1, quota(400, 500, "allkeys-lru"))];
+    Databases { used, shared }
+}
+
 /// A healthy node.
 #[cfg(test)]
 pub fn sample() -> Snapshot {
@@ -396,29 +421,9 @@ pub fn sample() -> Snapshot {
     };
     let mut command_us = [PowerHistogram::default(); Kind::ALL.len()];
     [20, 90, 3_000, 40_000_000].into_iter().for_each(|us| command_us[Kind::Write as usize].record(us));
-    let quota = |bytes, bytes_max, policy: &str| dstore_node::QuotaOverview {
-        bytes: Some(bytes),
-        bytes_max,
-        policy: policy.to_owned(),
-        is_full: false,
-    };
-    let counts = |hits| dstore_node::DatabaseCounts { hits, misses: 2, evicted: 5, evicted_in_use: 1, expired: 4 };
-    let database = |db, quota: dstore_node::QuotaOverview| dstore_node::DatabaseOverview {
-        db,
-        keys: 3,
-        expiring_keys: 1,
-        bytes: quota.bytes,
-        quota,
-        is_shared: db == 0,
-        counts: counts(70),
-        own_counts: counts(7),
-        evicts_keys_in_use: false,
-    };
-    let shared = quota(90, 1000, "noeviction");
-    let used = vec![database(0, shared.clone()), database(1, quota(400, 500, "allkeys-lru"))];
     Snapshot {
         command_us,
-        databases: Databases { used, shared },
+        databases: sample_databases(),
         indexes: vec![IndexOverview { name: "idx:\"a\"\n".into(), documents: 5, ..IndexOverview::default() }],
         version: "0.1.0",
         cluster: "9f0c2b7a51d84e63a7c1e05d2f3b8846".to_owned(),

@@ -1,3 +1,5 @@
+//! The deletion of a tenant, at several speeds and among the deletions of several applications.
+
 use super::*;
 
 type Deletions = Vec<(u64, String)>;
