@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{PATIENCE, SMALL};
+use dstore_testkit::process::{PATIENCE, SMALL, STEADY};
 
 /// A cluster whose first node has a console. The user `ann` may read the keys that begin with `app:`.
 struct Site {
@@ -21,7 +21,7 @@ struct Site {
 
 impl Site {
     fn start(nodes: usize) -> Site {
-        let mut cluster = Plan::new("browse").nodes(nodes).in_memory().flags(&SMALL).prepare();
+        let mut cluster = Plan::new("browse").nodes(nodes).in_memory().flags(&SMALL).flags(&STEADY).prepare();
         let console = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
         cluster.add_flags(0, &["--admin-listen", &console.to_string()]);
         cluster.start_all();

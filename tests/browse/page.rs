@@ -1,6 +1,8 @@
 //! A user who may read one prefix browses it in Chromium.
 
 use dstore_e2e::browser::Browser;
+use dstore_testkit::client::Reply;
+use dstore_testkit::process::until;
 use serde_json::json;
 
 use super::Site;
@@ -37,6 +39,11 @@ fn fill(site: &mut Site) {
     site.repeat(120, "'rpush','app:queue','job'..i..'.'");
     site.repeat(120, "'set','app:many:'..(1000+i),i");
     dstore_testkit::ranges::split(site.cluster.address(0), "app:many:1060");
+    // The page searches only once, so both ranges must have their index by then.
+    until("the index is complete", || {
+        let found = site.client.call(&[b"FT.SEARCH", b"notes", b"hello"]).unwrap();
+        matches!(found, Reply::Array(items) if items[0] == Reply::Integer(2)).then_some(())
+    });
 }
 
 fn wait_for_text(browser: &mut Browser, selector: &str, text: &str) {
@@ -54,6 +61,16 @@ fn click(browser: &mut Browser, within: &str, text: &str) {
     );
     browser.wait_for(&found);
     browser.evaluate(&format!("{found}.click()"));
+}
+
+/// Tries again if the node was too slow to answer.
+fn log_in(browser: &mut Browser) {
+    browser.evaluate("login.elements.name.value = 'ann'; login.elements.password.value = 'look'");
+    until("the login", || {
+        browser.evaluate("refusal.textContent = ''; login.requestSubmit()");
+        browser.wait_for("login.hidden || refusal.textContent");
+        (browser.evaluate("login.hidden") == true).then_some(())
+    });
 }
 
 fn search(browser: &mut Browser, index: &str, query: &str) {
@@ -96,8 +113,7 @@ fn a_user_of_one_prefix_browses_each_type_and_sees_nothing_else() {
     browser.set_width(1280);
     browser.go_to(&format!("{address}/data"));
     browser.wait_for("!login.hidden");
-    browser
-        .evaluate("login.elements.name.value = 'ann'; login.elements.password.value = 'look'; login.requestSubmit()");
+    log_in(browser);
     wait_for_text(browser, "#detail .facts", "Keys\n131\n");
     wait_for_text(browser, "#tree", "app:\n131");
 

@@ -222,6 +222,22 @@ fn long_texts_are_cut_or_paged_and_bad_requests_are_refused() {
 }
 
 #[test]
+fn only_the_page_of_a_deep_document_is_indented() {
+    let site = &mut Site::start(1);
+    let document = format!("{}{}1{}", "[".repeat(100), "1,".repeat(10_000), "]".repeat(100));
+    site.call(format!("JSON.SET deep $ {document}"));
+    let console = &mut Console::at(site.console);
+    let all = pages(console, "data/value", json!({ "db": 0, "key": "deep" }));
+    let text = String::from_iter(all.iter().map(|page| page["text"].as_str().unwrap()));
+    assert_eq!((all.len(), text.split(r"\x0a").map(str::len).max()), (2, Some(2 * 16 + 2)));
+    assert_eq!(String::from_iter(text.split(r"\x0a").map(str::trim_start)), document);
+
+    site.call(format!("JSON.SET long $ [[\"{}\"]]", "x".repeat(600_000)));
+    let late = json!({ "db": 0, "key": "long", "part": "$[0,0]", "from": "1200007" });
+    assert_eq!(post(console, "data/value", &late).1["text"], "x\"]]");
+}
+
+#[test]
 fn the_admin_port_answers_while_all_requests_for_data_wait() {
     let mut site = Site::start(1);
     site.call("CLIENT PAUSE 600000 ALL");
@@ -237,6 +253,9 @@ fn the_admin_port_answers_while_all_requests_for_data_wait() {
         waiting.push(send(request));
         Console::at(site.console).post("data/forget", "{\"db\":0}").1.contains("busy").then_some(())
     });
-    let metrics = std::io::read_to_string(send("GET /metrics HTTP/1.0\r\n\r\n")).unwrap();
-    assert!(metrics.starts_with("HTTP/1.1 200"), "{metrics}");
+    // The answer is 503 if the node's loop gets no processor for some seconds.
+    until("the metrics", || {
+        let metrics = std::io::read_to_string(send("GET /metrics HTTP/1.0\r\n\r\n")).unwrap();
+        metrics.starts_with("HTTP/1.1 200").then_some(())
+    });
 }

@@ -6,7 +6,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
-use dstore_testkit::process::PATIENCE;
+use dstore_testkit::process::{PATIENCE, until};
 use dstore_testkit::scratch::Scratch;
 use serde_json::{Value, json};
 
@@ -47,9 +47,10 @@ impl Browser {
         let input = process.stdin.take().expect("it is a pipe");
         let output = BufReader::new(process.stdout.take().expect("it is a pipe"));
         let mut browser = Browser { process, input, output, session: None, number: 0 };
-        let targets = browser.call("Target.getTargets", json!({}));
-        let pages = targets["targetInfos"].as_array().expect("a browser has targets");
-        let page = pages.iter().find(|target| target["type"] == "page").expect("one of them is its page");
+        let page = until("the browser has opened its page", || {
+            let targets = browser.call("Target.getTargets", json!({}));
+            targets["targetInfos"].as_array()?.iter().find(|target| target["type"] == "page").cloned()
+        });
         let attach = json!({ "targetId": page["targetId"], "flatten": true });
         browser.session = Some(browser.call("Target.attachToTarget", attach)["sessionId"].take());
         browser.call("Page.enable", json!({}));

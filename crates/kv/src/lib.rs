@@ -79,7 +79,7 @@ pub use eval::size::{has_size, size_of_record};
 pub use eval::value::version_of;
 pub use eval::view::{View, Visitor};
 pub use evaluate::{evaluate, evaluates};
-pub use keyspace::dump::each_element;
+pub use keyspace::dump::{Traversal, each_element};
 pub use keyspace::eviction::ranking::Ranking;
 pub use keyspace::eviction::survey::{Candidate, KnownUses, Lap, Sample, SurveyLimits, known_uses};
 pub use keyspace::eviction::{Evicted, EvictedKey, Wanted, evict};

@@ -246,11 +246,8 @@ fn open_admin(config: &Config, certificates: Option<&Certificates>) -> anyhow::R
     let Some(address) = config.admin_listen else { return Ok(None) };
     let has_tls = config.tls.as_ref().is_some_and(|tls| tls.admin);
     let tls = certificates.filter(|_| has_tls).map(Certificates::server);
-    // The console must not be a way around the certificates of clients, or the permissions of a Unix socket.
-    let shows_data = config.listen.is_some()
-        || config.tls.as_ref().is_some_and(|tls| tls.listen.is_some() && (tls.admin || !tls.authenticates_clients()));
-    let (watchers, _) =
-        admin::open(address, tls, shows_data).with_context(|| format!("cannot listen for metrics on {address}"))?;
+    let (watchers, _) = admin::open(address, tls, admin::Audience::of(config))
+        .with_context(|| format!("cannot listen for metrics on {address}"))?;
     Ok(Some(watchers))
 }
 

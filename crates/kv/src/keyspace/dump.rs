@@ -124,8 +124,16 @@ fn each_scored(set: &SortedSet<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
     })
 }
 
-/// Visits the elements that DUMP would encode of a hash, list, set, sorted set or stream, without keeping them. Returns the extras of a
-/// stream, if it has any; or none if not all elements were visited.
+/// How far [`each_element`] has come.
+#[derive(Debug)]
+pub enum Traversal {
+    /// All elements were visited. A stream may have extras besides them.
+    Complete(Option<StreamExtras>),
+    /// The visitor has stopped it, or the key cannot be read as a collection.
+    Stopped,
+}
+
+/// Visits the elements that DUMP would encode of a hash, list, set, sorted set or stream, without keeping them.
 ///
 /// # Errors
 /// If the view fails.
@@ -134,7 +142,7 @@ pub fn each_element(
     view: &dyn View,
     mut context: Context<'_>,
     visit: &mut dyn FnMut(Element<'_>) -> ControlFlow<()>,
-) -> Result<Option<Option<StreamExtras>>, ViewError> {
+) -> Result<Traversal, ViewError> {
     let evaluation = &Evaluation::new(view, context.borrowed());
     let sink: &mut Sink<'_> = &mut |element| visit(element).continue_value().ok_or(Stop::Reply(Reply::Null));
     let walked = evaluation.read(key).and_then(|record| {
@@ -155,7 +163,7 @@ pub fn each_element(
     });
     match walked {
         Err(Stop::View(error)) => Err(error),
-        walked => Ok(walked.ok()),
+        walked => Ok(walked.map_or(Traversal::Stopped, Traversal::Complete)),
     }
 }
 

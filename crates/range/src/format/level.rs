@@ -14,7 +14,7 @@
 //! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
-//! level 14   vector sets; FT.HYBRID; the records of evictions and of the last backup; copies of the console's history
+//! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
 //! ```
 
 use bytes::Bytes;

@@ -32,6 +32,7 @@ use dstore_net::{
 };
 use dstore_node::{Attempt, LogIn, Viewer};
 
+pub use self::console::Audience;
 use self::console::{Console, Data, Step};
 use self::http::{DATA_BODY_BYTES_MAX, HEAD_BYTES_MAX, Refusal, Request, Response};
 pub use self::snapshot::Snapshot;
@@ -94,7 +95,7 @@ enum Timer {
 }
 
 /// Starts the admin thread, listening at `address`, with TLS if `tls` is given. Returns its mailbox and the local address.
-/// The console shows values only if `shows_data`.
+/// The console shows data only to `audience`.
 ///
 /// # Errors
 ///
@@ -102,7 +103,7 @@ enum Timer {
 pub fn open(
     address: SocketAddr,
     tls: Option<TlsServer>,
-    shows_data: bool,
+    audience: Audience,
 ) -> std::io::Result<(Mailbox<News>, SocketAddr)> {
     let room = LoopConfig { accepts_per_turn_max: ACCEPTS_PER_TURN, ..LoopConfig::default() };
     let (thread, address) = LoopThread::spawn("admin", room, move |net| {
@@ -127,7 +128,7 @@ pub fn open(
             mailbox: net.mailbox(),
             node: None,
             known: None,
-            console: Console::new(address.port(), has_tls, data, shows_data),
+            console: Console::new(address.port(), has_tls, data, audience),
             waiting: [Line::default(), Line::default()],
             attempts: BTreeMap::new(),
         };

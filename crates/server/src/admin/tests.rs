@@ -34,7 +34,7 @@ impl Application for Node {
 fn watched(answers: bool) -> (LoopThread<Node>, SocketAddr) {
     let node = LoopThread::spawn("node", LoopConfig::default(), move |_| Ok((Node { answers, looks: 0 }, ())));
     let (node, ()) = node.unwrap();
-    let (desk, address) = open(([127, 0, 0, 1], 0).into(), None, true).unwrap();
+    let (desk, address) = open(([127, 0, 0, 1], 0).into(), None, Audience::default()).unwrap();
     let mailbox = node.mailbox();
     desk.post(News::Serves(Box::new(move |question, desk| mailbox.post((question, desk)).is_ok()))).unwrap();
     (node, address)
@@ -102,7 +102,7 @@ fn the_node_is_looked_at_once_a_second_however_often_it_is_asked_for() {
 
 #[test]
 fn a_node_that_starts_is_healthy_and_not_ready() {
-    let (_desk, address) = open(([127, 0, 0, 1], 0).into(), None, true).unwrap();
+    let (_desk, address) = open(([127, 0, 0, 1], 0).into(), None, Audience::default()).unwrap();
     assert!(exchange(address, &get("/healthz", CLOSE)).starts_with("HTTP/1.1 200 "));
     for path in ["/readyz", "/metrics", "/status"] {
         let heard = exchange(address, &get(path, CLOSE));

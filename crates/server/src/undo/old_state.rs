@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_import::undo::{ElementSink, OldKey, Past, ValueType};
+use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
 use dstore_resp::{CommandSpec, Reply};
 use dstore_storage::layout::head::{Head, Kind};
@@ -164,6 +165,9 @@ impl Past for OldState {
             })
         })?;
         taken?;
-        walked.with_context(|| format!("key {} cannot be read", name.escape_ascii()))
+        match walked {
+            Traversal::Complete(extras) => Ok(extras),
+            Traversal::Stopped => bail!("key {} cannot be read", name.escape_ascii()),
+        }
     }
 }

@@ -56,8 +56,10 @@ impl Ages {
     pub(super) fn rows(&self) -> Vec<Row> {
         let ages = [("Last backup", self.backups.backup_s), ("End of the archive", self.backups.archive_s)];
         let ago = |age_s: u64| format!("{} ago", HumanDuration(Duration::from_secs(age_s.min(self.now_s))));
-        let ages = ages.map(|(what, age_s)| Row { what: what.to_owned(), state: age_s.map_or("none known".to_owned(), ago) });
-        let certificates = self.certificates.iter().map(|(what, at_s)| Row { what: what.clone(), state: self.expiry(*at_s) });
+        let ages =
+            ages.map(|(what, age_s)| Row { what: what.to_owned(), state: age_s.map_or("none known".to_owned(), ago) });
+        let certificates =
+            self.certificates.iter().map(|(what, at_s)| Row { what: what.clone(), state: self.expiry(*at_s) });
         ages.into_iter().chain(certificates).collect()
     }
 
@@ -65,7 +67,8 @@ impl Ages {
     pub(super) fn warnings(&self) -> Vec<Warning> {
         let mut all = Vec::new();
         if self.backups.archive_s > Some(ARCHIVE_MINUTES_MAX * 60) {
-            let advice = "Later writes can be neither restored nor undone. Look at the output of `dstore backup --follow`.";
+            let advice =
+                "Later writes can be neither restored nor undone. Look at the output of `dstore backup --follow`.";
             all.push(urgent(format!("The archive is more than {ARCHIVE_MINUTES_MAX} minutes behind."), advice));
         }
         if self.backups.backup_s > Some(BACKUP_HOURS_MAX * 3600) {
@@ -95,7 +98,11 @@ mod tests {
     fn node(backup_s: u64, archive_s: u64, expiry_day: u64) -> Overview {
         Overview {
             backup_ages: Some(BackupAges { backup_s: Some(backup_s), archive_s: Some(archive_s) }),
-            certificates: Some(CertificateExpiry { node_s: Some(expiry_day * DAY_S), chain_s: None, ca_s: Some(365 * DAY_S) }),
+            certificates: Some(CertificateExpiry {
+                node_s: Some(expiry_day * DAY_S),
+                chain_s: None,
+                ca_s: Some(365 * DAY_S),
+            }),
             ..Overview::default()
         }
     }
@@ -112,6 +119,9 @@ mod tests {
             "CA certificate at a, b: expires on 1971-01-01",
         ];
         assert_eq!(Vec::from_iter(rows.iter().map(|row| format!("{}: {}", row.what, row.state))), expected);
-        assert_eq!([0..1, 0..3, 1..3, 2..3].map(|some| Ages::of(&nodes[some], 10 * DAY_S).warnings().len()), [0, 1, 3, 0]);
+        assert_eq!(
+            [0..1, 0..3, 1..3, 2..3].map(|some| Ages::of(&nodes[some], 10 * DAY_S).warnings().len()),
+            [0, 1, 3, 0]
+        );
     }
 }

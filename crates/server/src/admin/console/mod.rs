@@ -16,6 +16,7 @@
 //! send; a page without a login is only served under a numeric address or `localhost`, so no name can be pointed at it later.
 
 mod ages;
+mod audience;
 mod data;
 mod databases;
 mod history;
@@ -24,6 +25,7 @@ mod page;
 mod sessions;
 mod slow;
 mod slow_disks;
+mod text;
 mod warnings;
 
 use std::net::IpAddr;
@@ -34,6 +36,7 @@ use dstore_driver::ClusterOverview;
 use dstore_node::{Attempt, LogIn, Viewer};
 use serde::{Deserialize, Serialize};
 
+pub use self::audience::Audience;
 pub(super) use self::data::Data;
 use self::data::Largest;
 use self::history::History;
@@ -55,8 +58,8 @@ const NO_PASSWORD: &str = "Clients need no password here, so this page is only s
 
 const NO_USERS: &str = "This node does not know the users yet. Try again.";
 
-const NO_DATA: &str = "This console shows no data, because clients of this node need a certificate or its Unix socket, and this port \
-                       asks for less. With certificates, set admin_tls.";
+const NO_DATA: &str = "This console shows you no data, because clients of this node need another address, a certificate or its Unix \
+                       socket. Give admin_listen the IP address of the port for clients. With certificates, also set admin_tls.";
 
 /// The answer to `/console/state`.
 #[derive(Serialize)]
@@ -92,7 +95,7 @@ pub(super) struct Console {
     cookie: String,
     has_tls: bool,
     pub(super) data: Data,
-    shows_data: bool,
+    audience: Audience,
     sessions: Sessions,
     history: History,
     stalls: Stalls,
@@ -102,13 +105,13 @@ pub(super) struct Console {
 
 impl Console {
     /// A console on this port.
-    pub(super) fn new(port: u16, has_tls: bool, data: Data, shows_data: bool) -> Console {
+    pub(super) fn new(port: u16, has_tls: bool, data: Data, audience: Audience) -> Console {
         let cookie = format!("dstore-{port}");
         Console {
             cookie,
             has_tls,
             data,
-            shows_data,
+            audience,
             sessions: Sessions::default(),
             history: History::default(),
             stalls: Stalls::default(),
@@ -158,7 +161,7 @@ impl Console {
     fn admit_to_data(&mut self, now: Instant, request: &Request, from: IpAddr) -> Step {
         match self.token(request).and_then(|token| self.sessions.look_up(now, token)) {
             _ if !request.is_json => Step::Answer(error(400, "a request about data is JSON")),
-            _ if !self.shows_data => Step::Answer(error(403, NO_DATA)),
+            _ if !self.audience.admits(from) => Step::Answer(error(403, NO_DATA)),
             viewer if viewer.is_none_or(Viewer::is_open) && !is_local(request, from) => Step::Answer(error(401, "")),
             viewer => Step::Data(viewer.cloned()),
         }
@@ -212,7 +215,12 @@ impl Console {
                     (viewer, has_session),
                     &request.query,
                 );
-                let state = State { page, largest: self.data.largest(viewer, from) };
+                let largest = if self.audience.admits(from) {
+                    self.data.largest(viewer, from)
+                } else {
+                    Largest::refused(NO_DATA)
+                };
+                let state = State { page, largest };
                 Response::new(200, JSON, serde_json::to_vec(&state).expect("plain data has a JSON form"))
             }
             _ => error(401, ""),

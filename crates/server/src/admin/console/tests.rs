@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use super::*;
 
+mod data;
 mod explanations;
 
 const SOMEBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
@@ -92,7 +93,7 @@ pub fn log_in(attempt: &Attempt) -> LogIn {
 }
 
 fn console(cluster: ClusterOverview) -> (Console, Instant) {
-    let (mut console, now) = (Console::new(7201, true, Data::new(Arc::new(drop)), true), Instant::now());
+    let (mut console, now) = (Console::new(7201, true, Data::new(Arc::new(drop)), Audience::default()), Instant::now());
     console.learn(now, cluster);
     (console, now)
 }
@@ -147,7 +148,7 @@ fn a_page_tells_of_all_nodes_and_shows_the_keys_that_its_user_may_read() {
         "{page}"
     );
     assert_eq!(page["points"], serde_json::json!([[1000, 4.0, 0.0, 2, null]]));
-    let keys = serde_json::json!([{ "db": 0, "name": "app:<b>\\u{202e}", "figure": 14 }]);
+    let keys = serde_json::json!([{ "db": 0, "name": r"app:<b>\xe2\x80\xae", "figure": 14 }]);
     assert_eq!(page["busy_keys"], keys);
     assert_eq!(page["slow"][0]["key"], HIDDEN_KEY);
     assert_eq!(watch(&[0], "after=1000", |_| cluster())["points"], serde_json::json!([]));

@@ -12,8 +12,11 @@ use super::excerpt::{Excerpt, Limits};
 /// Passes a visit to the node's loop, or drops it if the node does not serve.
 pub type SendVisit = Arc<dyn Fn(Visit) + Send + Sync>;
 
+/// The failure if no thread is free.
+pub(super) const BUSY: &str = "This console is busy with other requests.";
+
 /// Why a request gets no data: a status of HTTP, and a sentence for the page.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Failure(pub(super) u16, pub(super) String);
 
 impl Failure {

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Failure};
 use super::tally::{Sum, Tally, prefixes};
-use super::text::Text;
 use super::walk::{Key, Walk};
+use crate::admin::console::text::Text;
 
 /// A page ends after so many rows, or so many bytes of their names.
 const ROWS_MAX: usize = 100;
@@ -23,12 +23,10 @@ const NAME_BYTES_MAX: usize = 128 << 10;
 const STEP_KEYS_MIN: u32 = 256;
 /// After a step, the listing pauses as long as the step took, but at most this long.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
-/// Listings that are kept. Beyond it, the one that was unused for longest is dropped.
-const LISTINGS_MAX: usize = 32;
 /// A listing is used for [`LASTS_TIMES`] as long as it took to make, and at least this long.
 const LASTS_MIN: Duration = Duration::from_secs(3);
 const LASTS_TIMES: u32 = 50;
-/// An unfinished listing waits at least this long for its next turn.
+/// Until its final count is delivered, a listing waits at least this long for the next request.
 const WAITS_MIN: Duration = Duration::from_secs(30);
 
 /// Which keys are listed.
@@ -88,8 +86,8 @@ pub(super) struct Listed {
 }
 
 /// See the [module](self).
-struct Listing {
-    viewer: Viewer,
+#[derive(Clone)]
+pub(super) struct Listing {
     scope: Scope,
     finder: Walk,
     step_keys: u32,
@@ -101,10 +99,12 @@ struct Listing {
     begun: Instant,
     advanced: Instant,
     worked: Duration,
+    /// Whether a request has got the final count.
+    is_delivered: bool,
 }
 
 impl Listing {
-    fn new(viewer: &Viewer, scope: Scope) -> Listing {
+    pub(super) fn new(viewer: &Viewer, scope: Scope) -> Listing {
         let databases = (0..DATABASES).filter(|db| scope.db.is_none_or(|wanted| wanted == *db));
         let mut counter =
             Walk::new(viewer, databases, scope.pattern.as_deref().map_or(&scope.prefix[..], literal_prefix));
@@ -114,7 +114,6 @@ impl Listing {
             finder.skip_to(None);
         }
         Listing {
-            viewer: viewer.clone(),
             scope,
             finder,
             step_keys: STEP_KEYS_MIN,
@@ -125,35 +124,35 @@ impl Listing {
             begun: Instant::now(),
             advanced: Instant::now(),
             worked: Duration::ZERO,
+            is_delivered: false,
         }
     }
 
-    fn is_outdated(&self) -> bool {
-        let least = if self.is_counted() { LASTS_MIN } else { WAITS_MIN };
+    pub(super) fn is_outdated(&self) -> bool {
+        let least = if self.is_delivered { LASTS_MIN } else { WAITS_MIN };
         self.advanced.elapsed() > least.max(self.worked * LASTS_TIMES)
     }
 
-    fn is_counted(&self) -> bool {
+    pub(super) fn is_counted(&self) -> bool {
         let end = self.next.as_deref().filter(|_| !self.scope.from.is_empty());
         self.counter.position().is_none_or(|position| end.is_some_and(|end| position >= end))
     }
 
-    fn advance(&mut self, client: &Client, during: Duration) -> Result<(), Failure> {
+    /// Runs one KV.SIZES, and pauses.
+    pub(super) fn step(&mut self, client: &Client) -> Result<(), Failure> {
         let begun = Instant::now();
-        while !self.is_counted() && begun.elapsed() < during {
-            let step_begun = Instant::now();
-            if self.finder.position().is_some() {
-                self.find_rows(client)?;
-            } else {
-                let keys = self.counter.step(client, u32::MAX)?;
-                self.count(&keys);
-            }
-            let took = step_begun.elapsed().min(PAUSE_MAX);
-            std::thread::sleep(took);
+        let result = if self.finder.position().is_some() {
+            self.find_rows(client)
+        } else {
+            self.counter.step(client, u32::MAX).map(|keys| self.count(&keys))
+        };
+        let took = begun.elapsed().min(PAUSE_MAX);
+        std::thread::sleep(took);
+        if result.is_ok() {
             self.worked += took;
-            self.advanced = Instant::now();
         }
-        Ok(())
+        self.advanced = Instant::now();
+        result
     }
 
     fn find_rows(&mut self, client: &Client) -> Result<(), Failure> {
@@ -210,7 +209,8 @@ impl Listing {
         }
     }
 
-    fn listed(&self) -> Listed {
+    pub(super) fn deliver(&mut self) -> Listed {
+        self.is_delivered = self.is_counted();
         let is_passed = |name: &[u8]| self.counter.position().is_none_or(|it| it > name && !it.starts_with(name));
         let row = |row: &Row| Row { is_counted: row.is_counted || is_passed(&row.name), ..row.clone() };
         Listed {
@@ -220,30 +220,5 @@ impl Listing {
             is_counted: self.is_counted(),
             age_s: self.begun.elapsed().as_secs(),
         }
-    }
-}
-
-/// The listings of all users, the most recently used one last. A listing is only found by the very rights that it was made with.
-#[derive(Default)]
-pub(super) struct Listings(Vec<Listing>);
-
-impl Listings {
-    /// Begins or continues a listing, and works on it for about `during`.
-    pub(super) fn advance(&mut self, client: &Client, scope: Scope, during: Duration) -> Result<Listed, Failure> {
-        let viewer = client.viewer()?;
-        self.0.retain(|listing| !listing.is_outdated());
-        let known = self.0.iter().position(|listing| listing.scope == scope && listing.viewer == viewer);
-        let mut listing = known.map_or_else(|| Listing::new(&viewer, scope), |at| self.0.remove(at));
-        let listed = listing.advance(client, during).map(|()| listing.listed());
-        if self.0.len() == LISTINGS_MAX {
-            self.0.remove(0);
-        }
-        self.0.push(listing);
-        listed
-    }
-
-    /// Makes a user's listings begin again.
-    pub(super) fn forget(&mut self, viewer: &Viewer) {
-        self.0.retain(|listing| listing.viewer != *viewer);
     }
 }

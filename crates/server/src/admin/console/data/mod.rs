@@ -15,17 +15,19 @@
 
 mod client;
 mod excerpt;
+mod indent;
 mod largest;
 mod listing;
+mod listings;
 mod search;
 mod table;
 mod tally;
-mod text;
+mod threads;
 mod value;
 mod walk;
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dstore_node::{Viewer, Visitor};
@@ -34,23 +36,22 @@ use serde::Deserialize;
 use serde_json::json;
 
 pub use self::client::SendVisit;
-use self::client::{Client, Failure};
+use self::client::{BUSY, Client, Failure};
 pub use self::largest::Largest;
-use self::largest::LargestByUser;
-use self::listing::{Listings, Scope};
-use self::text::Text;
+use self::largest::{LargestByUser, USERS_MAX};
+use self::listing::Scope;
+use self::listings::Listings;
+use self::threads::{Threads, lock};
+use super::text::Text;
 use super::{JSON, error};
 use crate::admin::http::{DATA_PREFIX, Request, Response};
-use crate::workers::YIELDING;
 
 /// Requests that run at a time. Further ones are refused, and the page repeats them.
 const REQUESTS_MAX: usize = 8;
-/// Threads that count for overviews. With one, the page that always asks first would keep others from counting.
-const BACKGROUND_MAX: usize = 4;
-/// How long a request works on a listing before it answers with what it has.
-const LISTING_TIME: Duration = Duration::from_millis(200);
+/// How long a request waits for work on a listing before it answers with what there is.
+const LISTING_WAIT: Duration = Duration::from_millis(300);
 
-const MAY_NOT_LIST: &str = "You may not list the keys of this database. That needs the right to read keys, and to run KV.SIZES, \
+const MAY_NOT_LIST: &str = "You may not list these keys. That needs the right to read keys, and to run KV.SIZES, \
                             which is part of @read.";
 
 /// The type and the content of the page's file at a path.
@@ -70,32 +71,10 @@ pub fn file(path: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// Limits a number of threads: each holds a reference.
-#[derive(Default)]
-struct Threads(Arc<()>);
-
-impl Threads {
-    /// Runs work on a new thread. False if there are `threads_max` already, or if the system has none.
-    fn spawn(&self, threads_max: usize, work: impl FnOnce() + Send + 'static) -> bool {
-        if Arc::strong_count(&self.0) > threads_max {
-            return false;
-        }
-        let place = self.0.clone();
-        let run = move || {
-            // On Linux, this is about the calling thread. Without it, the work is done as well.
-            let _ = rustix::process::nice(YIELDING);
-            work();
-            drop(place);
-        };
-        std::thread::Builder::new().name("browse".to_owned()).spawn(run).is_ok()
-    }
-}
-
 /// See the [module](self).
 pub struct Data {
     send: SendVisit,
-    /// A thread holds the lock while it works on a listing. So a console runs one KV.SIZES at a time, however many people browse.
-    listings: Arc<Mutex<Listings>>,
+    listings: Arc<Listings>,
     largest: Arc<Mutex<LargestByUser>>,
     requests: Threads,
     background: Threads,
@@ -122,21 +101,22 @@ impl Data {
                 Err(Failure(status, text)) => error(status, &text),
             });
         };
-        (!self.requests.spawn(REQUESTS_MAX, work)).then(|| error(503, "This console is busy with other requests."))
+        (!self.requests.spawn(REQUESTS_MAX, work)).then(|| error(503, BUSY))
     }
 
     /// The largest keys and prefixes of a user, as far as they are known. The count goes on for as long as this is called.
     pub fn largest(&self, viewer: &Viewer, from: IpAddr) -> Largest {
-        let (largest, is_due) = lock(&self.largest).get(viewer);
-        if is_due {
+        if !(0..DATABASES).any(|db| may_list(viewer, db)) {
+            return Largest::refused(MAY_NOT_LIST);
+        }
+        lock(&self.largest).get(viewer, || {
             let (client, viewer) = (self.client(Some(viewer.clone()), from), viewer.clone());
             let (listings, by_user) = (self.listings.clone(), self.largest.clone());
-            self.background.spawn(BACKGROUND_MAX, move || {
-                let listed = lock(&listings).advance(&client, Scope::default(), LISTING_TIME);
-                lock(&by_user).report(viewer, listed);
-            });
-        }
-        largest
+            self.background.spawn(USERS_MAX, move || {
+                let listed = listings.advance(&client, Scope::default(), Duration::MAX);
+                lock(&by_user).report(&viewer, listed);
+            })
+        })
     }
 
     fn client(&self, viewer: Option<Viewer>, from: IpAddr) -> Client {
@@ -150,7 +130,7 @@ struct Database {
     db: u8,
 }
 
-fn answer(mut client: Client, request: &Request, listings: &Mutex<Listings>) -> Result<serde_json::Value, Failure> {
+fn answer(mut client: Client, request: &Request, listings: &Listings) -> Result<serde_json::Value, Failure> {
     let viewer = client.viewer()?;
     // From here on, a change of `default` also ends the request of a browser without a login.
     let has_session = client.visitor.viewer.replace(viewer.clone()).is_some();
@@ -158,25 +138,24 @@ fn answer(mut client: Client, request: &Request, listings: &Mutex<Listings>) -> 
     if db >= DATABASES {
         return Err(Failure::new(400, "There is no such database."));
     }
-    let may_list = |db: &u8| viewer.listed_patterns(*db).is_none_or(|patterns| !patterns.is_empty());
     Ok(match request.path.strip_prefix(DATA_PREFIX).unwrap_or_default() {
         "start" => json!({
             "user": Text::of(viewer.name()),
             "has_session": has_session,
-            "databases": Vec::from_iter((0..DATABASES).filter(may_list)),
+            "databases": Vec::from_iter((0..DATABASES).filter(|db| may_list(&viewer, *db))),
             "indexes": search::indexes(&client),
         }),
-        "keys" if !may_list(&db) => return Err(Failure::new(403, MAY_NOT_LIST)),
+        "keys" if !may_list(&viewer, db) => return Err(Failure::new(403, MAY_NOT_LIST)),
         "keys" => {
             let scope: Scope = parse(request)?;
             if scope.pattern.as_ref().is_some_and(|it| it.len() > dstore_kv::Limits::default().pattern_bytes_max) {
                 return Err(Failure::new(400, "The pattern is too long."));
             }
-            let listed = lock(listings).advance(&client, scope, LISTING_TIME)?;
+            let listed = listings.advance(&client, scope, LISTING_WAIT)?;
             json!(listed)
         }
         "forget" => {
-            lock(listings).forget(&viewer);
+            listings.forget(&viewer);
             json!({})
         }
         "value" => json!(value::read(&client.in_database(db), &parse(request)?)?),
@@ -185,10 +164,10 @@ fn answer(mut client: Client, request: &Request, listings: &Mutex<Listings>) -> 
     })
 }
 
-fn parse<'a, T: Deserialize<'a>>(request: &'a Request) -> Result<T, Failure> {
-    serde_json::from_slice(&request.body).map_err(|_| Failure::new(400, "The request is not understood."))
+fn may_list(viewer: &Viewer, db: u8) -> bool {
+    viewer.listed_patterns(db).is_none_or(|patterns| !patterns.is_empty())
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+fn parse<'a, T: Deserialize<'a>>(request: &'a Request) -> Result<T, Failure> {
+    serde_json::from_slice(&request.body).map_err(|_| Failure::new(400, "The request is not understood."))
 }

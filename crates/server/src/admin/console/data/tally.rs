@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use super::text::Text;
 use super::walk::Key;
+use crate::admin::console::text::Text;
 
 /// The length of the lists of largest keys and prefixes.
 const LARGEST_MAX: usize = 10;
@@ -31,10 +31,10 @@ impl Sum {
 /// The keys that begin with a name.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Prefix {
-    db: u8,
-    name: Text,
+    pub(super) db: u8,
+    pub(super) name: Text,
     #[serde(flatten)]
-    sum: Sum,
+    pub(super) sum: Sum,
 }
 
 /// See the [module](self).

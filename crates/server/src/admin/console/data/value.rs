@@ -7,16 +7,21 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, Failure, checked, command};
 use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
+use super::indent::indent_from;
 use super::table::{Cell, Table, cells, next_offset, offset};
-use super::text::{Text, whole_characters};
 use super::walk::kind_of;
+use crate::admin::console::text::{Text, whole_characters};
 
 /// Members on a page.
 const MEMBERS_MAX: u64 = 50;
 /// A page has fewer members if their average size would make it larger than this.
 const PAGE_BYTES: u64 = 256 << 10;
+/// Later pages of a JSON document stay compact: indenting a page needs a copy of the text before it.
+const INDENTED_BYTES_MAX: usize = 1 << 20;
 /// Components that are shown of a vector.
 const COMPONENTS_MAX: usize = 8;
+
+const NOTHING: &str = "There is nothing at this place.";
 
 /// Which page of which key.
 #[derive(Deserialize)]
@@ -117,10 +122,7 @@ impl Pager<'_> {
             (Kind::String, _) => return self.string(),
             (Kind::Hash, Some(field)) => return self.window(&[b"HGET", key, field]),
             (Kind::List, Some(index)) => return self.window(&[b"LINDEX", key, index]),
-            (Kind::Json, path) => {
-                let path = path.unwrap_or(b".");
-                return self.window(&[b"JSON.GET", key, b"INDENT", b"  ", b"NEWLINE", b"\n", b"SPACE", b" ", path]);
-            }
+            (Kind::Json, path) => return self.document(path.unwrap_or(b".")),
             (Kind::Hash, None) => self.hash(),
             (Kind::List, None) => self.by_index(b"LRANGE", &[], &["Index", "Value"]),
             (Kind::SortedSet, _) => self.by_index(b"ZRANGE", &[b"WITHSCORES"], &["Rank", "Member", "Score"]),
@@ -147,9 +149,23 @@ impl Pager<'_> {
         self.text(&self.call(words, Limits { skipped_bytes: offset(self.from) as usize, ..Limits::PAGE })?, 0)
     }
 
+    /// A page of a JSON document. Its positions are those of the compact text.
+    fn document(&self, path: &[u8]) -> Result<Content, Failure> {
+        let words: [&[u8]; 3] = [b"JSON.GET", self.key, path];
+        let start = offset(self.from) as usize;
+        if start >= INDENTED_BYTES_MAX {
+            return self.window(&words);
+        }
+        let reply = self.call(&words, Limits { text_bytes: start + TEXT_BYTES_MAX, ..Limits::NONE })?;
+        let Excerpt::Text(compact, len) = reply else { return Err(Failure::new(404, NOTHING)) };
+        let compact = whole_characters(&compact);
+        let (text, end) = (Text(indent_from(compact, start).into()), compact.len().max(start) as u64);
+        Ok(Content::Text { text, start: start as u64, end, next: next_offset(end, len as u64) })
+    }
+
     /// The page of a reply that began at the byte `first` of its text.
     fn text(&self, reply: &Excerpt, first: u64) -> Result<Content, Failure> {
-        let Excerpt::Text(text, len) = reply else { return Err(Failure::new(404, "There is nothing at this place.")) };
+        let Excerpt::Text(text, len) = reply else { return Err(Failure::new(404, NOTHING)) };
         let (start, len) = (offset(self.from), first + *len as u64);
         let text = if start + (text.len() as u64) < len { whole_characters(text) } else { text };
         let end = start + text.len() as u64;

@@ -3,6 +3,10 @@
 /// A node that is busy or between leaders is asked so often, with growing pauses.
 const ATTEMPTS_MAX = 4;
 const PAUSE_MS = 300;
+/// A listing that takes longer lets the next one begin.
+const TURN_MS_MAX = 300;
+
+const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 export const post = (path, body, signal) =>
   fetch(path, { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify(body), signal });
@@ -16,7 +20,7 @@ export async function ask(what, body, signal) {
     if (answer && response.ok) return answer;
     if (response?.status === 401) window.dispatchEvent(new Event("loggedout"));
     if (response?.status !== 503 || attempt === ATTEMPTS_MAX) throw new Error(answer?.error ?? "This node does not answer.");
-    await new Promise((resolve) => setTimeout(resolve, attempt * PAUSE_MS));
+    await sleep(attempt * PAUSE_MS);
   }
 }
 
@@ -27,7 +31,7 @@ let turn = Promise.resolve();
 export async function list(scope, signal, show) {
   for (;;) {
     const asked = turn.then(() => ask("keys", scope, signal));
-    turn = asked.catch(() => {});
+    turn = turn.then(() => Promise.race([asked.catch(() => {}), sleep(TURN_MS_MAX)]));
     const listed = await asked;
     show(listed);
     if (listed.is_counted) return;
