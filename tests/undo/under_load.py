@@ -30,6 +30,7 @@ options = parser.parse_args()
 addresses = options.addresses.split(",")
 program, client, chance = Program(options.program, addresses[0]), connect(addresses[0]), random.Random(1)
 TENANT = f"tenant:{options.keys // options.tenant_keys // 2:04}:"
+KILL_SECONDS_MAX = 12
 # The value that each string must have. Only one thread writes a key.
 model: dict[bytes, bytes] = {}
 
@@ -134,7 +135,7 @@ def check(mistake: Callable[[list[bytes]], object]) -> str:
     while len(sizes) < options.kills:
         child = program.start(*command)
         with suppress(subprocess.TimeoutExpired):
-            child.wait(chance.uniform(0, seconds * (len(sizes) + 1) / options.kills))
+            child.wait(chance.uniform(0, min(KILL_SECONDS_MAX, seconds * (len(sizes) + 1) / options.kills)))
         child.kill()
         text = child.communicate()[0]
         assert child.returncode in (0, -9), text

@@ -1,4 +1,6 @@
-//! Writes that the cluster executes only if their keys are as they were seen. Each is sent once.
+//! Writes that the cluster executes only if their keys are as they were seen. None is repeated if it may have been executed.
+
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
@@ -7,7 +9,7 @@ use dstore_resp::Reply;
 use crate::client::Client;
 use crate::command::{Command, number};
 use crate::connection::{Connection, string};
-use crate::target::is_final;
+use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
 
 /// What has become of a write.
 #[derive(Clone, Debug, PartialEq)]
@@ -97,7 +99,7 @@ pub(super) fn transaction(
     (names, seen): (&[&Bytes], &[u64]),
     commands: &[Command],
 ) -> anyhow::Result<Result<Vec<Reply>, Written>> {
-    let reply = once(cluster, commands[0].database, |client| {
+    let dialogue = |client: &mut Client| {
         if !names.is_empty() {
             client.call(&[&[&Bytes::from_static(b"WATCH")], names].concat())?;
             if versions(client, names)? != seen {
@@ -112,9 +114,15 @@ pub(super) fn transaction(
         client.put(&["EXEC"]);
         let queued = commands.iter().map(|_| client.reply()).collect::<anyhow::Result<Vec<_>>>()?;
         Ok(queued.into_iter().find(|reply| matches!(reply, Reply::Error(_))).unwrap_or(client.reply()?))
-    })?;
-    match reply {
-        Some(Reply::Array(replies)) => Ok(Ok(replies)),
-        other => Written::of(other.as_ref()).map(Err),
+    };
+    let began = Instant::now();
+    loop {
+        match once(cluster, commands[0].database, dialogue)? {
+            Some(Reply::Array(replies)) => return Ok(Ok(replies)),
+            Some(Reply::Error(text)) if text.starts_with(b"NOQUORUM not executed") && began.elapsed() < PATIENCE => {
+                std::thread::sleep(RETRY_INTERVAL)
+            }
+            other => return Written::of(other.as_ref()).map(Err),
+        }
     }
 }

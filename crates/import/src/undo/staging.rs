@@ -1,6 +1,6 @@
 //! [`Staging`]: builds a large value under a temporary name, and then renames it in one step.
 //!
-//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or a reply is
+//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or the reply to one is
 //! lost, the attempt is given up. The next one has another name, so no late command can reach it.
 
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +17,8 @@ use crate::connection::Connection;
 
 /// A temporary key expires so many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";
+/// The rename is sent so often while its replies are lost.
+const RENAME_ATTEMPTS: usize = 10;
 /// The size of one transaction, unless a single command is larger.
 const PORTION_BYTES: usize = 256 << 10;
 
@@ -113,7 +115,15 @@ impl<'a> Staging<'a> {
         };
         let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
         let commands = [deadline, temporary.command(rename, &[name]), temporary.command("DEL", &[])];
-        transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?
-            .map_or_else(Ok, |replies| Written::of(replies.get(1)))
+        // This can be repeated, because it removes the temporary key. Building the value again would take much longer.
+        for attempt in 0..RENAME_ATTEMPTS {
+            let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
+            match replies.map_or_else(Ok, |replies| Written::of(replies.get(1)))? {
+                Written::Unknown => {}
+                Written::No | Written::Refused(_) if attempt > 0 => break,
+                written => return Ok(written),
+            }
+        }
+        Ok(Written::Unknown)
     }
 }

@@ -4,6 +4,7 @@ use std::panic::resume_unwind;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -21,6 +22,8 @@ use crate::restore::Definitions;
 /// A batch ends with so many keys, or with the key that gives it so many bytes.
 const BATCH_KEYS: usize = 512;
 const BATCH_BYTES: u64 = 256 << 10;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The search for newer keys ends at the prefix with this suffix.
 const LAST_SUFFIX: [u8; 1024] = [u8::MAX; 1024];
@@ -129,6 +132,11 @@ impl Apply<'_> {
             }));
             drop(queue);
             for worker in workers {
+                // One large key may take minutes.
+                while !worker.is_finished() {
+                    lock(self.tally).show_progress();
+                    std::thread::sleep(POLL_INTERVAL);
+                }
                 worker.join().unwrap_or_else(|panic| resume_unwind(panic));
             }
         });

@@ -66,6 +66,10 @@ impl Tally {
         } else if row(fate) >= FIRST_LISTED && listing.lines.len() < LISTED_MAX {
             listing.lines.push(shown(NAME_BYTES_MAX));
         }
+        self.show_progress();
+    }
+
+    pub(super) fn show_progress(&mut self) {
         self.line.show(|_| match self.rows.iter().map(|listing| listing.count).sum() {
             done if done <= self.old_keys => {
                 format!("{} of {} keys are done", HumanCount(done), HumanCount(self.old_keys))
