@@ -103,6 +103,7 @@ def changed_and_newer_keys_need_their_flags() -> None:
     assert counts(output) == {"already": 1, "another value": 2, "meanwhile": 2} and '"a:hash"' in output, output
     output = program.run(*words(to, "--match a:* --overwrite --remove-newer"), "--keep-after", after)
     assert counts(output) == {"already": 1, "set back": 2, "removed": 1, "meanwhile": 3}, output
+    assert "only in the backup" in output
     assert undo(to, "--match a:* --overwrite --remove-newer") == {
         "brought": 1,
         "set back": 1,
@@ -182,10 +183,38 @@ def a_large_transaction_is_whole_at_any_time() -> None:
     while renaming.is_alive():
         times.append(now())
     mistake()
-    for to in times[1 :: len(times) // 3 + 1]:
+    for to in [*times[1 :: len(times) // 3 + 1], times[-1]]:
         do("DEL a:moved z:moved")
         assert undo(to, "--match ?:moved") == {"brought": 1}
         assert list(state(client, "?:moved").values()) == [before]
+
+
+def an_archived_deletion_wins_in_the_first_run() -> None:
+    do("MSET f:1 old f:2 old")
+    to = mistake("DEL f:1")
+    assert undo(to, "--match f:*", proxy(b"databases", lambda: mistake("DEL f:2"))) == {"brought": 1, "meanwhile": 1}
+
+
+def eviction_needs_consent() -> None:
+    do("SET g old")
+    to = mistake("DEL g", "CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lru")
+    output = program.run(*words(to, "--match g"), "--keep-after", after := now(), code=1)
+    assert "--allow-eviction" in output and f"add --keep-after '{after}'" in output and not client.exists("g")
+    output = program.run(*words(to, "--match g --allow-eviction"))
+    assert counts(output) == {"brought": 1} and f"after {after}" not in output, output
+    client.config_set("maxmemory-db", "0 0 noeviction")
+    assert undo(to, "--match g") == {"already": 1}
+
+
+def changes_without_a_version_are_kept_also_behind_a_gap() -> None:
+    do("FLUSHALL", "MSET lost 1 deleted 1", "XADD stream 1 a b", "FT.CREATE dropped SCHEMA a TEXT")
+    with program.following():
+        to, after = mistake("DEL lost"), now()
+    do("SET gap 1")
+    with program.following():
+        mistake("DEL deleted", "XGROUP CREATE stream new 0", "FT.DROPINDEX dropped")
+    output = program.run(*words(to, "--overwrite"), "--keep-after", after)
+    assert counts(output) == {"brought": 1, "meanwhile": 2} and "has a gap" in output and "index" not in output, output
 
 
 def refusals_are_explained() -> None:
@@ -217,3 +246,6 @@ with program.following():
     a_second_run_cleans_up_and_keeps_the_writes_since_the_first()
     refusals_are_explained()
     a_large_transaction_is_whole_at_any_time()
+    an_archived_deletion_wins_in_the_first_run()
+    eviction_needs_consent()
+changes_without_a_version_are_kept_also_behind_a_gap()

@@ -110,8 +110,8 @@ fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 }
 
 impl Store {
-    /// Passes the effects of the entries behind a backup to `take`, divided at the stamp `end`. It reads as far as the earlier ones need, or
-    /// with `reads_all` to the end of the archive. A gap ends it too, so the caller must check [`Replayed::end_ms`].
+    /// Passes the effects of the entries behind a backup to `take`, divided at the stamp `end`. It reads as far as the earlier ones need.
+    /// A gap ends it too, so the caller must check [`Replayed::end_ms`].
     ///
     /// # Errors
     ///
@@ -120,18 +120,17 @@ impl Store {
         &self,
         backup: &Manifest,
         end: Stamp,
-        reads_all: bool,
         mut take: impl FnMut(Effects) -> Result<(), E>,
     ) -> Result<Replayed, E> {
         if !backup.has_points() {
-            return self.replay_only_range(backup, end, reads_all, take);
+            return self.replay_only_range(backup, end, take);
         }
         let damaged = |why: String| self.damaged("", why);
         backup.check_covers_all_keys().map_err(damaged)?;
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
         let mut divider = Divider { end, spans, prepared: BTreeMap::new() };
-        let route = self.route_beyond(backup, if reads_all { u64::MAX } else { end.ms() })?;
+        let route = self.route_beyond(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| take(divider.divide(range, entry).map_err(damaged)?))?;
         let settlement = self.settlement((backup, &route))?;
         for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
@@ -167,7 +166,6 @@ impl Store {
         &self,
         backup: &Manifest,
         end: Stamp,
-        reads_all: bool,
         mut take: impl FnMut(Effects) -> Result<(), E>,
     ) -> Result<Replayed, E> {
         let [range] = &backup.ranges[..] else { return Err(self.damaged("", "it does not have one range").into()) };
@@ -181,11 +179,7 @@ impl Store {
             let (earlier, later) = if stamp < end { (ops, Vec::new()) } else { (Vec::new(), ops) };
             seen_ms = seen_ms.max(stamp.ms());
             taken = take(Effects { stamp, earlier, later });
-            Ok(if taken.is_ok() && (reads_all || stamp < end) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            })
+            Ok(if taken.is_ok() && stamp < end { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
         });
         taken?;
         match read {

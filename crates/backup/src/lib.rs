@@ -82,4 +82,6 @@ pub use self::read::Verified;
 pub use self::reporter::Reporter;
 pub use self::store::Store;
 pub use self::take::{Cluster, Look, Progress, Taken, take};
-pub use self::timeline::{Burst, Cause, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, Period};
+pub use self::timeline::{
+    Burst, Cause, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, LaterChange, Period, Tail,
+};

@@ -13,31 +13,31 @@ use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
 
 /// What has become of a write.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Written {
-    Yes,
+pub(super) enum Attempt {
+    Executed,
     /// Nothing was written. Another look says what to do.
-    No,
+    NotExecuted,
     /// It may have been executed.
     Unknown,
     Refused(String),
 }
 
-impl Written {
+impl Attempt {
     /// Reads the reply to a write. A full cluster ends the undo.
-    pub(super) fn of(reply: Option<&Reply>) -> anyhow::Result<Written> {
+    pub(super) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
         let error = match reply {
-            None => return Ok(Written::Unknown),
-            Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => return Ok(Written::No),
+            None => return Ok(Attempt::Unknown),
+            Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => return Ok(Attempt::NotExecuted),
             Some(Reply::Error(error)) => String::from_utf8_lossy(error),
-            Some(_) => return Ok(Written::Yes),
+            Some(_) => return Ok(Attempt::Executed),
         };
         ensure!(!error.starts_with("OOM ") && !error.contains(": OOM "), "the cluster is full: {error}");
         Ok(if error.starts_with("BUSYKEY ") || error == "ERR no such key" {
-            Written::No
+            Attempt::NotExecuted
         } else if is_final(error.as_bytes()) || error.starts_with("EXECABORT ") {
-            Written::Refused(error.into_owned())
+            Attempt::Refused(error.into_owned())
         } else {
-            Written::Unknown
+            Attempt::Unknown
         })
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<
 }
 
 /// Sends commands that fail by themselves if their keys exist.
-pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Written>> {
+pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Attempt>> {
     let Some(first) = commands.first() else { return Ok(Vec::new()) };
     let mut replies = Vec::new();
     once(cluster, first.database, |client| {
@@ -73,18 +73,18 @@ pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Res
         }
         commands.iter().try_for_each(|_| client.reply().map(|reply| replies.push(reply)))
     })?;
-    (0..commands.len()).map(|at| Written::of(replies.get(at))).collect()
+    (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect()
 }
 
 /// Executes each command if its key still has the version at the same place in `seen`.
-pub(super) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Written>> {
+pub(super) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
     if commands.is_empty() {
         return Ok(Vec::new());
     }
     let names = Vec::from_iter(commands.iter().map(|command| &command.args[1]));
     match transaction(cluster, (&names, seen), commands)? {
-        Ok(replies) => (0..commands.len()).map(|at| Written::of(replies.get(at))).collect(),
-        Err(Written::No | Written::Refused(_)) if commands.len() > 1 => {
+        Ok(replies) => (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect(),
+        Err(Attempt::NotExecuted | Attempt::Refused(_)) if commands.len() > 1 => {
             let half = commands.len() / 2;
             Ok([change(cluster, &commands[..half], &seen[..half])?, change(cluster, &commands[half..], &seen[half..])?]
                 .concat())
@@ -98,7 +98,7 @@ pub(super) fn transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),
     commands: &[Command],
-) -> anyhow::Result<Result<Vec<Reply>, Written>> {
+) -> anyhow::Result<Result<Vec<Reply>, Attempt>> {
     let dialogue = |client: &mut Client| {
         if !names.is_empty() {
             client.call(&[&[&Bytes::from_static(b"WATCH")], names].concat())?;
@@ -122,7 +122,7 @@ pub(super) fn transaction(
             Some(Reply::Error(text)) if text.starts_with(b"NOQUORUM not executed") && began.elapsed() < PATIENCE => {
                 std::thread::sleep(RETRY_INTERVAL)
             }
-            other => return Written::of(other.as_ref()).map(Err),
+            other => return Attempt::of(other.as_ref()).map(Err),
         }
     }
 }

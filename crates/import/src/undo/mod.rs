@@ -99,8 +99,8 @@ pub struct OldKey {
     pub deadline_ms: Option<i64>,
     /// The size of its records.
     pub bytes: u64,
-    /// Whether a deletion is known that must stay.
-    pub stays_deleted: bool,
+    /// Whether the archive has a newer change that must stay, and that no version shows.
+    pub is_protected: bool,
 }
 
 /// What has become of a key.
@@ -134,4 +134,18 @@ pub fn identify(target: &Target) -> anyhow::Result<(String, u64)> {
     let (now_ms, info) = (cluster.run(0, cluster_time_ms)?, cluster.info("raft")?);
     let id = field(&info, "raft_cluster").context("--connect names no node of dstore")?;
     Ok((id.to_owned(), now_ms.try_into()?))
+}
+
+/// Whether writes to a database may evict other keys.
+///
+/// # Errors
+///
+/// The cluster denies INFO, or cannot be reached for minutes.
+pub fn evicts(target: &Target, database: u8) -> anyhow::Result<bool> {
+    let mut cluster = Connection::to_cluster(target);
+    if let Some(own) = field(&cluster.info("databases")?, &format!("dstore_db{database}")) {
+        return Ok(!own.split(',').any(|part| ["maxmemory=0", "policy=noeviction"].contains(&part)));
+    }
+    let shared = cluster.info("memory")?;
+    Ok(field(&shared, "maxmemory") != Some("0") && field(&shared, "maxmemory_policy") != Some("noeviction"))
 }

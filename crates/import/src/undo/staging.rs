@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use anyhow::{bail, ensure};
 use dstore_resp::Reply;
 
-use super::guarded::{Written, transaction};
+use super::guarded::{Attempt, transaction};
 use super::old_value::OldValue;
 use super::{Rules, TEMPORARY_PREFIX};
 use crate::command::{Command, Key};
@@ -32,13 +32,13 @@ pub(super) struct Staging<'a> {
     /// Whether the key existed after the last transaction.
     exists: bool,
     /// Why the attempt was given up.
-    failure: Option<Written>,
+    failure: Option<Attempt>,
 }
 
 /// The refusal of a command that is too long to be sent: a node would close the connection.
-pub(super) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Written> {
+pub(super) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
-    is_too_long.then(|| Written::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
+    is_too_long.then(|| Attempt::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
 }
 
 impl<'a> Staging<'a> {
@@ -54,7 +54,7 @@ impl<'a> Staging<'a> {
         value: &OldValue<'_>,
         seen: u64,
         value_bytes_max: usize,
-    ) -> anyhow::Result<Option<Written>> {
+    ) -> anyhow::Result<Option<Attempt>> {
         let (temporary, rules) = (self.temporary.clone(), self.rules);
         let built =
             value.pieces(&temporary, &rules.directory, &mut |command| match oversized(&command, value_bytes_max) {
@@ -62,19 +62,19 @@ impl<'a> Staging<'a> {
                 None => self.put(command),
             });
         let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
-            (_, Some(refusal @ Written::Refused(_))) => Ok(Some(refusal)),
-            (_, Some(_)) => Ok(Some(Written::No)),
+            (_, Some(refusal @ Attempt::Refused(_))) => Ok(Some(refusal)),
+            (_, Some(_)) => Ok(Some(Attempt::NotExecuted)),
             (Ok(()), None) if self.exists => self.rename(value, seen).map(Some),
             (built, None) => built.map(|()| None),
         };
-        if !matches!(written, Ok(Some(Written::Yes))) {
+        if !matches!(written, Ok(Some(Attempt::Executed))) {
             // The user may lack the right to the key. Otherwise the end of the undo tries again.
             let _ = self.cluster.run(temporary.database, |client| client.call(&temporary.command("DEL", &[]).args));
         }
         written
     }
 
-    fn give_up(&mut self, why: Written) -> anyhow::Result<()> {
+    fn give_up(&mut self, why: Attempt) -> anyhow::Result<()> {
         self.failure = Some(why);
         bail!("the attempt is given up")
     }
@@ -99,15 +99,15 @@ impl<'a> Staging<'a> {
             Err(why) => return self.give_up(why),
         };
         if replies.first() != Some(&Reply::Integer(self.exists.into())) {
-            return self.give_up(Written::No);
+            return self.give_up(Attempt::NotExecuted);
         } else if let error @ Some(_) = replies.iter().find(|reply| matches!(reply, Reply::Error(_))) {
-            return self.give_up(Written::of(error)?);
+            return self.give_up(Attempt::of(error)?);
         }
         self.exists = replies.last() == Some(&Reply::Integer(1));
         Ok(())
     }
 
-    fn rename(&mut self, value: &OldValue<'_>, seen: u64) -> anyhow::Result<Written> {
+    fn rename(&mut self, value: &OldValue<'_>, seen: u64) -> anyhow::Result<Attempt> {
         let (temporary, name) = (&self.temporary, &value.key.name);
         let deadline = match value.old.deadline_ms {
             Some(ms) => temporary.command("PEXPIREAT", &[ms.to_string().as_bytes()]),
@@ -118,12 +118,12 @@ impl<'a> Staging<'a> {
         // This can be repeated, because it removes the temporary key. Building the value again would take much longer.
         for attempt in 0..RENAME_ATTEMPTS {
             let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
-            match replies.map_or_else(Ok, |replies| Written::of(replies.get(1)))? {
-                Written::Unknown => {}
-                Written::No | Written::Refused(_) if attempt > 0 => break,
+            match replies.map_or_else(Ok, |replies| Attempt::of(replies.get(1)))? {
+                Attempt::Unknown => {}
+                Attempt::NotExecuted | Attempt::Refused(_) if attempt > 0 => break,
                 written => return Ok(written),
             }
         }
-        Ok(Written::Unknown)
+        Ok(Attempt::Unknown)
     }
 }

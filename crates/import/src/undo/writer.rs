@@ -7,7 +7,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::guarded::{self, Written};
+use super::guarded::{self, Attempt};
 use super::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
 use super::staging::{Staging, oversized};
 use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX, ValueType};
@@ -51,29 +51,29 @@ impl Task {
 
     /// Its fate; none if it must be written.
     fn decide(&self, rules: &Rules, now_ms: i64) -> Option<Fate> {
-        let stays_deleted = self.version == 0 && self.old.is_some_and(|old| old.stays_deleted);
+        let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
             Some(Fate::Expired)
         } else if self.is_same {
             Some(self.unconfirmed.clone().unwrap_or(Fate::Same))
-        } else if self.has_moved || self.version >= rules.protected_version || stays_deleted {
+        } else if self.has_moved || self.version >= rules.protected_version || is_protected {
             Some(Fate::Protected)
         } else {
             (self.version != 0 && self.old.is_some() && !rules.overwrites).then_some(Fate::Differs)
         }
     }
 
-    fn note(&mut self, written: Written) {
+    fn note(&mut self, written: Attempt) {
         let fate = match (self.old, self.version) {
             (None, _) => Fate::Removed,
             (Some(_), 0) => Fate::Added,
             (Some(_), _) => Fate::Replaced,
         };
         match written {
-            Written::Yes => self.fate = Some(fate),
-            Written::Refused(why) => self.fate = Some(Fate::Failed(why)),
-            Written::Unknown => self.unconfirmed = Some(fate),
-            Written::No => {}
+            Attempt::Executed => self.fate = Some(fate),
+            Attempt::Refused(why) => self.fate = Some(Fate::Failed(why)),
+            Attempt::Unknown => self.unconfirmed = Some(fate),
+            Attempt::NotExecuted => {}
         }
     }
 }
@@ -176,7 +176,7 @@ impl<'a> Writer<'a> {
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
         for (task, written) in tasks.into_iter().zip(guarded::add(&mut self.cluster, &commands)?) {
             // A client has created the key. If it deletes the key before the next look, that wins too.
-            task.has_moved |= written == Written::No;
+            task.has_moved |= written == Attempt::NotExecuted;
             task.note(written);
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
@@ -191,7 +191,7 @@ impl<'a> Writer<'a> {
     fn prepare(&mut self, task: &mut Task) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
         let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
-            _ if self.rules.is_dry => Some(Written::Yes),
+            _ if self.rules.is_dry => Some(Attempt::Executed),
             None => return Ok(Some(task.key.command("DEL", &[]))),
             Some(value) if value.is_large(self.payload_bytes_max()) => {
                 Staging::new(&mut self.cluster, self.rules, task.key.database).write(&value, task.version, limit)?
@@ -286,7 +286,7 @@ impl<'a> Writer<'a> {
                         error.map_or(Fate::Added, |text| Fate::Failed(String::from_utf8_lossy(text).into_owned())),
                     ));
                 }
-                Err(Written::Refused(why)) => return Ok(Some(Fate::Failed(why))),
+                Err(Attempt::Refused(why)) => return Ok(Some(Fate::Failed(why))),
                 Err(_) => if_found = Fate::Added,
             }
             ensure!(began.elapsed() < PATIENCE, "the cluster does not take {}", commands[0]);

@@ -10,6 +10,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_import::Target;
 use dstore_import::undo::{Fate, OldKey, Rules, Writer};
+use dstore_storage::layout::library::catalog;
 use indicatif::HumanCount;
 
 use super::old_state::OldState;
@@ -174,6 +175,10 @@ impl Apply<'_> {
         }
         let mut are_defined = true;
         for (what, probe, commands) in all {
+            let table = if probe[0] == "FT.INFO" { catalog::SPAN } else { catalog::DICTIONARY_SPAN };
+            if self.state.is_protected(&[&table.start[..], &probe[1]].concat())? {
+                continue;
+            }
             let outcome = match writer.define(&probe, &commands, self.scope.pattern.is_none())? {
                 None => "is missing too. Only an undo without --match creates it".to_owned(),
                 Some(Fate::Added) if self.rules.is_dry => "would be created again".to_owned(),

@@ -1,6 +1,5 @@
 //! [`Loader`]: fills the scratch engine with the keys of a scope as they were at one moment.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,7 +15,6 @@ use dstore_storage::{RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::RocksEngine;
 use indicatif::HumanBytes;
 
-use super::old_state::OldState;
 use super::scope::Scope;
 use crate::debug::recover::write;
 use crate::progress::Line;
@@ -115,7 +113,7 @@ impl<'a> Loader<'a> {
         moment: Moment,
         engine: &RocksEngine,
     ) -> anyhow::Result<Replayed> {
-        let replayed = self.store.replay_around(backup, moment.end, false, |effects| {
+        let replayed = self.store.replay_around(backup, moment.end, |effects| {
             let Effects { earlier, later, .. } = self.narrow(effects)?;
             if !earlier.is_empty() {
                 write(engine, &earlier)?;
@@ -134,22 +132,5 @@ impl<'a> Loader<'a> {
             time(replayed.end_ms)
         );
         Ok(replayed)
-    }
-
-    /// Notes the archived deletions after a moment. Returns the time at which the archive ends.
-    pub(super) fn add_deletions(
-        &mut self,
-        backup: &Manifest,
-        after: Moment,
-        state: &mut OldState,
-    ) -> anyhow::Result<u64> {
-        let replayed = self.store.replay_around(backup, after.end, true, |effects| {
-            let Effects { earlier, later, .. } = self.narrow(effects)?;
-            // A late Finish repeats the deletions of an earlier transaction.
-            let finished =
-                BTreeSet::from_iter(earlier.iter().filter(|op| !matches!(op, WriteOp::Put { .. })).map(WriteOp::key));
-            later.iter().filter(|op| !finished.contains(&op.key())).try_for_each(|op| state.note_later(op))
-        })?;
-        Ok(replayed.end_ms)
     }
 }

@@ -7,12 +7,14 @@
 //! Nothing is written to the cluster until the old state is complete.
 
 mod apply;
+mod later;
 mod load;
 mod old_state;
 mod scope;
 mod tally;
 mod work_dir;
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
@@ -22,17 +24,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use dstore_backup::{Manifest, Place, Store, Use, hash};
+use dstore_backup::{Manifest, Place, Store, Tail, Use, hash};
 use dstore_import::Target;
-use dstore_import::undo::{Rules, identify};
+use dstore_import::undo::{Rules, evicts, identify};
 use dstore_node::DATABASES;
-use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use self::apply::Apply;
+use self::later::Later;
 use self::load::Loader;
 use self::old_state::OldState;
 use self::scope::Scope;
@@ -96,6 +98,10 @@ pub struct Undo {
     #[arg(long, value_name = "DIR")]
     work_dir: Option<PathBuf>,
 
+    /// Accept that a database with an eviction policy may evict other keys to make room
+    #[arg(long)]
+    allow_eviction: bool,
+
     /// Accept a backup of another cluster
     #[arg(long)]
     other_cluster: bool,
@@ -146,17 +152,8 @@ impl Undo {
         let work = WorkDir::create(&parent, &id)
             .with_context(|| format!("cannot work in {} (--work-dir)", parent.display()))?;
 
-        let (now, earlier) = (end_of(now_ms), self.keep_after.or_else(|| work.began()));
-        let keep_after = earlier.map_or(now, |earlier| earlier.min(now));
-        let why = if self.keep_after.is_none() && earlier.is_some() {
-            ", when an unfinished run of this undo began"
-        } else {
-            ""
-        };
-        if !self.dry_run {
-            work.begin(keep_after)?;
-        }
-        say(&format!("Writes after {keep_after} UTC are kept{why}.\n"));
+        let now = end_of(now_ms);
+        let keep_after = self.begin(&work, now)?;
         let rules = Rules {
             overwrites: self.overwrite,
             is_dry: self.dry_run,
@@ -167,14 +164,34 @@ impl Undo {
         };
         let is_same_cluster = origin.backup.cluster_id() == cluster;
         let engine = RocksEngine::open(&work.path.join("data"), &RocksOptions::default())?;
-        let mut state = OldState::new(engine, origin.moment, Stamp::from_ms(now.ms()), is_same_cluster);
-        let loader = Loader::new(&origin.store, &scope, &rules.is_stopped);
-        self.load(&origin, loader, earlier.filter(|_| is_same_cluster), &mut state)?;
-        self.apply(&target, &scope, &state, &rules)?;
+        let state = OldState::new(engine, origin.moment, Stamp::from_ms(now.ms()), is_same_cluster);
+        self.load(&origin, Loader::new(&origin.store, &scope, &rules.is_stopped), &state)?;
+        let clusters = BTreeSet::from([&cluster[..], origin.backup.cluster_id()]);
+        let tails = clusters.into_iter().map(|cluster| Tail::new(cluster, keep_after.end)).collect();
+        self.apply(&target, &scope, Later { store: &origin.store, state: &state, tails }, &rules).inspect_err(
+            |_| {
+                say(&format!(
+                    "If you change --to, --db or --match for the next run, add --keep-after '{keep_after}'.\n"
+                ));
+            },
+        )?;
         if !self.dry_run {
             work.finish();
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Remembers when the first run began. Returns the moment after which writes are kept.
+    fn begin(&self, work: &WorkDir, now: Moment) -> anyhow::Result<Moment> {
+        let began = work.began().unwrap_or(now);
+        if !self.dry_run {
+            work.begin(began)?;
+        }
+        let keep_after = self.keep_after.unwrap_or(began).min(now);
+        let why =
+            if self.keep_after.is_none() && began < now { ", when an unfinished run of this undo began" } else { "" };
+        say(&format!("Writes after {keep_after} UTC are kept{why}.\n"));
+        Ok(keep_after)
     }
 
     fn origin(&self, cluster: &str) -> anyhow::Result<Origin> {
@@ -201,14 +218,8 @@ impl Undo {
         Ok(Origin { store, name, backup, moment })
     }
 
-    /// Fills the state, and notes the archived deletions after `keep_after`.
-    fn load(
-        &self,
-        origin: &Origin,
-        mut loader: Loader<'_>,
-        keep_after: Option<Moment>,
-        state: &mut OldState,
-    ) -> anyhow::Result<()> {
+    /// Fills the state.
+    fn load(&self, origin: &Origin, mut loader: Loader<'_>, state: &OldState) -> anyhow::Result<()> {
         let Origin { name, backup, moment, .. } = origin;
         let (read_bytes, mut notes) = (loader.add_backup(backup, &state.engine)?, String::new());
         if self.to.is_some()
@@ -218,12 +229,6 @@ impl Undo {
             notes += &format!("{}\n", partial::report(&settlement, |_| None));
         }
         let entries = loader.entries;
-        if let Some(after) = keep_after {
-            // A later backup shortens the way, and may lead over a gap.
-            let later = backup_before(&origin.store, after.ms(), |later| later.cluster_id() == backup.cluster_id());
-            let end_ms = loader.add_deletions(later.as_ref().map_or(backup, |(_, later)| later), after, state)?;
-            notes += &format!("Deletions are kept as far as they are archived: until {} UTC.\n", time(end_ms));
-        }
         drop(loader);
         say(&format!(
             "Read {} of {} ({:.1} %) of the backup {name}, and {} log entries.\n{notes}",
@@ -235,21 +240,31 @@ impl Undo {
         Ok(())
     }
 
-    fn apply(&self, target: &Target, scope: &Scope, state: &OldState, rules: &Rules) -> anyhow::Result<()> {
-        let mut old_keys = 0;
+    fn apply(&self, target: &Target, scope: &Scope, later: Later<'_>, rules: &Rules) -> anyhow::Result<()> {
+        let (state, mut old_keys) = (later.state, 0);
         for db in scope.databases.clone() {
+            let before = old_keys;
             state.each_key(scope, db, |_, _| {
                 old_keys += 1;
                 Ok(())
             })?;
+            if old_keys > before && evicts(target, db)? {
+                let danger =
+                    format!("database {db} evicts keys when it is full, so the old keys may push newer ones out");
+                ensure!(
+                    self.allow_eviction || self.dry_run,
+                    "{danger}. Check its room in INFO databases, and add --allow-eviction"
+                );
+                say(&format!("Warning: {danger}. INFO databases counts the evictions.\n"));
+            }
         }
         say(&match old_keys {
             0 => format!("No such key existed at {} UTC: check the time, --db and --match.\n", state.moment),
             _ => format!("Keys at {} UTC: {}\n", state.moment, HumanCount(old_keys)),
         });
         let tally = Mutex::new(Tally::new(old_keys, self.list || self.dry_run));
-        let result = Apply { target, state, scope, rules, connections: self.connections.into(), tally: &tally }
-            .run(self.remove_newer);
+        let apply = Apply { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
+        let result = later.around(&rules.is_stopped, || apply.run(self.remove_newer));
         tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
             _ if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
             Ok(()) => "Done:",

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
+use dstore_backup::LaterChange;
 use dstore_import::undo::{ElementSink, OldKey, Past, ValueType};
 use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
@@ -18,8 +20,8 @@ use super::scope::Scope;
 use crate::debug::recover::write;
 use crate::restore::{Data, Moment};
 
-/// Stands before the data key in the note that a key was deleted later. No record of a node begins with it.
-const DELETED_TAG: &[u8] = &[0xfe];
+/// Stands before the data key in the note that a key was changed later. No record of a node begins with it.
+const PROTECTED_TAG: &[u8] = &[0xfe];
 
 /// See the [module](self).
 pub(super) struct OldState {
@@ -30,8 +32,7 @@ pub(super) struct OldState {
     /// Whether its versions are those of the running cluster.
     is_same_cluster: bool,
     /// The spans of the flushes that must stay.
-    flushed: BTreeSet<(Bytes, Bytes)>,
-    has_deletions: bool,
+    flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
 }
 
 fn value_type(kind: Kind) -> ValueType {
@@ -50,22 +51,35 @@ fn value_type(kind: Kind) -> ValueType {
 
 impl OldState {
     pub(super) fn new(engine: RocksEngine, moment: Moment, now: Stamp, is_same_cluster: bool) -> OldState {
-        OldState { engine, moment, now, is_same_cluster, flushed: BTreeSet::new(), has_deletions: false }
+        OldState { engine, moment, now, is_same_cluster, flushed: Mutex::default() }
     }
 
-    /// Takes in a later write that must stay. Only a deletion leaves no trace in the cluster.
-    pub(super) fn note_later(&mut self, op: &WriteOp) -> anyhow::Result<()> {
-        match op {
-            WriteOp::Delete { key } if key::is_users(key) && key::is_head(key)? => {
-                self.has_deletions = true;
-                write(&self.engine, &[WriteOp::Put { key: [DELETED_TAG, key].concat().into(), value: Bytes::new() }])?;
+    /// Takes in a later change that must stay, unless a version in the cluster shows it.
+    pub(super) fn note_later(&self, change: LaterChange<'_>) -> anyhow::Result<()> {
+        let is_stream = |record: Bytes| Head::decode(&record).is_ok_and(|head| head.kind == Kind::Stream);
+        let data_key = match change {
+            LaterChange::Deleted(key) => key,
+            LaterChange::Written(key) if self.engine.get(key)?.is_some_and(is_stream) => key,
+            LaterChange::Written(_) => return Ok(()),
+            LaterChange::Flushed(span) => {
+                self.flushed
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .insert([span.start, span.end].map(<[u8]>::to_vec));
+                return Ok(());
             }
-            WriteOp::DeleteRange { start, end } if key::is_head(start) != Ok(false) => {
-                self.flushed.insert((Bytes::copy_from_slice(start), Bytes::copy_from_slice(end)));
-            }
-            WriteOp::Put { .. } | WriteOp::Delete { .. } | WriteOp::DeleteRange { .. } => {}
-        }
-        Ok(())
+        };
+        Ok(write(
+            &self.engine,
+            &[WriteOp::Put { key: [PROTECTED_TAG, data_key].concat().into(), value: Bytes::new() }],
+        )?)
+    }
+
+    /// Whether such a change is noted for a key or a definition.
+    pub(super) fn is_protected(&self, data_key: &[u8]) -> anyhow::Result<bool> {
+        let flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
+        Ok(flushed.iter().any(|[start, end]| (&start[..]..&end[..]).contains(&data_key))
+            || self.engine.get(&[PROTECTED_TAG, data_key].concat())?.is_some())
     }
 
     fn was_live(&self, head: &Head) -> bool {
@@ -127,15 +141,13 @@ impl OldState {
                 cursor.advance()?;
             }
         }
-        let is_flushed = self.flushed.iter().any(|(start, end)| *start <= *data_key && *data_key < *end);
         Ok(OldKey {
             value_type: value_type(head.kind),
             // Consumer groups do not change the version of a stream.
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),
             bytes,
-            stays_deleted: is_flushed
-                || (self.has_deletions && self.engine.get(&[DELETED_TAG, data_key].concat())?.is_some()),
+            is_protected: self.is_protected(data_key)?,
         })
     }
 }

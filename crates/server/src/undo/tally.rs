@@ -21,7 +21,7 @@ const ROWS: [(&str, &str); 8] = [
     ("same", "already as they were"),
     ("expired", "left alone: their old deadlines have passed"),
     ("differs", "NOT set back: they exist with another value or deadline (--overwrite sets them back)"),
-    ("newer", "NOT set back: they were written or deleted meanwhile"),
+    ("newer", "NOT set back: they were written or deleted meanwhile, after the time in the first line"),
     ("failed", "FAILED"),
 ];
 /// From this row on, the summary names keys.
@@ -63,7 +63,8 @@ impl Tally {
         listing.count += 1;
         if self.lists_all && *fate != Fate::Same {
             self.line.note(&format!("{} {}", ROWS[row(fate)].0, shown(usize::MAX)));
-        } else if row(fate) >= FIRST_LISTED && listing.lines.len() < LISTED_MAX {
+        }
+        if row(fate) >= FIRST_LISTED && listing.lines.len() < LISTED_MAX {
             listing.lines.push(shown(NAME_BYTES_MAX));
         }
         self.show_progress();
@@ -91,6 +92,12 @@ impl Tally {
             for line in lines.iter().map(String::as_str).chain(more) {
                 say(&format!("{:14}{line}\n", ""));
             }
+        }
+        let has = |fate| self.rows[row(&fate)].count > 0;
+        if has(Fate::Removed) && (has(Fate::Differs) || has(Fate::Protected)) {
+            say(
+                "Warning: if a key that is not set back was renamed to a removed key, its old value is only in the backup.\n",
+            );
         }
     }
 }

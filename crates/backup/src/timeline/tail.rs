@@ -1,0 +1,152 @@
+//! [`Tail`]: follows a growing archive, for the changes behind a stamp.
+
+use std::ops::{ControlFlow, Range};
+
+use bytes::Bytes;
+use dstore_range::Entry;
+use dstore_storage::layout::{Stamp, tag};
+use dstore_storage::{RangeId, WriteOp};
+
+use super::effects::{Cause, Effect, EffectReader};
+use super::walk::Period;
+use crate::archive::Route;
+use crate::error::StoreError;
+use crate::manifest::{Manifest, RangeBackup};
+use crate::store::Store;
+
+/// What a client has done. Keys are data keys.
+#[derive(Debug)]
+pub enum LaterChange<'a> {
+    /// It has written a key, or one of its members.
+    Written(&'a [u8]),
+    /// It has deleted a key, or a record of the library.
+    Deleted(&'a [u8]),
+    /// It has deleted a span.
+    Flushed(Range<&'a [u8]>),
+}
+
+type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
+
+/// See the [module](self).
+#[derive(Debug)]
+pub struct Tail {
+    cluster: String,
+    start: Stamp,
+    /// The last backup that was looked at.
+    last_name: String,
+    /// Where the next read begins: a backup whose positions move on.
+    position: Option<Manifest>,
+    /// The time until which the archive was read, in milliseconds since the Unix epoch.
+    pub end_ms: u64,
+    /// The times behind the stamp that are not archived.
+    pub gaps: Vec<Period>,
+}
+
+/// Moves a position to the last complete point of a route.
+fn advance(position: &mut Manifest, route: &Route) {
+    let Some(point) = route.last_complete() else { return };
+    let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
+    let range = |(&range, &index)| RangeBackup {
+        range,
+        index,
+        stamp,
+        term: point.terms.get(&range).map_or(0, |last| last.term),
+        ..RangeBackup::default()
+    };
+    position.ranges = point.indexes.iter().map(range).collect();
+}
+
+impl Tail {
+    /// Follows the cluster with this id from a stamp on.
+    pub fn new(cluster: &str, start: Stamp) -> Tail {
+        Tail {
+            cluster: cluster.to_owned(),
+            start,
+            last_name: String::new(),
+            position: None,
+            end_ms: 0,
+            gaps: Vec::new(),
+        }
+    }
+
+    /// Passes the changes to `take` that were archived since the last call. It may repeat some.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read, or `take` has failed.
+    pub fn read(&mut self, store: &Store, take: &mut Sink<'_>) -> anyhow::Result<()> {
+        for name in store.names()? {
+            if name <= self.last_name {
+                continue;
+            }
+            let backup = match store.manifest(&name) {
+                // A damaged backup that is not needed must not prevent an undo.
+                Err(StoreError::Damaged { .. }) => continue,
+                backup => backup?,
+            };
+            self.last_name = name;
+            if backup.cluster_id() != self.cluster {
+                continue;
+            } else if backup.state_ms() >= self.start.ms() {
+                self.read_log(store, take)?;
+                let gap = Period { from_ms: self.end_ms.max(self.start.ms()), to_ms: backup.state_ms() };
+                self.gaps.extend((gap.from_ms < gap.to_ms).then_some(gap));
+            }
+            self.end_ms = self.end_ms.max(backup.state_ms());
+            self.position = Some(backup);
+        }
+        self.read_log(store, take)
+    }
+
+    fn read_log(&mut self, store: &Store, take: &mut Sink<'_>) -> anyhow::Result<()> {
+        let Some(position) = &mut self.position else { return Ok(()) };
+        let (start, mut effects) = (self.start, EffectReader::default());
+        let mut take = |range, entry: Entry| changes(&effects.of(range, &entry)?, &entry, start, take);
+        if position.has_points() {
+            if position.state_ms() < start.ms() {
+                advance(position, &store.route_until_gap(position, start.ms() - 1)?);
+            }
+            let route = store.route_until_gap(position, u64::MAX)?;
+            store.replay((position, &route), take)?;
+            advance(position, &route);
+            self.end_ms = self.end_ms.max(position.state_ms());
+        } else if let [range] = &position.ranges[..] {
+            let mut entries = 0;
+            let read = store.read_log((position, range), u64::MAX, |payload| {
+                entries += 1;
+                if !payload.is_empty() {
+                    take(RangeId(range.range), Entry::decode(&Bytes::copy_from_slice(payload))?)?;
+                }
+                anyhow::Ok(ControlFlow::Continue(()))
+            });
+            position.ranges[0].index += entries;
+            self.end_ms = self.end_ms.max(read.or_else(|error| match error.downcast_ref() {
+                Some(&StoreError::NotArchived { covered_ms, .. }) => Ok(covered_ms),
+                _ => Err(error),
+            })?);
+        }
+        Ok(())
+    }
+}
+
+/// Passes on what clients have done in an entry from `start` on.
+fn changes(effects: &[(Stamp, Effect<'_>)], entry: &Entry, start: Stamp, take: &mut Sink<'_>) -> anyhow::Result<()> {
+    for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
+        match effect {
+            Effect::Written { key, .. } | Effect::SubRecord { key, is_removed: false, .. } => {
+                take(LaterChange::Written(key))?
+            }
+            Effect::Removed { key, cause: Cause::Deleted } => take(LaterChange::Deleted(key))?,
+            Effect::Flushed { span, .. } => take(LaterChange::Flushed(span.clone()))?,
+            Effect::Removed { .. } | Effect::SubRecord { .. } => {}
+        }
+    }
+    for op in entry.ops.iter().filter(|_| entry.last_stamp >= start) {
+        if let WriteOp::Delete { key } = op
+            && key.starts_with(&[tag::LIBRARY])
+        {
+            take(LaterChange::Deleted(key))?;
+        }
+    }
+    Ok(())
+}
