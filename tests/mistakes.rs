@@ -154,10 +154,12 @@ fn the_history_of_a_key_has_its_members_deadlines_and_transactions() {
 fn flushes_and_bursts_are_logged_with_their_client() {
     let mut cluster = Plan::new("erasures").flags(&FILES).flags(&PATIENT).start();
     let (follower, log) = (cluster.others(cluster.leader())[0], path(&cluster, "audit"));
-    send(cluster.address(follower), "FLUSHALL");
-    cluster.wait("a line without an audit log", |it| {
-        it.stderr(follower).find("FLUSHALL in database 0: sent by user default from 127.")
-    });
+    send(cluster.address(follower), &format!("{}; DEL {}; FLUSHALL", mset("t:", 1000), names("t:", 1000).join(" ")));
+    for what in ["FLUSHALL", "deletion of 1000 keys with the prefix \"t:\""] {
+        cluster.wait("a line without an audit log", |it| {
+            it.stderr(follower).find(&format!("{what} in database 0: sent by user default from 127."))
+        });
+    }
     cluster.kill(follower);
     cluster.add_flags(follower, &["--audit-log", &log]);
     cluster.restart(follower);
@@ -166,14 +168,8 @@ fn flushes_and_bursts_are_logged_with_their_client() {
         node,
         &["ACL SETUSER ann on >pw ~* +@all", &mset("t:1:", 150), &mset("t:2:", 120), &mset("t:3:", 99)].join(";"),
     );
-    // As from xargs. The connections are open beforehand, so that a loaded machine makes no pause between them.
-    std::thread::scope(|scope| {
-        for (some, mut connection) in
-            Vec::from_iter(names("t:1:", 150).chunks(30).map(|it| (it.to_vec(), connect(node))))
-        {
-            scope.spawn(move || redis::cmd("DEL").arg(some).arg("t:1:missing").exec(&mut connection).unwrap());
-        }
-    });
+    // Each burst is one request, so that a slow machine makes no pause within it.
+    send(node, &format!("MULTI; DEL t:1:missing {}; EXEC", names("t:1:", 150).join("; DEL ")));
     query::<()>(
         node,
         &["EVAL", "for _, key in ipairs(redis.call('KEYS', 't:2:*')) do redis.call('DEL', key) end", "0"],
@@ -210,31 +206,65 @@ fn flushes_and_bursts_are_logged_with_their_client() {
 }
 
 #[test]
+fn a_flush_without_a_reply_is_logged_once() {
+    let mut cluster = Plan::new("unanswered").flags(&FILES).flags(&["--request-timeout-ms", "1000"]).start();
+    // If an election comes between, the flush may not be sent at all.
+    until("a flush with an unknown outcome", || {
+        cluster.start_all();
+        let leader = cluster.leader();
+        let others = cluster.others(leader);
+        let lines = |cluster: &Cluster| cluster.stderr(leader).matches("FLUSHDB (outcome unknown)").count();
+        for node in &others {
+            cluster.pause(*node);
+        }
+        let replies = exchange(cluster.address(leader), b"SET a 1\r\nFLUSHDB\r\nQUIT\r\n");
+        for node in others {
+            cluster.kill(node);
+        }
+        (!replies.contains("not executed")).then(|| {
+            cluster.wait("the line", |it| (lines(it) > 0).then_some(()));
+            assert_eq!(lines(&cluster), 1, "{replies}");
+        })
+    });
+}
+
+/// Repeats a report until it is committed. An election may drop a proposal.
+fn store_times(node: SocketAddr, times: &str) {
+    let request = format!("KV.BACKUP STORED {times}\r\nQUIT\r\n");
+    until("the times are stored", || exchange(node, request.as_bytes()).starts_with('$').then_some(()));
+}
+
+#[test]
 fn every_node_knows_the_ages_of_backup_and_archive_also_after_a_restart() {
-    let mut cluster = Plan::new("ages").flags(&FILES).prepare();
+    let mut cluster = Plan::new("ages").flags(&FILES).flags(&PATIENT).prepare();
     let admins = Vec::from_iter(free_ports(3).into_iter().map(|port| SocketAddr::from(([127, 0, 0, 1], port))));
     for node in cluster.nodes() {
         cluster.add_flags(node, &["--admin-listen", &admins[node].to_string()]);
     }
     cluster.start_all();
+    let ages_at = |admin| {
+        let page = exchange(admin, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
+        let age = |name| page.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        let ages = ["dstore_backup_age_seconds ", "dstore_archive_age_seconds "].map(age);
+        let ages = ages.map(|age| age.map(|seconds| if seconds < 86_400 { "new" } else { "old" }));
+        page.contains("dstore_ready 1").then_some(ages)
+    };
     let wait_for = |expected: [Option<&str>; 2]| {
         for admin in &admins {
-            until(&format!("the ages {expected:?}"), || {
-                let page = exchange(*admin, b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
-                let age = |name| page.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
-                let ages = ["dstore_backup_age_seconds ", "dstore_archive_age_seconds "].map(age);
-                let ages = ages.map(|age| age.map(|seconds| if seconds < 86_400 { "new" } else { "old" }));
-                (page.contains("dstore_ready 1") && ages == expected).then_some(())
-            });
+            until(&format!("the ages {expected:?}"), || (ages_at(*admin) == Some(expected)).then_some(()));
         }
     };
     wait_for([None, None]);
-    send(cluster.address(1), "KV.BACKUP STORED 1000 0");
+    store_times(cluster.address(1), "1000 0");
     // An export is no backup.
     run(&mut dstore(&["export", &path(&cluster, "dump.rdb"), "--connect", &cluster.address(0).to_string()]), b"");
     wait_for([Some("old"), None]);
-    back_up(&cluster);
-    send(cluster.address(2), "KV.BACKUP STORED 1000 1000");
+    // A backup gives its report up after a few seconds.
+    until("a backup is reported", || {
+        back_up(&cluster);
+        (ages_at(admins[0])?[0] == Some("new")).then_some(())
+    });
+    store_times(cluster.address(2), "1000 1000");
     wait_for([Some("new"), Some("old")]);
     let following = start_archive(&cluster);
     wait_for([Some("new"), Some("new")]);
@@ -242,8 +272,6 @@ fn every_node_knows_the_ages_of_backup_and_archive_also_after_a_restart() {
     cluster.kill_all();
     cluster.start_all();
     wait_for([Some("new"), Some("new")]);
-    until("the times are cleared", || {
-        exchange(cluster.address(0), b"KV.BACKUP STORED 0 0\r\nQUIT\r\n").starts_with('$').then_some(())
-    });
+    store_times(cluster.address(0), "0 0");
     wait_for([None, None]);
 }

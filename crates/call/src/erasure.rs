@@ -1,5 +1,7 @@
 //! [`Erasure`]: what a command has flushed or deleted, for the audit log.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use dstore_resp::{CommandId, CommandSpec, Reply, parse_i64};
 
@@ -8,15 +10,15 @@ const TEXT_BYTES_MAX: usize = 128;
 /// A list has so many flushes at most, and one item for the deletions of each database.
 const FLUSHES_MAX: usize = 20;
 
-/// A flush, or the deletion of some keys.
+/// A flush, or the deletion of some keys. The text may be borrowed from the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Erasure {
+pub struct Erasure<Text = Vec<u8>> {
     /// The selected database.
     pub db: u8,
     /// The number of deleted keys. None for a *flush*: FLUSHDB, FLUSHALL, SWAPDB, or the drop of an index with its documents.
     pub keys: Option<u64>,
     /// The common prefix of the keys, or the words of the flush.
-    pub text: Vec<u8>,
+    pub text: Text,
 }
 
 impl Erasure {
@@ -28,53 +30,68 @@ impl Erasure {
     }
 
     /// What a command with this reply has erased. Without a reply: what it may have erased.
-    pub fn of(spec: &CommandSpec, args: &[Bytes], db: u8, reply: Option<&Reply>) -> Option<Erasure> {
+    pub fn of<'a>(
+        spec: &CommandSpec,
+        args: &'a [Bytes],
+        db: u8,
+        reply: Option<&Reply>,
+    ) -> Option<Erasure<Cow<'a, [u8]>>> {
         let has_option = |word: &[u8]| args.get(2).is_some_and(|option| option.eq_ignore_ascii_case(word));
         let erases = match spec.id {
             CommandId::FtDropIndex => has_option(b"DD"),
             CommandId::FtDrop => !has_option(b"KEEPDOCS"),
             id => Erasure::is_possible(id),
         };
-        if !erases || reply.map(count_in) == Some(0) {
+        let count = reply.map(count_in);
+        if !erases || count == Some(0) {
             return None;
         }
-        let cut = |text: &[u8]| text[..text.len().min(TEXT_BYTES_MAX)].to_vec();
-        let is_drop = matches!(spec.id, CommandId::FtDrop | CommandId::FtDropIndex);
-        let Some(first) = spec.keys(args).next().filter(|_| !is_drop) else {
-            let mut words = Vec::from_iter(args.iter().take(3).map(|word| cut(word)));
-            words[0].make_ascii_uppercase();
-            return Some(Erasure { db, keys: None, text: words.join(&b' ') });
+        let cut = |text: &'a Bytes| &text[..text.len().min(TEXT_BYTES_MAX)];
+        let names = match spec.id {
+            CommandId::Del | CommandId::Unlink => args.get(1..)?,
+            CommandId::DelEx | CommandId::DelIfEq | CommandId::GetDel => args.get(1..2)?,
+            _ => {
+                let mut words = Vec::from_iter(args.iter().take(3).map(|word| cut(word).to_vec()));
+                words[0].make_ascii_uppercase();
+                return Some(Erasure { db, keys: None, text: words.join(&b' ').into() });
+            }
         };
-        let keys = reply.map_or_else(|| spec.keys(args).count() as u64, count_in);
-        let mut erasure = Erasure { db, keys: Some(keys), text: cut(first) };
-        for name in spec.keys(args).skip(1) {
-            erasure.shorten_to(name);
-        }
-        Some(erasure)
-    }
-
-    fn shorten_to(&mut self, name: &[u8]) {
-        self.text.truncate(self.text.iter().zip(name).take_while(|(own, other)| own == other).count());
+        let (first, others) = names.split_first()?;
+        let prefix = others.iter().fold(cut(first), |prefix, name| &prefix[..common_bytes(prefix, name)]);
+        Some(Erasure { db, keys: Some(count.unwrap_or(names.len() as u64)), text: prefix.into() })
     }
 
     /// Adds other deletions to these.
-    pub fn merge(&mut self, other: &Erasure) {
+    pub fn merge(&mut self, other: &Erasure<impl AsRef<[u8]>>) {
         self.keys = self.keys.zip(other.keys).map(|(own, more)| own.saturating_add(more));
-        self.shorten_to(&other.text);
+        self.text.truncate(common_bytes(&self.text, other.text.as_ref()));
+    }
+}
+
+impl<Text: AsRef<[u8]>> Erasure<Text> {
+    /// A copy that owns its text.
+    pub fn owned(&self) -> Erasure {
+        Erasure { db: self.db, keys: self.keys, text: self.text.as_ref().to_vec() }
     }
 
     /// Adds it to a list, which stays short.
-    pub fn add_to(self, list: &mut Vec<Erasure>) {
+    pub fn add_to(&self, list: &mut Vec<Erasure>) {
         if self.keys.is_none() {
-            if !list.contains(&self) && list.iter().filter(|known| known.keys.is_none()).count() < FLUSHES_MAX {
-                list.push(self);
+            let flush = self.owned();
+            if !list.contains(&flush) && list.iter().filter(|known| known.keys.is_none()).count() < FLUSHES_MAX {
+                list.push(flush);
             }
         } else if let Some(known) = list.iter_mut().find(|known| known.keys.is_some() && known.db == self.db) {
-            known.merge(&self);
+            known.merge(self);
         } else {
-            list.push(self);
+            list.push(self.owned());
         }
     }
+}
+
+/// The length of the common prefix of two names.
+fn common_bytes(one: &[u8], other: &[u8]) -> usize {
+    one.iter().zip(other).take_while(|(one, other)| one == other).count()
 }
 
 /// The number in a reply; 0 for an error or a null, and 1 for anything else.

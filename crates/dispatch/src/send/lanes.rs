@@ -15,9 +15,9 @@ use std::sync::Arc;
 
 use dstore_raft::Time;
 use dstore_wire::waits::Cause;
-use dstore_wire::{Batch, Done, LaneId, PerSession, SessionId, SessionLane};
+use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane};
 
-use super::queue::{Queue, Watches};
+use super::queue::{Place, Queue, Watches};
 use super::{Finished, Sender};
 
 /// Further ranges share lanes. Each lane may keep the replies of one batch.
@@ -188,9 +188,45 @@ impl Sender {
         Some(answered)
     }
 
+    /// A session's items that may have been executed, but whose outcomes it has not taken. Each comes with its outcome, if that is known.
+    pub fn unanswered(&self, id: SessionId) -> impl Iterator<Item = (&Item, Option<&Done>)> {
+        let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
+        let queues = self.queues.own.get(id).into_iter().chain(lanes.clone().map(|lane| &lane.queue));
+        let sent = queues.filter_map(Queue::sub_batch).filter(|it| it.place != Place::Held || it.maybe_executed);
+        let in_flight = sent.flat_map(|sub_batch| sub_batch.batch.items.iter()).map(|item| (item, None));
+        let kept = lanes.flat_map(|lane| &lane.answered);
+        kept.map(|it| (&it.batch.items[it.at], (!it.is_uncertain).then_some(&it.outcome))).chain(in_flight)
+    }
+
     /// Memory of the replies that wait in a session's lanes.
     pub fn answered_bytes(&self, id: SessionId) -> usize {
         let lanes = self.queues.lanes.get(id).into_iter().flat_map(|lanes| lanes.all.values());
         lanes.flat_map(|lane| &lane.answered).map(|answered| answered.outcome.bytes()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_resp::Reply;
+
+    use super::*;
+    use crate::send::queue::tests::item;
+    use crate::send::tests::sender;
+
+    #[test]
+    fn the_items_of_all_lanes_are_unanswered_until_the_session_is_cancelled() {
+        let (mut sender, id) = (sender(), SessionId::new(0, 1));
+        for (number, place) in [(1, Place::Here), (2, Place::Here), (3, Place::Held)] {
+            sender.submit(id, item("DEL a"), None, item("DEL a").work.bytes());
+            let queue = &mut sender.queues.lanes.get_or_default(id).all.entry(number).or_default().queue;
+            sender.queues.own.get_or_default(id).deal(queue);
+            assert!(queue.form(&sender.router, sender.timeout, 0, &mut Watches::new()));
+            queue.sub_batch_mut().unwrap().place = place;
+        }
+        let finished = sender.complete(Time::from_millis(1), id.lane(2), 1, vec![Done::Reply(Reply::Integer(1))]);
+        sender.keep_answered(finished.unwrap());
+        assert_eq!(Vec::from_iter(sender.unanswered(id).map(|(_, outcome)| outcome.is_some())), [true, false]);
+        sender.cancel(id);
+        assert_eq!(sender.unanswered(id).count(), 0);
     }
 }

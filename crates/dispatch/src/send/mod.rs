@@ -543,12 +543,6 @@ impl Sender {
         self.sub_batch(id.first_lane())?.batch.waiting_command()
     }
 
-    /// The items of a session's first lane that a range may be executing.
-    pub fn in_flight(&self, id: SessionId) -> &[Item] {
-        let sent = self.sub_batch(id.first_lane()).filter(|it| it.place != Place::Held || it.maybe_executed);
-        sent.map_or(&[], |sub_batch| &sub_batch.batch.items)
-    }
-
     /// A session's only unsent work, if this node serves its range.
     #[inline]
     pub fn single_work(&self, id: SessionId) -> Option<&Work> {

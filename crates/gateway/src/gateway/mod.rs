@@ -138,7 +138,7 @@ impl Gateway {
     /// A client disconnected. Its requests in flight are still executed.
     pub fn disconnect(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get(id) {
-            self.erasures.note_unanswered(session, self.dispatcher.sender.in_flight(id));
+            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered(id));
         }
         self.sessions.remove(id);
         self.dispatcher.sender.remove(id);
@@ -161,7 +161,7 @@ impl Gateway {
     fn abort(&mut self, ids: impl IntoIterator<Item = SessionId>) {
         for id in ids {
             let Some(session) = self.sessions.get_mut(id) else { continue };
-            self.erasures.note_unanswered(session, self.dispatcher.sender.in_flight(id));
+            self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered(id));
             self.dispatcher.sender.cancel(id);
             self.monitors.set(id, false);
             session.abort(&mut self.out);

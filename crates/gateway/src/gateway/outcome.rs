@@ -89,6 +89,13 @@ impl Gateway {
     /// Sends the replies of a sub-batch, if one has ended, and those that waited behind them.
     pub(super) fn finish(&mut self, env: Env<'_>, finished: Option<Finished>) {
         let Some(finished) = finished else { return };
+        if finished.is_uncertain
+            && let Some(session) = self.sessions.get(finished.lane.session())
+        {
+            // Only the first item gets a reply, but the others may have been executed too.
+            let others = finished.batch.items.iter().skip(finished.outcomes.len());
+            self.erasures.note_unanswered(session, others.map(|item| (item, None)));
+        }
         if finished.lane.number() != 0 {
             return self.finish_in_lane(env, finished);
         }

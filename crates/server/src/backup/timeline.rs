@@ -102,6 +102,8 @@ impl ListEvents {
         }
         if events.listed.iter().all(|event| matches!(event, Event::Gap(_))) {
             say(&format!("no flush, and no burst of {} or more deletions (--min-keys)\n", self.min_keys));
+        } else {
+            say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
         }
         say(&format!("{}; {} deletions in all\n", describe_search(events.searched), HumanCount(events.deletions)));
         Ok(())
