@@ -208,7 +208,7 @@ fn flushes_and_bursts_are_logged_with_their_client() {
 #[test]
 fn a_flush_without_a_reply_is_logged_once() {
     let mut cluster = Plan::new("unanswered").flags(&FILES).flags(&["--request-timeout-ms", "1000"]).start();
-    // If an election comes between, the flush may not be sent at all.
+    // On a loaded machine, the flush may be committed before the followers stop, or an election may hold it back.
     until("a flush with an unknown outcome", || {
         cluster.start_all();
         let leader = cluster.leader();
@@ -221,7 +221,7 @@ fn a_flush_without_a_reply_is_logged_once() {
         for node in others {
             cluster.kill(node);
         }
-        (!replies.contains("not executed")).then(|| {
+        (replies.starts_with('-') && !replies.contains("not executed")).then(|| {
             cluster.wait("the line", |it| (lines(it) > 0).then_some(()));
             assert_eq!(lines(&cluster), 1, "{replies}");
         })

@@ -46,7 +46,7 @@ fn prefer_adds_only_what_the_cluster_lacks() {
     assert_eq!(pair.node("DBSIZE"), "4");
     for (source, loaded, kept) in [(pair.url(), 3, 2), (pair.file("dump.rdb"), 0, 5)] {
         // As an interrupted run leaves it.
-        query::<()>(pair.cluster.address(0), &["MSET", "new-list (dstore:import)", "", "dstore:import", "adding #1"]);
+        query::<()>(pair.cluster.address(0), &["SET", "dstore:import", "adding #1"]);
         assert_has(
             &import(&source, 0),
             &format!("{loaded} keys loaded, 0 changes applied\n{kept} keys were not loaded"),
@@ -60,4 +60,25 @@ fn prefer_adds_only_what_the_cluster_lacks() {
     }
     pair.node("SET dstore:import loading");
     assert_has(&import(&pair.url(), 1), "another import was interrupted");
+}
+
+#[test]
+fn a_failed_import_leaves_no_part_of_a_value_that_could_win() {
+    let pair = Pair::new("partial", &["--rdbcompression", "no"], &SMALL);
+    let fields = (0..100).map(|field| format!("HSET doc:big {field} {}", "x".repeat(20_000)));
+    pair.source(&format!("{}; SAVE", Vec::from_iter(fields).join(";")));
+    let dump = std::fs::read(pair.file("dump.rdb")).unwrap();
+    std::fs::write(pair.file("cut.rdb"), &dump[..dump.len() * 9 / 10]).unwrap();
+    let import = |file, mode, code| pair.import(&[&pair.file(file), "--existing", mode]).ends_with(Some(code));
+    for (mode, line) in [("refuse", "deleted: doc:big in database 0"), ("prefer", "cut off")] {
+        assert_has(&import("cut.rdb", mode, 1), line);
+        assert_eq!(pair.node("DBSIZE"), "0");
+    }
+    import("dump.rdb", "prefer", 0);
+    assert_eq!(pair.node("HLEN doc:big; TTL doc:big; DBSIZE"), "100 -1 1");
+
+    // The mark of a killed import outlasts a failed one.
+    pair.node("SET dstore:import loading");
+    import("cut.rdb", "keep", 1);
+    assert_has(&import("dump.rdb", "prefer", 1), "another import was interrupted");
 }

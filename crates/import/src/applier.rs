@@ -18,7 +18,7 @@ use dstore_resp::Reply;
 
 use crate::client::Client;
 use crate::command::{Command, Key, number};
-use crate::connection::{Connection, Scan, integer, string, unexpected};
+use crate::connection::{Connection, Scan, string, unexpected};
 use crate::definitions::{is_definition, was_needless};
 use crate::options::{Existing, Options};
 use crate::overwrites::Overwrites;
@@ -55,8 +55,8 @@ pub(crate) struct Applier {
     databases: Databases,
     value_bytes_max: usize,
     keeps_keys: bool,
-
-    refusals: u64,
+    /// Whether this import or an earlier one may have left a part of a value. The mark then outlasts a failure.
+    has_partial_key: bool,
     /// Whether this import has written the mark, and no other one since.
     owns_mark: bool,
     /// Whether another import has changed the mark. No transaction is sent any more.
@@ -99,7 +99,7 @@ impl Applier {
             databases: Databases::default(),
             value_bytes_max: limit.and_then(|limit| number(&limit)).unwrap_or(VALUE_BYTES_DEFAULT),
             keeps_keys: false,
-            refusals: 0,
+            has_partial_key: false,
             owns_mark: false,
             is_overtaken: false,
             queued: Vec::new(),
@@ -136,15 +136,6 @@ impl Applier {
         self.state() == Some(ADDING)
     }
 
-    /// Grows whenever one of this applier's commands is refused.
-    pub(crate) fn refusals(&self) -> u64 {
-        self.refusals
-    }
-
-    pub(crate) fn exists(&mut self, key: &Key) -> anyhow::Result<bool> {
-        self.reader.run(key.database, |client| Ok(integer(&client.call(&[&b"EXISTS"[..], &key.name])?)? > 0))
-    }
-
     /// Continues an earlier copy.
     pub(crate) fn resume(&mut self, keeps_keys: bool) -> anyhow::Result<()> {
         self.keeps_keys = keeps_keys;
@@ -162,6 +153,7 @@ impl Applier {
         self.check_mark()?;
         match existing {
             Existing::Keep => {
+                self.has_partial_key = self.state().is_some_and(|state| state != ADDING);
                 self.keeps_keys = self.has_keys()?;
                 if self.keeps_keys {
                     self.report.watch_overwrites(Overwrites::new(&options.directory)?);
@@ -169,8 +161,8 @@ impl Applier {
             }
             Existing::Prefer => ensure!(
                 self.state().is_none_or(|state| state == ADDING),
-                "another import was interrupted, and its outdated or incomplete keys would win: finish it, or give it up with \
-                 dstore import --restore-deadlines"
+                "another import was interrupted, and its outdated or incomplete keys would win: finish it. To accept \
+                 those keys as they are, run dstore import --restore-deadlines"
             ),
             Existing::Delete => {
                 self.client = self.target.connect()?;
@@ -246,7 +238,6 @@ impl Applier {
             let why =
                 format!("the cluster accepts values of {limit} bytes: start its nodes with a larger --value-bytes-max");
             self.report.refuse(&command, &why);
-            self.refusals += 1;
         }
         let first_writes = self.report.first_writes(&commands, &mut self.reader)?;
         loop {
@@ -261,7 +252,6 @@ impl Applier {
                         if self.only_adds() && error.starts_with("ERR Library") && error.ends_with("already exists") {
                             self.report.tell(&format!("kept: {}", error.trim_start_matches("ERR ")));
                         } else if !was_needless(&commands[*at], error) {
-                            self.refusals += 1;
                             self.report.refuse(&commands[*at], error);
                         }
                     }
@@ -276,7 +266,6 @@ impl Applier {
                     return self.apply_tolerating(second_half, state, may_fail);
                 }
             };
-            self.refusals += 1;
             invalid.iter().for_each(|(at, error)| self.report.refuse(&commands[*at], error));
             invalid.iter().rev().for_each(|(at, _)| drop(commands.remove(*at)));
         }
@@ -326,10 +315,38 @@ impl Applier {
         }
     }
 
+    /// Runs `copy`, which may write a key piece by piece. If that fails, deletes the pieces. No command may be queued before.
+    pub(crate) fn write_whole<T>(
+        &mut self,
+        key: &Key,
+        copy: impl FnOnce(&mut Applier) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let count = self.count;
+        let result = copy(self).and_then(|copied| self.flush().map(|()| copied));
+        if result.is_ok() {
+            return result;
+        }
+        self.queued.clear();
+        if self.count != count {
+            // If the cluster has not confirmed the last transaction, another one would wait for minutes too.
+            let is_confirmed = self.mark.as_ref().is_some_and(|mark| mark.ends_with(&format!(" #{}", self.count)));
+            if is_confirmed
+                && matches!(self.execute(&[key.command("DEL", &[])], None), Ok(Outcome::Executed(errors)) if errors.is_empty())
+            {
+                self.report.tell(&format!("deleted: {key}, of which only a part was loaded"));
+            } else {
+                self.has_partial_key = true;
+                self.report.tell(&format!("warning: the cluster may have only a part of {key}"));
+            }
+        }
+        result
+    }
+
     /// Tries to delete the mark of a failed copy that cannot be continued.
     pub(crate) fn abandon(mut self) {
         let is_own = |reply: Reply| mark_in(&reply).is_ok_and(|mark| mark == self.mark);
         if self.owns_mark
+            && !self.has_partial_key
             && matches!(self.state(), Some(LOADING | ADDING))
             && self.client.call(&["GET", MARK]).is_ok_and(is_own)
         {

@@ -22,6 +22,7 @@
 //! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
+//! | `guarded`, `staging` | conditional writes; build a large value under a temporary name |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
@@ -41,6 +42,7 @@ mod endpoint;
 mod expiry;
 mod files;
 mod follow;
+mod guarded;
 mod hold;
 mod indexes;
 mod key_set;
@@ -65,6 +67,7 @@ mod slots;
 mod snapshot;
 mod source;
 mod spool;
+mod staging;
 mod survey;
 mod target;
 mod translate;
@@ -80,6 +83,7 @@ use std::sync::Arc;
 pub use self::applier::MARK;
 pub use self::client::{Client, Dial, Login, Stream, dial, socket_path};
 pub use self::endpoint::Endpoint;
+pub use self::missing::STAGING_PREFIX;
 pub use self::options::{Existing, Options, Source};
 pub use self::progress::{Following, Listing, Observer, Operator, Progress, Snapshot, Summary};
 pub use self::source::Server;

@@ -3,19 +3,54 @@
 //! So each key is created by one command that fails if the key exists. No command of the source can be applied afterwards, since the
 //! key may be the cluster's by then. This mode therefore copies only snapshots.
 
+use std::path::Path;
+
+use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::FileReader;
 
-use crate::applier::{Applier, MARK};
+use crate::applier::Applier;
 use crate::command::{Command, Key, shown};
+use crate::connection::{Connection, integer};
+use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
-use crate::value::{Feed, Value};
+use crate::pieces::Sink;
+use crate::records::Records;
+use crate::staging::{Destination, Staging};
+use crate::survey::cluster_time_ms;
+use crate::target::Target;
+use crate::value::{Feed, Output, Value};
 
-/// A large value is built under its name with this suffix. The next run replaces what an interrupted one has left there.
-const STAGING_SUFFIX: &[u8] = b" (dstore:import)";
+/// The names of the temporary keys of an import begin with this.
+pub const STAGING_PREFIX: &str = "dstore:import:";
+/// A large value is built so often while nodes fail.
+const ATTEMPTS_MAX: usize = 10;
 
 pub(crate) const NO_COMMANDS: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
     the cluster's own keys. Start a Redis on the file, and import that server or its dump";
+
+/// Keeps the commands for a large value on disk. The source sends it once, but it may have to be built again.
+struct Recording<'a> {
+    applier: &'a mut Applier,
+    directory: &'a Path,
+    commands: Option<Records>,
+}
+
+impl Output for Recording<'_> {
+    fn applier(&self) -> &Applier {
+        self.applier
+    }
+
+    fn put(&mut self, command: Command) -> anyhow::Result<()> {
+        let commands = self.commands.take().map_or_else(|| Records::new(self.directory), Ok)?;
+        Ok(self.commands.insert(commands).push(&command)?)
+    }
+
+    fn refuse(&mut self, key: &Key, why: &str) {
+        self.commands = None;
+        self.applier.refuse(key, why);
+    }
+}
 
 /// As [`Value::copy`], but replaces no key. A large value appears as a whole or not at all.
 pub(crate) fn copy(
@@ -23,31 +58,61 @@ pub(crate) fn copy(
     reader: &mut FileReader,
     feed: &mut Feed<'_>,
     applier: &mut Applier,
+    target: &Target,
 ) -> anyhow::Result<Option<Command>> {
-    let key = value.key;
-    if key.database == 0 && key.name == MARK {
-        return value.copy(reader, feed, applier);
-    }
-    let staged = &Key { database: key.database, name: [&key.name[..], STAGING_SUFFIX].concat().into() };
-    let refusals = applier.refusals();
-    match (Value { key: staged, ..*value }).copy(reader, feed, applier)? {
-        Some(mut restore) if restore.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
-            restore.args[1] = key.name.clone();
-            restore.args.splice(4.., [Bytes::from("ABSTTL")]);
-            return Ok(Some(restore));
+    let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
+    let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.of_key(ms));
+    let mut recording = Recording { applier, directory: value.directory, commands: None };
+    // A temporary key has its own deadline.
+    if let Some(restore) = (Value { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
+        let mut add = value.key.command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
+        add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);
+        if add.bytes() <= bytes_max {
+            return Ok(Some(add));
         }
-        Some(restore) => applier.put(restore)?,
-        None => {}
+        recording.put(restore)?;
     }
-    applier.flush()?;
-    // The value may have expired already.
-    if applier.refusals() == refusals && applier.exists(staged)? {
-        applier.apply(vec![staged.command("RENAMENX", &[&key.name])], None)?;
-        if applier.refusals() == refusals && applier.exists(staged)? {
-            applier.report().keep(key, false);
+    if let Some(commands) = recording.commands {
+        add_large(Destination { key: value.key, deadline_ms, seen: 0 }, commands, applier, target)?;
+    }
+    Ok(None)
+}
+
+/// Creates a key with these commands, unless the cluster has it.
+fn add_large(to: Destination<'_>, mut commands: Records, applier: &mut Applier, target: &Target) -> anyhow::Result<()> {
+    let (mut cluster, report) = (Connection::to_cluster(target), applier.report().clone());
+    let check_interrupt = || report.check_interrupt();
+    let mut pieces = |temporary: &Key, sink: &mut Sink<'_>| {
+        for command in commands.duplicate()?.read()? {
+            let mut command = command?;
+            command.args[1] = temporary.name.clone();
+            sink(command)?;
+        }
+        Ok(())
+    };
+    let mut may_be_added = false;
+    for _ in 0..ATTEMPTS_MAX {
+        if cluster.run(to.key.database, |client| integer(&client.call(&to.key.command("EXISTS", &[]).args)?))? > 0 {
+            report.keep(to.key, may_be_added);
+            return Ok(());
+        }
+        if let Some(deadline_ms) = to.deadline_ms
+            && deadline_ms <= cluster.run(to.key.database, cluster_time_ms)?
+        {
+            return Ok(());
+        }
+        let staging = Staging::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
+        match staging.write(&mut pieces, applier.value_bytes_max())? {
+            None | Some(Attempt::Executed) => return Ok(()),
+            Some(Attempt::Refused(why)) => {
+                applier.refuse(to.key, &why);
+                return Ok(());
+            }
+            Some(Attempt::Unknown) => may_be_added = true,
+            Some(Attempt::NotExecuted) => {}
         }
     }
-    applier.put(staged.command("DEL", &[])).map(|()| None)
+    bail!("nodes have failed or evicted its pieces {ATTEMPTS_MAX} times: run the import again")
 }
 
 /// Reduces the commands for one definition to those that replace no index or alias of the cluster.

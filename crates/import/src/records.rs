@@ -8,7 +8,7 @@ use anyhow::Context;
 
 use crate::command::Command;
 
-/// A list that is written once, and then read once.
+/// A list that is written once, and then read.
 pub(crate) struct Records {
     file: BufWriter<File>,
     count: u64,
@@ -36,6 +36,12 @@ impl Records {
             self.file.write_all(&(arg.len() as u64).to_le_bytes())?;
             self.file.write_all(arg)
         })
+    }
+
+    /// Another handle of the complete list. The handles share their position, so read one at a time.
+    pub(crate) fn duplicate(&mut self) -> io::Result<Records> {
+        self.file.flush()?;
+        Ok(Records { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
     }
 
     pub(crate) fn read(self) -> io::Result<impl Iterator<Item = io::Result<Command>>> {

@@ -76,8 +76,8 @@ pub(crate) fn load(
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
                 let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
                 let copied = match applier.only_adds() {
-                    true => missing::copy(&value, &mut reader, &mut feed, applier),
-                    false => value.copy(&mut reader, &mut feed, applier),
+                    true => missing::copy(&value, &mut reader, &mut feed, applier, &options.target),
+                    false => applier.write_whole(key, |applier| value.copy(&mut reader, &mut feed, applier)),
                 };
                 match copied.with_context(|| format!("the key {key}"))? {
                     Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {

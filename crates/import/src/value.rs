@@ -20,6 +20,32 @@ const ELEMENT_OVERHEAD_BYTES: usize = 20;
 /// Gives a reader its next bytes.
 pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
 
+/// Takes the commands for a large value.
+pub(crate) trait Output {
+    /// The applier, for the cluster's limits and the report.
+    fn applier(&self) -> &Applier;
+
+    /// Takes the next command. Its first argument is the key.
+    fn put(&mut self, command: Command) -> anyhow::Result<()>;
+
+    /// Reports that the value, or the rest of it, cannot be copied.
+    fn refuse(&mut self, key: &Key, why: &str);
+}
+
+impl Output for Applier {
+    fn applier(&self) -> &Applier {
+        self
+    }
+
+    fn put(&mut self, command: Command) -> anyhow::Result<()> {
+        Applier::put(self, command)
+    }
+
+    fn refuse(&mut self, key: &Key, why: &str) {
+        self.report().refuse(&key.command("RESTORE", &[]), why);
+    }
+}
+
 /// A value that is about to be read.
 pub(crate) struct Value<'a> {
     pub(crate) key: &'a Key,
@@ -32,21 +58,21 @@ pub(crate) struct Value<'a> {
 }
 
 impl Value<'_> {
-    /// Reads the value to its end; `reader` must keep its bytes. Returns the RESTORE for a small value. A large one goes to `applier`.
+    /// Reads the value to its end; `reader` must keep its bytes. Returns the RESTORE for a small value. A large one goes to `output`.
     pub(crate) fn copy(
         &self,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
-        applier: &mut Applier,
+        output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == MARK;
-        if !is_mark && ModuleValue::may_begin(reader.value_bytes(), applier.string_bytes_max()) {
-            return self.copy_of_module(reader, feed, applier);
+        if !is_mark && ModuleValue::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+            return self.copy_of_module(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
-            return self.skip("the import uses this key itself".to_owned(), reader, feed, applier);
+            return self.skip("the import uses this key itself".to_owned(), reader, feed, output);
         }
-        let large_bytes = LARGE_BYTES.min(applier.value_bytes_max() / 2);
+        let large_bytes = LARGE_BYTES.min(output.applier().value_bytes_max() / 2);
         let (mut bytes, mut large, mut is_set) = (0, None, false);
         loop {
             match next(reader)? {
@@ -54,32 +80,32 @@ impl Value<'_> {
                 Some(Event::Element(Element::String(text))) if text.text().len() >= large_bytes => {
                     let command = self.key.command("SET", &[&text.text()]);
                     *reader.value_bytes() = Vec::new();
-                    applier.put(command)?;
+                    output.put(command)?;
                     is_set = true;
                 }
                 Some(Event::Element(element)) => bytes += size_of_element(element),
                 Some(_) => break,
             }
             if self.kind != Kind::String && bytes.max(reader.value_bytes().len()) >= large_bytes {
-                large = Some(self.take_pieces(large, reader, applier)?);
+                large = Some(self.take_pieces(large, reader, output)?);
                 bytes = 0;
             }
         }
 
         if large.is_some() {
-            let (mut elements, pieces) = self.take_pieces(large, reader, applier)?;
-            pieces.finish(elements.take_stream_extras(), &mut |command| applier.put(command))?;
+            let (mut elements, pieces) = self.take_pieces(large, reader, output)?;
+            pieces.finish(elements.take_stream_extras(), &mut |command| output.put(command))?;
         } else if !is_set {
-            let command = self.restore(std::mem::take(reader.value_bytes()), applier)?;
+            let command = self.restore(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
             return Ok((bytes > 0).then_some(command));
         }
-        self.set_deadline(applier).map(|()| None)
+        self.set_deadline(output).map(|()| None)
     }
 
-    fn set_deadline(&self, applier: &mut Applier) -> anyhow::Result<()> {
+    fn set_deadline(&self, output: &mut dyn Output) -> anyhow::Result<()> {
         let Some(deadline_ms) = self.deadline_ms else { return Ok(()) };
-        applier.put(self.key.command("PEXPIREAT", &[self.deadlines.of_key(deadline_ms).to_string().as_bytes()]))
+        output.put(self.key.command("PEXPIREAT", &[self.deadlines.of_key(deadline_ms).to_string().as_bytes()]))
     }
 
     /// Reads the value of a module, which is copied only if it is a [`ModuleValue`] or a vector set.
@@ -87,32 +113,32 @@ impl Value<'_> {
         &self,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
-        applier: &mut Applier,
+        output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
         let mut why = String::new();
         loop {
             match next(reader)? {
                 None => {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
-                        return self.copy_vector_set(reader, feed, applier);
+                        return self.copy_vector_set(reader, feed, output);
                     }
-                    if !ModuleValue::may_begin(reader.value_bytes(), applier.string_bytes_max()) {
-                        return self.skip(why, reader, feed, applier);
+                    if !ModuleValue::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+                        return self.skip(why, reader, feed, output);
                     }
                     feed(reader)?;
                 }
                 Some(Event::Element(Element::Module(ModuleName::VECTOR_SET))) => {
-                    return self.copy_vector_set(reader, feed, applier);
+                    return self.copy_vector_set(reader, feed, output);
                 }
                 Some(Event::Element(Element::Module(name))) => why = foreign(name),
                 Some(_) => break,
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        if ModuleValue::read(&payload, applier.string_bytes_max())?.is_some() {
-            return self.restore(payload, applier).map(Some);
+        if ModuleValue::read(&payload, output.applier().string_bytes_max())?.is_some() {
+            return self.restore(payload, output).map(Some);
         }
-        applier.report().refuse(&self.key.command("RESTORE", &[]), &why);
+        output.refuse(self.key, &why);
         Ok(None)
     }
 
@@ -121,11 +147,11 @@ impl Value<'_> {
         &self,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
-        applier: &mut Applier,
+        output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
-        let mut elements = Elements::new(applier.string_bytes_max());
+        let mut elements = Elements::new(output.applier().string_bytes_max());
         let (mut batch, mut is_created) = (None, false);
-        applier.report().note_vector_set();
+        output.applier().report().note_vector_set();
         elements.feed(reader.value_bytes());
         loop {
             let (header, element) = match elements.next() {
@@ -139,14 +165,14 @@ impl Value<'_> {
                     elements.feed(reader.value_bytes());
                     continue;
                 }
-                Err(_) => return self.skip(foreign(ModuleName::VECTOR_SET), reader, feed, applier),
+                Err(_) => return self.skip(foreign(ModuleName::VECTOR_SET), reader, feed, output),
             };
-            match batch.get_or_insert_with(|| Batch::new(header, applier.value_bytes_max())).add(element) {
-                Some(payload) if is_created => applier.put(self.key.command("KV.VRESTORE", &[&payload]))?,
+            match batch.get_or_insert_with(|| Batch::new(header, output.applier().value_bytes_max())).add(element) {
+                Some(payload) if is_created => output.put(self.key.command("KV.VRESTORE", &[&payload]))?,
                 Some(payload) => {
                     // If RESTORE fails, the other elements must not go into an older set.
-                    applier.put(self.key.command("DEL", &[]))?;
-                    applier.put(self.key.command("RESTORE", &[b"0", &payload]))?;
+                    output.put(self.key.command("DEL", &[]))?;
+                    output.put(self.key.command("RESTORE", &[b"0", &payload]))?;
                     is_created = true;
                 }
                 None => {}
@@ -156,14 +182,14 @@ impl Value<'_> {
         if !is_created {
             return Ok(Some(self.restore_payload(payload)));
         }
-        applier.put(self.key.command("KV.VRESTORE", &[&payload]))?;
-        self.set_deadline(applier).map(|()| None)
+        output.put(self.key.command("KV.VRESTORE", &[&payload]))?;
+        self.set_deadline(output).map(|()| None)
     }
 
     /// The RESTORE for the bytes of a value.
-    fn restore(&self, mut payload: Vec<u8>, applier: &Applier) -> anyhow::Result<Command> {
+    fn restore(&self, mut payload: Vec<u8>, output: &dyn Output) -> anyhow::Result<Command> {
         seal_payload(&mut payload, self.version);
-        let payload = self.deadlines.of_payload(&payload, applier.value_bytes_max())?.unwrap_or(payload);
+        let payload = self.deadlines.of_payload(&payload, output.applier().value_bytes_max())?.unwrap_or(payload);
         Ok(self.restore_payload(payload))
     }
 
@@ -180,7 +206,7 @@ impl Value<'_> {
         mut why: String,
         reader: &mut FileReader,
         feed: &mut Feed<'_>,
-        applier: &Applier,
+        output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
         loop {
             match next(reader)? {
@@ -191,7 +217,7 @@ impl Value<'_> {
             }
             reader.value_bytes().clear();
         }
-        applier.report().refuse(&self.key.command("RESTORE", &[]), &why);
+        output.refuse(self.key, &why);
         Ok(None)
     }
 
@@ -200,9 +226,9 @@ impl Value<'_> {
         &self,
         begun: Option<(FileReader, Pieces)>,
         reader: &mut FileReader,
-        applier: &mut Applier,
+        output: &mut dyn Output,
     ) -> anyhow::Result<(FileReader, Pieces)> {
-        let limit = applier.string_bytes_max();
+        let limit = output.applier().string_bytes_max();
         let (mut elements, mut pieces) = match (begun, std::mem::take(reader.value_bytes())) {
             (Some((mut elements, pieces)), bytes) => {
                 elements.feed(&bytes);
@@ -218,7 +244,7 @@ impl Value<'_> {
             if let Element::Field { deadline_ms: Some(ms), .. } = &mut element {
                 *ms = self.deadlines.of_field(ms.cast_signed()).cast_unsigned();
             }
-            pieces.add(element, &mut |command| applier.put(command))?;
+            pieces.add(element, &mut |command| output.put(command))?;
         }
         Ok((elements, pieces))
     }

@@ -6,18 +6,14 @@
 //! | module | contents |
 //! |---|---|
 //! | `writer` | the loop |
-//! | `guarded` | the conditional writes |
 //! | `old_value` | an old value as a payload, as commands, and as a digest |
-//! | `staging` | builds a large value under a temporary name |
 
-mod guarded;
 mod old_value;
-mod staging;
 mod writer;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -71,6 +67,13 @@ pub struct Rules {
     pub directory: PathBuf,
     /// Ends the work with an error when it is set.
     pub is_stopped: Arc<AtomicBool>,
+}
+
+impl Rules {
+    fn check_interrupt(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
+        Ok(())
+    }
 }
 
 /// The type of a value.

@@ -1,19 +1,18 @@
 //! [`Writer`]: looks at keys in the cluster, decides, and writes, until the fate of each is known.
 
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::guarded::{self, Attempt};
 use super::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
-use super::staging::{Staging, oversized};
 use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX, ValueType};
 use crate::command::{Command, Key, number};
 use crate::compare::{Seen, look_at_cluster};
 use crate::connection::{Connection, array, strings};
+use crate::guarded::{self, Attempt};
+use crate::staging::{Destination, Staging, oversized};
 use crate::survey::cluster_time_ms;
 use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
 
@@ -116,7 +115,7 @@ impl<'a> Writer<'a> {
         };
         let (mut tasks, mut failed_at) = (Vec::from_iter(keys.into_iter().map(task)), None::<Instant>);
         while !tasks.is_empty() {
-            ensure!(!self.rules.is_stopped.load(Ordering::Relaxed), "interrupted");
+            self.rules.check_interrupt()?;
             if let Some(since) = failed_at {
                 ensure!(since.elapsed() < PATIENCE, "the cluster does not take the key {}", tasks[0].key);
                 std::thread::sleep(RETRY_INTERVAL);
@@ -194,7 +193,12 @@ impl<'a> Writer<'a> {
             _ if self.rules.is_dry => Some(Attempt::Executed),
             None => return Ok(Some(task.key.command("DEL", &[]))),
             Some(value) if value.is_large(self.payload_bytes_max()) => {
-                Staging::new(&mut self.cluster, self.rules, task.key.database).write(&value, task.version, limit)?
+                let rules = self.rules;
+                let to = Destination { key: &task.key, deadline_ms: value.old.deadline_ms, seen: task.version };
+                Staging::new(&mut self.cluster, &format!("{TEMPORARY_PREFIX}{}:", rules.id), to, &|| {
+                    rules.check_interrupt()
+                })
+                .write(|temporary, sink| value.pieces(temporary, &rules.directory, sink), limit)?
             }
             Some(value) => match value.payload()? {
                 Some(payload) => {

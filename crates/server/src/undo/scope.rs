@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_import::MARK;
 use dstore_import::undo::TEMPORARY_PREFIX;
+use dstore_import::{MARK, STAGING_PREFIX};
 use dstore_kv::literal_prefix;
 use dstore_node::DATABASES;
 use dstore_resp::glob_matches;
@@ -39,7 +39,8 @@ impl Scope {
 
     /// The keys that the tools use themselves are left alone.
     pub(super) fn has(&self, name: &[u8]) -> bool {
-        let is_own = name.starts_with(TEMPORARY_PREFIX.as_bytes()) || name == MARK.as_bytes();
+        let is_own = [TEMPORARY_PREFIX, STAGING_PREFIX].iter().any(|prefix| name.starts_with(prefix.as_bytes()))
+            || name == MARK.as_bytes();
         !is_own && self.pattern.as_ref().is_none_or(|pattern| glob_matches(pattern, name))
     }
 }

@@ -13,7 +13,7 @@ use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
 
 /// What has become of a write.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Attempt {
+pub(crate) enum Attempt {
     Executed,
     /// Nothing was written. Another look says what to do.
     NotExecuted,
@@ -23,8 +23,8 @@ pub(super) enum Attempt {
 }
 
 impl Attempt {
-    /// Reads the reply to a write. A full cluster ends the undo.
-    pub(super) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
+    /// Reads the reply to a write. A full cluster ends the program.
+    pub(crate) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
         let error = match reply {
             None => return Ok(Attempt::Unknown),
             Some(Reply::Null | Reply::NullArray | Reply::Integer(0)) => return Ok(Attempt::NotExecuted),
@@ -53,7 +53,7 @@ fn once<T>(
 }
 
 /// The versions of keys; 0 for a missing one.
-pub(super) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
+pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
     // An older cluster refuses it, or the user may lack the right: that only costs time.
     client.put(&["KV.ORDER", "KEY"]);
     for name in names {
@@ -64,7 +64,7 @@ pub(super) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<
 }
 
 /// Sends commands that fail by themselves if their keys exist.
-pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Attempt>> {
+pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Result<Vec<Attempt>> {
     let Some(first) = commands.first() else { return Ok(Vec::new()) };
     let mut replies = Vec::new();
     once(cluster, first.database, |client| {
@@ -77,7 +77,7 @@ pub(super) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Res
 }
 
 /// Executes each command if its key still has the version at the same place in `seen`.
-pub(super) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
+pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
     if commands.is_empty() {
         return Ok(Vec::new());
     }
@@ -94,7 +94,7 @@ pub(super) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64
 }
 
 /// Executes commands together if some keys still have the versions that were seen. Returns their replies, or why there are none.
-pub(super) fn transaction(
+pub(crate) fn transaction(
     cluster: &mut Connection,
     (names, seen): (&[&Bytes], &[u64]),
     commands: &[Command],

@@ -4,16 +4,14 @@
 //! lost, the attempt is given up. The next one has another name, so no late command can reach it.
 
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::Ordering;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use dstore_resp::Reply;
 
-use super::guarded::{Attempt, transaction};
-use super::old_value::OldValue;
-use super::{Rules, TEMPORARY_PREFIX};
 use crate::command::{Command, Key};
 use crate::connection::Connection;
+use crate::guarded::{Attempt, transaction};
+use crate::pieces::Sink;
 
 /// A temporary key expires so many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";
@@ -22,10 +20,20 @@ const RENAME_ATTEMPTS: usize = 10;
 /// The size of one transaction, unless a single command is larger.
 const PORTION_BYTES: usize = 256 << 10;
 
+/// The key that gets a value.
+#[derive(Clone, Copy)]
+pub(crate) struct Destination<'a> {
+    pub(crate) key: &'a Key,
+    pub(crate) deadline_ms: Option<i64>,
+    /// The version that the key must still have; 0 if it must be missing.
+    pub(crate) seen: u64,
+}
+
 /// See the [module](self).
-pub(super) struct Staging<'a> {
+pub(crate) struct Staging<'a> {
     cluster: &'a mut Connection,
-    rules: &'a Rules,
+    to: Destination<'a>,
+    check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
     temporary: Key,
     queued: Vec<Command>,
     queued_bytes: usize,
@@ -36,39 +44,51 @@ pub(super) struct Staging<'a> {
 }
 
 /// The refusal of a command that is too long to be sent: a node would close the connection.
-pub(super) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
+pub(crate) fn oversized(command: &Command, value_bytes_max: usize) -> Option<Attempt> {
     let is_too_long = command.args.iter().any(|arg| arg.len() > value_bytes_max);
     is_too_long.then(|| Attempt::Refused("a part of it needs nodes with a larger --value-bytes-max".to_owned()))
 }
 
 impl<'a> Staging<'a> {
-    pub(super) fn new(cluster: &'a mut Connection, rules: &'a Rules, database: u64) -> Staging<'a> {
-        let name = format!("{TEMPORARY_PREFIX}{}:{:016x}", rules.id, RandomState::new().hash_one(std::process::id()));
-        let temporary = Key { database, name: name.into() };
-        Staging { cluster, rules, temporary, queued: Vec::new(), queued_bytes: 0, exists: false, failure: None }
+    pub(crate) fn new(
+        cluster: &'a mut Connection,
+        prefix: &str,
+        to: Destination<'a>,
+        check_interrupt: &'a dyn Fn() -> anyhow::Result<()>,
+    ) -> Staging<'a> {
+        let name = format!("{prefix}{:016x}", RandomState::new().hash_one(std::process::id()));
+        let temporary = Key { database: to.key.database, name: name.into() };
+        Staging {
+            cluster,
+            to,
+            check_interrupt,
+            temporary,
+            queued: Vec::new(),
+            queued_bytes: 0,
+            exists: false,
+            failure: None,
+        }
     }
 
-    /// Writes a value if its key still has the version `seen`. None if nothing is left of the value.
-    pub(super) fn write(
+    /// Writes the value that `pieces` creates under a given name. None if nothing is left of the value.
+    pub(crate) fn write(
         mut self,
-        value: &OldValue<'_>,
-        seen: u64,
+        pieces: impl FnOnce(&Key, &mut Sink<'_>) -> anyhow::Result<()>,
         value_bytes_max: usize,
     ) -> anyhow::Result<Option<Attempt>> {
-        let (temporary, rules) = (self.temporary.clone(), self.rules);
-        let built =
-            value.pieces(&temporary, &rules.directory, &mut |command| match oversized(&command, value_bytes_max) {
-                Some(refusal) => self.give_up(refusal),
-                None => self.put(command),
-            });
+        let temporary = self.temporary.clone();
+        let built = pieces(&temporary, &mut |command| match oversized(&command, value_bytes_max) {
+            Some(refusal) => self.give_up(refusal),
+            None => self.put(command),
+        });
         let written = match (built.and_then(|()| self.flush()), self.failure.take()) {
             (_, Some(refusal @ Attempt::Refused(_))) => Ok(Some(refusal)),
             (_, Some(_)) => Ok(Some(Attempt::NotExecuted)),
-            (Ok(()), None) if self.exists => self.rename(value, seen).map(Some),
+            (Ok(()), None) if self.exists => self.rename().map(Some),
             (built, None) => built.map(|()| None),
         };
         if !matches!(written, Ok(Some(Attempt::Executed))) {
-            // The user may lack the right to the key. Otherwise the end of the undo tries again.
+            // The user may lack the right to the key. If it stays, it expires.
             let _ = self.cluster.run(temporary.database, |client| client.call(&temporary.command("DEL", &[]).args));
         }
         written
@@ -89,7 +109,7 @@ impl<'a> Staging<'a> {
     }
 
     fn flush(&mut self) -> anyhow::Result<()> {
-        ensure!(!self.rules.is_stopped.load(Ordering::Relaxed), "interrupted");
+        (self.check_interrupt)()?;
         let mut commands = vec![self.temporary.command("EXISTS", &[])];
         commands.append(&mut self.queued);
         commands.push(self.temporary.command("EXPIRE", &[LIFETIME_S]));
@@ -107,9 +127,9 @@ impl<'a> Staging<'a> {
         Ok(())
     }
 
-    fn rename(&mut self, value: &OldValue<'_>, seen: u64) -> anyhow::Result<Attempt> {
-        let (temporary, name) = (&self.temporary, &value.key.name);
-        let deadline = match value.old.deadline_ms {
+    fn rename(&mut self) -> anyhow::Result<Attempt> {
+        let (temporary, name, seen) = (&self.temporary, &self.to.key.name, self.to.seen);
+        let deadline = match self.to.deadline_ms {
             Some(ms) => temporary.command("PEXPIREAT", &[ms.to_string().as_bytes()]),
             None => temporary.command("PERSIST", &[]),
         };
