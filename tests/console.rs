@@ -1,4 +1,4 @@
-//! The web console in a real browser: a login, and nodes that are killed while somebody looks.
+//! The web console in a real browser: a login, its layout, and nodes that are killed while somebody looks.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use dstore_e2e::browser::Browser;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
-use dstore_testkit::process::{PATIENCE, SMALL, alone};
+use dstore_testkit::process::{PATIENCE, SMALL, alone, until};
 
 /// A key that would do harm if it became a part of the page instead of its text.
 const HARMFUL: &str = "<img/src=x/onerror=document.title='harm'>";
@@ -86,4 +86,54 @@ fn the_page_says_within_two_seconds_that_a_node_is_dead() {
 
     cluster.kill(0);
     browser.wait_for("document.getElementById('lost').innerText.includes('has not answered since')");
+}
+
+/// Changes each `state` that the page gets from now on.
+fn change_state(browser: &mut Browser, change: &str) {
+    browser.evaluate(&format!(
+        "Response.prototype.json = async function () {{
+            const state = JSON.parse(await this.text());
+            {change};
+            return state;
+        }}"
+    ));
+}
+
+fn wait_for_text(browser: &mut Browser, selector: &str, text: &str) {
+    browser.wait_for(&format!("document.querySelector('{selector}')?.innerText.includes('{text}')"));
+}
+
+#[test]
+fn the_parts_of_the_page_agree_about_disks_and_fit_any_width() {
+    let _alone = alone();
+    let (cluster, address) = cluster();
+    let browser = &mut Browser::open(cluster.scratch());
+    browser.go_to(&address.replace("console.localhost", "127.0.0.1"));
+    wait_for_text(browser, "#verdict", "3 of 3 nodes");
+    change_state(
+        browser,
+        "Object.assign(state.nodes[0], { sync_us: 80000, is_disk_slow: true, is_disk_awaited: true });
+         Object.assign(state.nodes[1], { sync_us: 0, is_disk_slow: false, address: 'dstore1.dstore.production.example:6379' });
+         Object.assign(state.slow_summary, { count: 1, waits: [{ cause: 'sync', node: state.nodes[1].node, us: 20000 }] });
+         state.warnings = [{ is_urgent: true, what: 'Writes wait.', advice: '' }]",
+    );
+    wait_for_text(browser, "#verdict.urgent", "Needs attention");
+    wait_for_text(browser, "#nodes .urgent", "slow disk");
+    wait_for_text(browser, "#nodes .urgent strong", "80 ms");
+    wait_for_text(browser, "#nodes", "< 1 µs");
+    wait_for_text(browser, "#slow-doubt", "lacked processor time");
+    // The narrowest window of each layout, and some common ones.
+    for width in [390, 705, 900, 961, 1024, 1217] {
+        browser.set_width(width);
+        let overflow = "Math.max(...[...document.querySelectorAll('table')].map((it) => it.offsetWidth - it.parentNode.offsetWidth))";
+        assert_eq!(browser.evaluate(overflow), 0, "at {width} px");
+    }
+
+    let mut client = cluster.dialer().connect(cluster.address(0), PATIENCE).unwrap();
+    client.call(&[b"CONFIG", b"SET", b"slowlog-log-slower-than", b"0"]).unwrap();
+    // The current ten seconds may have their four requests already.
+    until("a command without data is listed", || {
+        client.call(&[b"CLIENT", b"ID"]).unwrap();
+        (browser.evaluate("document.getElementById('slow').innerText.includes('CLIENT ID')") == true).then_some(())
+    });
 }

@@ -118,6 +118,7 @@ pub use status::placement_text::{parse_placement, reason_name};
 pub use status::ranges::RangeState;
 pub use status::transactions::TransactionStatus;
 pub use status::{MemberStatus, NodeStatus, Part, RangeStatus, Stats};
+pub use sync_times::SLOW_SYNC_US;
 
 /// The method number of Raft messages, for tools that watch the traffic between nodes.
 pub const RAFT_METHOD: u32 = dstore_wire::messages::RAFT.number;

@@ -1,4 +1,4 @@
-//! [`SyncTimes`]: how long the syncs of this node's log usually take, so that the web console can name a slow disk.
+//! [`SyncTimes`]: how long the syncs of this node's log usually take, so that a warning and the web console can name a slow disk.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,16 +13,23 @@ const SECONDS_MAX: usize = 15;
 /// Older seconds say nothing about the disk now.
 const AGE_MAX: Duration = Duration::from_secs(60);
 
+/// A disk is slow if its syncs usually take so many microseconds.
+pub const SLOW_SYNC_US: u64 = 50_000;
+
+/// The least time between two warnings about a slow disk.
+const WARNING_INTERVAL: Duration = Duration::from_secs(300);
+
 /// See the [module](self).
 #[derive(Debug, Default)]
 pub(crate) struct SyncTimes {
     before: PowerHistogram,
     /// The end of each second, and the mean of its syncs in microseconds.
     seconds: VecDeque<(Time, u64)>,
+    warned_at: Option<Time>,
 }
 
 impl SyncTimes {
-    /// Takes in the durations of all syncs so far. To be called once a second.
+    /// Takes in the durations of all syncs so far, and warns of a slow disk. To be called once a second.
     pub(crate) fn tick(&mut self, now: Time, sync_us: &PowerHistogram) {
         let count = sync_us.count.saturating_sub(self.before.count);
         let mean_us = sync_us.sum.saturating_sub(self.before.sum).checked_div(count);
@@ -30,6 +37,15 @@ impl SyncTimes {
         self.seconds.extend(mean_us.map(|us| (now, us)));
         self.seconds.drain(..self.seconds.len().saturating_sub(SECONDS_MAX));
         self.seconds.retain(|(at, _)| now.since(*at) <= AGE_MAX);
+        if let Some(us) = self.median_us().filter(|us| *us >= SLOW_SYNC_US)
+            && self.warned_at.is_none_or(|at| now.since(at) >= WARNING_INTERVAL)
+        {
+            self.warned_at = Some(now);
+            tracing::warn!(
+                "this node's disk is slow: a sync usually takes {} ms; the web console says whether writes wait for it",
+                us / 1000
+            );
+        }
     }
 
     /// The usual duration of a sync; none if there were too few lately.
@@ -60,5 +76,17 @@ mod tests {
         assert_eq!(after(100, Some(80_000)), Some(80_000));
         assert_eq!(after(8, Some(500)), Some(500));
         assert_eq!(after(60, None), None);
+    }
+
+    #[test]
+    fn a_node_warns_every_five_minutes_while_its_disk_is_slow() {
+        let (mut times, mut all, mut warned) = (SyncTimes::default(), PowerHistogram::default(), Vec::new());
+        for second in 0..1200 {
+            let now = Time::from_millis(1000 * second);
+            all.record(if matches!(second, 20..23 | 100..500) { SLOW_SYNC_US } else { SLOW_SYNC_US - 1 });
+            times.tick(now, &all);
+            warned.extend((times.warned_at == Some(now)).then_some(second));
+        }
+        assert_eq!(warned, [107, 407]);
     }
 }

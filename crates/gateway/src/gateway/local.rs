@@ -1,7 +1,5 @@
 //! Passes each command that needs no data to the part or function that answers it, alone or inside EXEC.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
 use dstore_resp::{CommandId, Reply, answer_command, help, resolve, wrong_subcommand};
@@ -22,9 +20,8 @@ use crate::fences::leader_publishes_for;
 use crate::hot_keys;
 use crate::output::{OperatorRequest, Output};
 use crate::pubsub::Topic;
-use crate::reply::{OrError, database, either, error_text, fail, joined};
+use crate::reply::{OrError, database, either, fail, joined};
 use crate::session::{Blocked, Expects, Library, Session, Step, Wait};
-use crate::stats::Answered;
 
 /// Maximum size of the replies that the gateway makes for one transaction, such as those of INFO. Also bounds the time for them.
 const BYTES_HERE_MAX: usize = 8 << 20;
@@ -32,7 +29,7 @@ const BYTES_HERE_MAX: usize = 8 << 20;
 impl Gateway {
     /// Runs a command that no range evaluates, outside of a transaction.
     pub(super) fn run_local(&mut self, env: Env<'_>, id: SessionId, command: &Command) {
-        let Command { spec, args, .. } = command;
+        let spec = command.spec;
         // Monitors see EXEC after its commands. RESET is shown only to the remaining monitors.
         let is_shown_last = matches!(spec.id, CommandId::Exec | CommandId::Reset);
         if !is_shown_last {
@@ -43,8 +40,7 @@ impl Gateway {
         let from = self.out.end();
         if let Some(reply) = self.run_alone(env, id, command).unwrap_or_else(Some) {
             if is_recorded && let Some(session) = self.sessions.get(id).filter(|session| !session.client.is_console) {
-                let call = Answered { spec, args, took: Duration::ZERO, failed: error_text(&reply).is_some() };
-                self.stats.record(env.now, &call, &session.client, self.settings.config());
+                self.stats.record_local(env.now, command, &reply, &session.client, self.settings.config());
             }
             let messages = self.out.take_messages(from, id);
             self.answer(id, reply);

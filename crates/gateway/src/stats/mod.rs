@@ -93,7 +93,7 @@ impl Stats {
     }
 
     /// Records an answered command. True if it was slow.
-    pub(crate) fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) -> bool {
+    fn record(&mut self, now: Now, call: &Answered<'_>, client: &Client, config: &Config) -> bool {
         let (Answered { spec, args, took, failed }, seconds) = (*call, now.wall_us / 1_000_000);
         let took_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.command_us[spec.kind() as usize].record(took_us);
@@ -105,6 +105,22 @@ impl Stats {
             return true;
         }
         false
+    }
+
+    /// Records a command that the gateway has answered itself. The time stands still meanwhile, so it is slow only at a threshold of 0.
+    pub(crate) fn record_local(
+        &mut self,
+        now: Now,
+        command: &Command,
+        reply: &Reply,
+        client: &Client,
+        config: &Config,
+    ) {
+        let Command { spec, args, .. } = command;
+        let call = Answered { spec, args, took: Duration::ZERO, failed: error_text(reply).is_some() };
+        if self.record(now, &call, client, config) {
+            self.sampler.note_local(now, spec, client);
+        }
     }
 
     /// Records an item that a range has answered.
@@ -266,9 +282,9 @@ impl Stats {
 
 /// A command that was answered.
 #[derive(Clone, Copy)]
-pub(crate) struct Answered<'a> {
-    pub(crate) spec: &'a CommandSpec,
-    pub(crate) args: &'a [Bytes],
-    pub(crate) took: Duration,
-    pub(crate) failed: bool,
+struct Answered<'a> {
+    spec: &'a CommandSpec,
+    args: &'a [Bytes],
+    took: Duration,
+    failed: bool,
 }

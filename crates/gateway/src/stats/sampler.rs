@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_resp::Kind;
+use dstore_resp::{CommandSpec, Kind};
 use dstore_storage::PowerHistogram;
 use dstore_wire::overview::{SAMPLE_S, Sample, SlowCommand};
 use dstore_wire::waits::{Stopwatch, micros};
@@ -96,6 +96,20 @@ impl Sampler {
         stopwatch.explain(item.arrived, now.mono, NodeId(*node), &mut slow.waits);
         slowest.truncate(SLOWEST_MAX - 1);
         slowest.insert(place, slow);
+    }
+
+    /// The same for a command that the gateway has answered itself. It has no duration, so it displaces no other.
+    #[cold]
+    pub(crate) fn note_local(&mut self, now: Now, spec: &CommandSpec, client: &Client) {
+        self.current.slow_count += 1;
+        if self.current.slowest.len() < SLOWEST_MAX {
+            self.current.slowest.push(SlowCommand {
+                at_s: now.wall_us / 1_000_000,
+                command: shown_name(spec),
+                client: client.address.remote.clone(),
+                ..SlowCommand::default()
+            });
+        }
     }
 }
 

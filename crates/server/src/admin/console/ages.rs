@@ -80,7 +80,7 @@ impl Ages {
             let advice = "Clients cannot connect after that date. Replace the file: the node reads it by itself.";
             all.push(warn(format!("{what} {}.", self.expiry(*at_s)), advice));
         }
-        all
+        all.into_iter().map(Warning::at_once).collect()
     }
 
     fn expiry(&self, at_s: u64) -> String {

@@ -39,13 +39,9 @@ use serde::{Deserialize, Serialize};
 pub use self::audience::Audience;
 pub(super) use self::data::Data;
 use self::data::Largest;
-use self::history::History;
-use self::page::Page;
+use self::page::{Observations, Page, Visit};
 use self::sessions::Sessions;
 use super::http::{DATA_PREFIX, Method, Request, Response};
-use crate::cluster::lasting::Lasting;
-use crate::cluster::stalls::Stalls;
-use crate::cluster::status::judge;
 use crate::random;
 
 /// How long the answers of the nodes are used. The page asks once a second, and must learn of a dead node within two.
@@ -97,9 +93,7 @@ pub(super) struct Console {
     pub(super) data: Data,
     audience: Audience,
     sessions: Sessions,
-    history: History,
-    stalls: Stalls,
-    lasting: Lasting,
+    observations: Observations,
     cluster: Option<(Instant, ClusterOverview)>,
 }
 
@@ -113,9 +107,7 @@ impl Console {
             data,
             audience,
             sessions: Sessions::default(),
-            history: History::default(),
-            stalls: Stalls::default(),
-            lasting: Lasting::default(),
+            observations: Observations::default(),
             cluster: None,
         }
     }
@@ -173,12 +165,12 @@ impl Console {
         users.push(Bytes::from_static(b"default"));
         users.sort_unstable();
         users.dedup();
-        (self.history.known_s(), users)
+        (self.observations.history.known_s(), users)
     }
 
     /// All nodes have answered, or did not in time.
     pub(super) fn learn(&mut self, now: Instant, mut cluster: ClusterOverview) {
-        self.history.learn(&mut cluster);
+        self.observations.history.learn(&mut cluster);
         self.cluster = Some((now, cluster));
     }
 
@@ -203,18 +195,8 @@ impl Console {
         match viewer {
             Some(viewer) if viewer.is_open() && !is_local(request, from) => error(401, NO_PASSWORD),
             Some(viewer) if viewer.may_look() => {
-                let asked = page::asked(cluster);
-                let mut status = judge(&asked);
-                status.note_stalls(*surveyed_at, &mut self.stalls);
-                let page = Page::new(
-                    cluster,
-                    &asked,
-                    status,
-                    &self.history,
-                    (&mut self.lasting, *surveyed_at),
-                    (viewer, has_session),
-                    &request.query,
-                );
+                let visit = Visit { viewer, has_session, query: &request.query };
+                let page = Page::new(cluster, *surveyed_at, &mut self.observations, visit);
                 let largest = if self.audience.admits(from) {
                     self.data.largest(viewer, from)
                 } else {

@@ -16,12 +16,13 @@ use super::databases;
 use super::history::{History, Point};
 use super::key_names::{HIDDEN, text};
 use super::slow::{Choice, SlowRequests};
-use super::slow_disks::slow_disks;
+use super::slow_disks::{SlowDisk, slow_disks};
 use super::warnings::{Warning, warnings};
 use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
 use crate::cluster::lasting::Lasting;
 use crate::cluster::placement::Placement;
-use crate::cluster::status::{ClusterStatus, Verdict, newest_placement};
+use crate::cluster::stalls::Stalls;
+use crate::cluster::status::{ClusterStatus, Verdict, judge, newest_placement};
 use crate::identity::node_text;
 
 /// Rows of the lists of keys.
@@ -87,6 +88,9 @@ struct Figures {
     memory_bytes: u64,
     disk_free_bytes: Option<u64>,
     sync_us: Option<u64>,
+    is_disk_slow: bool,
+    /// Whether the disk is slow and writes wait for it.
+    is_disk_awaited: bool,
 }
 
 #[derive(Serialize)]
@@ -134,19 +138,38 @@ struct Key {
     figure: u64,
 }
 
+/// What the console remembers from one survey of the nodes to the next.
+#[derive(Default)]
+pub(super) struct Observations {
+    pub(super) history: History,
+    stalls: Stalls,
+    lasting: Lasting,
+}
+
+/// A user's request for the page.
+#[derive(Clone, Copy)]
+pub(super) struct Visit<'a> {
+    pub(super) viewer: &'a Viewer,
+    pub(super) has_session: bool,
+    /// Chooses the points and the slow requests.
+    pub(super) query: &'a str,
+}
+
 impl Page {
-    /// The page for a user, with the points and the slow requests that the query asks for.
+    /// The page about a survey. Adds the survey's problems to the observations.
     pub(super) fn new(
         cluster: &ClusterOverview,
-        asked: &[Asked],
-        mut status: ClusterStatus,
-        history: &History,
-        (lasting, surveyed_at): (&mut Lasting, Instant),
-        (viewer, has_session): (&Viewer, bool),
-        query: &str,
+        surveyed_at: Instant,
+        observations: &mut Observations,
+        visit: Visit<'_>,
     ) -> Page {
+        let Observations { history, stalls, lasting } = observations;
+        let Visit { viewer, has_session, query } = visit;
+        let asked = asked(cluster);
+        let mut status = judge(&asked);
+        status.note_stalls(surveyed_at, stalls);
         status.placement.iter_mut().for_each(|it| it.crossings.hide_keys(|db, name| viewer.may_see(db, name)));
-        let placed = newest_placement(asked).map_or(&[][..], |overview| &overview.ranges);
+        let placed = newest_placement(&asked).map_or(&[][..], |overview| &overview.ranges);
         let answers = || cluster.nodes.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)));
         let named: Vec<(String, &Overview)> =
             answers().map(|(node, told)| (node_text(node)[..4].to_owned(), told)).collect();
@@ -161,7 +184,8 @@ impl Page {
             skipped: number("skip").unwrap_or(0),
         };
         let ages = Ages::of(&named, crate::clock::now().wall_ms() / 1000);
-        let mut warnings = warnings(&status, &named, databases, &slow_disks(cluster, history));
+        let slow_disks = slow_disks(cluster, history);
+        let mut warnings = warnings(&status, &named, databases, &slow_disks);
         warnings.extend(ages.warnings());
         warnings.sort_by_key(|warning| !warning.is_urgent);
         lasting.look(surveyed_at, warnings.iter().flat_map(Warning::problems).chain(status.problems()));
@@ -177,7 +201,7 @@ impl Page {
             commands_per_second: sum(|overview| overview.commands_per_second),
             clients: sum(|overview| overview.clients),
             keys: answers().map(|(_, overview)| overview.keys).max().unwrap_or(0),
-            nodes: nodes(&status, cluster, lasting),
+            nodes: nodes(&status, cluster, lasting, &slow_disks),
             databases: databases::rows(databases),
             ages: ages.rows(),
             indexes: own.iter().flat_map(|(_, overview)| &overview.indexes).map(index).collect(),
@@ -197,7 +221,7 @@ fn parameter<'a>(query: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The answers in the form of `dstore cluster status`, whose verdict and words the page shares.
-pub(super) fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
+fn asked(cluster: &ClusterOverview) -> Vec<Asked> {
     let members = || cluster.nodes.values().flatten().flat_map(|overview| &overview.members);
     let one = |(node, answer): (&NodeId, &Result<Overview, String>)| {
         let member =
@@ -259,10 +283,16 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
     }
 }
 
-fn nodes(status: &ClusterStatus, cluster: &ClusterOverview, lasting: &Lasting) -> Vec<Node> {
+fn nodes(
+    status: &ClusterStatus,
+    cluster: &ClusterOverview,
+    lasting: &Lasting,
+    slow_disks: &[SlowDisk<'_>],
+) -> Vec<Node> {
     let row = |node: &crate::cluster::status::NodeStatus| {
         let overview = cluster.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
         let overview = overview.and_then(|(_, answer)| answer.as_ref().ok());
+        let slow_disk = slow_disks.iter().find(|disk| node_text(disk.node) == node.node);
         let leads = |overview: &Overview| overview.ranges.iter().filter(|range| range.role == "leader").count();
         Node {
             node: node.node.clone(),
@@ -281,6 +311,8 @@ fn nodes(status: &ClusterStatus, cluster: &ClusterOverview, lasting: &Lasting) -
                 memory_bytes: overview.resident_bytes,
                 disk_free_bytes: overview.disk_free_bytes,
                 sync_us: overview.sync_us,
+                is_disk_slow: slow_disk.is_some(),
+                is_disk_awaited: slow_disk.is_some_and(|disk| disk.is_awaited),
             }),
         }
     };

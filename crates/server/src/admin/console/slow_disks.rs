@@ -1,15 +1,12 @@
 //! Finds the nodes whose disks are slow, and whether clients suffer from that.
 
 use dstore_driver::ClusterOverview;
-use dstore_node::{SAMPLE_S, Sample, WaitCause};
+use dstore_node::{SAMPLE_S, SLOW_SYNC_US, Sample, WaitCause};
 use dstore_rpc::NodeId;
 
 use super::history::History;
 
-/// A disk is slow if its syncs usually take so long.
-const SLOW_US: u64 = 50_000;
-
-/// It is also slow from this time on, if that is so many times the time of the other nodes' disks.
+/// Below [`SLOW_SYNC_US`], a disk is slow from this time on, if that is so many times the time of the other nodes' disks.
 const NOTABLE_US: u64 = 10_000;
 const NOTABLE_FACTOR: u64 = 4;
 
@@ -39,7 +36,7 @@ pub(super) fn slow_disks<'a>(cluster: &'a ClusterOverview, history: &History) ->
         let mut others = Vec::from_iter(answers().filter(|(other, _)| *other != node).filter_map(|(_, it)| it.sync_us));
         others.sort_unstable();
         let others_us = others.get(others.len().saturating_sub(1) / 2).copied();
-        if sync_us >= SLOW_US || others_us.is_some_and(|us| sync_us / NOTABLE_FACTOR >= us) {
+        if sync_us >= SLOW_SYNC_US || others_us.is_some_and(|us| sync_us / NOTABLE_FACTOR >= us) {
             let is_awaited = is_awaited(node, sync_us, history.since(cluster.now_s.saturating_sub(RECENT_S)));
             slow.push(SlowDisk { node, directory: &overview.data_dir, sync_us, others_us, is_awaited });
         }

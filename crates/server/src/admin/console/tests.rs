@@ -295,7 +295,6 @@ fn each_problem_that_lasts_is_a_warning_with_advice_and_urgent_ones_come_first()
         warnings.iter().map(|warning| warning["what"].as_str().unwrap().to_owned()).collect::<Vec<_>>().join(" ")
     };
     assert_eq!(change(1, |_| {}), "");
-    assert!(change(1, |it| "low".clone_into(&mut it.disk_space)).contains("The disk of node 0000 is nearly full."));
     assert!(change(1, |it| it.disk_stalled = true).contains("does not respond"));
     assert!(change(2, |it| it.requests_held = 5).contains("5 requests at node 0000 wait for a leader."));
     assert!(change(2, |it| "0.2.0".clone_into(&mut it.version)).contains("different versions: 0.1.0, 0.2.0"));

@@ -53,7 +53,7 @@ impl Warning {
         Warning { problems: problems.into_iter().collect(), ..self }
     }
 
-    /// For a problem that is known to have lasted already.
+    /// For a problem that has lasted already, or does not pass by itself.
     pub(super) fn at_once(self) -> Warning {
         Warning { patience: Duration::ZERO, ..self }
     }
@@ -87,7 +87,7 @@ pub(super) fn mild(what: impl Into<String>, advice: impl Into<String>) -> Warnin
     Warning { is_urgent: false, ..urgent(what, advice) }
 }
 
-/// The warnings about a cluster, urgent ones first. `nodes` are those that have answered.
+/// The warnings about a cluster. `nodes` are those that have answered.
 pub(super) fn warnings(
     status: &ClusterStatus,
     nodes: &[(String, &Overview)],
@@ -113,7 +113,6 @@ pub(super) fn warnings(
     all.extend(status.placement.iter().flat_map(|placement| of_placement(placement, status)));
     all.extend(of_members(status));
     all.extend(of_versions(nodes));
-    all.sort_by_key(|warning| !warning.is_urgent);
     all
 }
 
@@ -167,6 +166,12 @@ fn of_slow_disk(disk: &SlowDisk<'_>, status: &ClusterStatus) -> Option<Warning> 
     if !disk.is_awaited {
         return Some(mild(what, format!("Writes hardly wait for it at the moment. {repair}")).at_once());
     }
+    let copies = status.placement.as_ref().filter(|it| it.ranges > 0).map_or(status.nodes.len() as u64, |it| it.copies);
+    let reason = match copies {
+        1 => ", because the data has only one copy",
+        2 => ", because the data has only two copies",
+        _ => "",
+    };
     let relief = if status.nodes.iter().any(|node| node.info.is_none()) {
         "Start the nodes that do not answer: writes then have a majority without this disk."
     } else if status.nodes.len() < 3 {
@@ -176,7 +181,7 @@ fn of_slow_disk(disk: &SlowDisk<'_>, status: &ClusterStatus) -> Option<Warning> 
     } else {
         "They need it while another copy is slow too, far away, or still catching up."
     };
-    Some(urgent(format!("{what} Writes wait for it."), format!("{relief} {repair}")).at_once())
+    Some(urgent(format!("{what} Writes wait for it{reason}."), format!("{relief} {repair}")).at_once())
 }
 
 fn of_databases(databases: &[DatabaseOverview]) -> Vec<Warning> {
@@ -226,10 +231,9 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     let mut all = Vec::new();
     let free = overview.disk_free_bytes.map(|bytes| format!(" {} MB are free.", bytes / 1_000_000)).unwrap_or_default();
     let make_room = "Enlarge its filesystem, or delete keys or other files. It recovers by itself.";
-    let lacks_room = [format!("node {name} has {} space", overview.disk_space)];
     match &*overview.disk_space {
-        "low" => all.push(mild(format!("The disk of node {name} is nearly full.{free}"), make_room).about(lacks_room)),
-        "critical" => all.push(urgent(format!("The disk of node {name} is full.{free}"), make_room).about(lacks_room)),
+        "low" => all.push(mild(format!("The disk of node {name} is nearly full.{free}"), make_room).at_once()),
+        "critical" => all.push(urgent(format!("The disk of node {name} is full.{free}"), make_room).at_once()),
         _ => {}
     }
     if overview.disk_stalled {
@@ -239,7 +243,7 @@ fn of_node(name: &str, overview: &Overview) -> Vec<Warning> {
     }
     if !overview.growth_refused.is_empty() {
         let what = format!("Writes that add data are refused: {}.", overview.growth_refused);
-        all.push(urgent(what, "Make room on the disks. Reading and deleting work."));
+        all.push(urgent(what, "Make room on the disks. Reading and deleting work.").at_once());
     }
     if overview.requests_held > 0 && overview.held_ms.is_none_or(|ms| ms >= HELD_MS_MIN) {
         let what = format!("{} requests at node {name} wait for a leader.", overview.requests_held);

@@ -1,6 +1,6 @@
 //! Slow requests, slow disks, and advice that waits.
 
-use dstore_node::{Wait, WaitCause};
+use dstore_node::{BackupAges, CertificateExpiry, Wait, WaitCause};
 
 use super::*;
 
@@ -56,6 +56,48 @@ fn a_slow_disk_is_named_and_is_urgent_if_writes_wait_for_it() {
         watch(&[0], "", |_| ClusterOverview { history: vec![slow_sample(1000, 80_000, "k")], ..disks(80_000, 900) });
     let expected = "The disk of node 0000 (10.0.0.1:6379) is slow: a sync in /data takes 80 ms, and 0.9 ms on the other nodes. Writes wait for it.";
     assert_eq!(warned(&page), [expected]);
+    for field in ["is_disk_slow", "is_disk_awaited"] {
+        assert_eq!([0, 1, 2].map(|node| page["nodes"][node][field] == true), [true, false, false]);
+    }
+    let page = watch(&[0], "", |_| {
+        let mut two = ClusterOverview { history: vec![slow_sample(1000, 80_000, "k")], ..disks(80_000, 900) };
+        two.nodes.remove(&NodeId(3));
+        two.nodes.values_mut().flatten().for_each(|overview| overview.members.truncate(2));
+        two
+    });
+    assert!(warned(&page)[0].ends_with("Writes wait for it, because the data has only two copies."), "{page}");
+}
+
+#[test]
+fn rare_looks_show_a_problem_that_three_in_a_row_have_found() {
+    let stalled = |ms| changed(|node, overview| overview.disk_stalled = node == 1 && ms != 7000);
+    let count = |looks_ms: &[u64]| warned(&watch(looks_ms, "", stalled)).len();
+    assert_eq!(count(&[0, 5500, 11_000]), 1);
+    assert_eq!(count(&[0, 60_000, 120_000, 180_000]), 1);
+    assert_eq!(count(&[0, 60_000, 60_500, 61_000]), 0, "two passing problems");
+    assert_eq!(count(&[0, 7000, 14_000, 21_000]), 0, "one look has found nothing");
+}
+
+#[test]
+fn full_disks_ages_and_certificates_show_at_the_first_look_with_urgent_ones_first() {
+    let page = watch(&[0], "", |_| {
+        changed(|node, overview| match node {
+            1 => overview.disk_space = "low".to_owned(),
+            2 => overview.disk_space = "critical".to_owned(),
+            _ => {
+                overview.backup_ages = Some(BackupAges { backup_s: Some(200_000), archive_s: Some(400) });
+                overview.certificates = Some(CertificateExpiry { node_s: Some(1), chain_s: None, ca_s: None });
+            }
+        })
+    });
+    let expected = [
+        "The disk of node 0000 is full.",
+        "The archive is more than 5 minutes behind.",
+        "TLS certificate at 0000 expired on 1970-01-01.",
+        "The disk of node 0000 is nearly full.",
+        "The last backup is more than 36 hours old.",
+    ];
+    assert_eq!(warned(&page), expected);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 import { chart } from "/chart.js";
 import { showLargest } from "/data/largest.js";
-import { $, age, bytes, clock, count, duration, h, plural, short, show, table } from "/elements.js";
+import { $, age, bytes, clock, count, duration, h, plural, short, show, syncTime, table } from "/elements.js";
 import { onSlowChoice, showSlow, slowQuery } from "/slow.js";
 
 const HOUR = 3600;
@@ -22,6 +22,7 @@ function share(value, all) {
 
 const VERDICTS = {
   healthy: ["well", "✓", "Healthy"],
+  attention: ["urgent", "!", "Needs attention"],
   checking: ["", "…", "Checking"],
   degraded: ["urgent", "!", "Degraded"],
   unknown: ["urgent", "?", "Unknown"],
@@ -40,10 +41,13 @@ const CHECKING = { verdict: "checking", summary: "checking: something is changin
 function showVerdict(state) {
   const { is_settled, warnings } = state;
   if (is_settled) settled = { verdict: state.verdict, summary: state.summary, until: performance.now() + SETTLED_MS };
-  const stands = is_settled || (performance.now() < settled.until && !warnings.some((warning) => warning.is_urgent));
+  const isUrgent = warnings.some((warning) => warning.is_urgent);
+  const stands = is_settled || (performance.now() < settled.until && !isUrgent);
   const { verdict, summary } = stands ? settled : CHECKING;
-  const [style, sign, word] = VERDICTS[verdict];
-  const details = summary.slice(summary.indexOf(":") + 2).replace(/^\d+ of \d+(?! nodes)/, "$& nodes");
+  // The verdict is only about nodes and copies. It must not reassure above an urgent warning.
+  const needsAttention = verdict === "healthy" && isUrgent;
+  const [style, sign, word] = VERDICTS[needsAttention ? "attention" : verdict];
+  const details = summary.slice(summary.indexOf(":") + 2).replace(/^\d+ of \d+(?! nodes)/, needsAttention ? "$& nodes serve" : "$& nodes");
   $("verdict").className = style;
   document.title = `${sign} ${word} · DSTORE`;
   show("verdict", [word, details], () => [h("strong", {}, mark(sign), word), h("span", {}, details)]);
@@ -57,7 +61,7 @@ function showVerdict(state) {
 function showFigures({ commands_per_second, clients, keys }, latest) {
   const time = (us) => (us === null || us === undefined ? ["–", ""] : duration(us));
   const figures = [
-    ["Commands", count(commands_per_second), "/s"],
+    ["Commands, last second", count(commands_per_second), ""],
     ["99 % of reads within", ...time(latest?.[3])],
     ["99 % of writes within", ...time(latest?.[4])],
     ["Clients", count(clients), ""],
@@ -73,8 +77,15 @@ function showNodes({ nodes, here, placement }) {
   const [commands, clients] = [all("commands_per_second"), all("clients")];
   const name = ({ node, address }) =>
     h("span", {}, h("strong", {}, short(node)), " ", h("span", { class: "soft" }, address + (node === here ? " · this page" : "")));
-  const state = ({ state, is_settled }) => {
+  const diskStyle = (node) => (node.is_disk_awaited ? "urgent" : "mild");
+  const sync = (node) => {
+    if (!Number.isFinite(node.sync_us)) return null;
+    return node.is_disk_slow ? h("span", { class: diskStyle(node) }, h("strong", {}, syncTime(node))) : syncTime(node);
+  };
+  const state = (node) => {
+    const { state, is_settled } = node;
     if (!is_settled) return h("span", { class: "soft" }, mark("…"), "changing");
+    if (state === "ok" && node.is_disk_slow) return h("span", { class: diskStyle(node) }, mark("!"), "slow disk");
     return h("span", { class: state === "ok" ? "well" : "urgent" }, mark(state === "ok" ? "✓" : "!"), state === "ok" ? "well" : state);
   };
   show("nodes", nodes, () =>
@@ -86,8 +97,8 @@ function showNodes({ nodes, here, placement }) {
       ["Clients", (node) => share(node.clients, clients), "number"],
       ["Entries behind", (node) => (node.lag === null ? null : count(node.lag)), "number"],
       ["Memory", (node) => (node.memory_bytes ? bytes(node.memory_bytes) : null), "number"],
-      ["Disk sync", (node) => (node.sync_us ? duration(node.sync_us).join(" ") : null), "number"],
-      ["Free disk", (node) => (node.disk_free_bytes ? bytes(node.disk_free_bytes) : null), "number"],
+      ["Disk sync", sync, "number"],
+      ["Free disk", (node) => (Number.isFinite(node.disk_free_bytes) ? bytes(node.disk_free_bytes) : null), "number"],
       ["Up for", (node) => (node.version ? age(node.uptime_s) : null), "number"],
       ["Version", (node) => node.version, "number"],
     ]),

@@ -21,6 +21,7 @@ function scaled(value, units) {
   return [digits >= 10 || size === 1 ? number.format(Math.round(digits)) : String(Math.round(digits * 10) / 10), unit];
 }
 export const duration = (us) => scaled(us, [[1e6, "s"], [1e3, "ms"], [1, "µs"]]);
+export const syncTime = ({ sync_us }) => (sync_us === 0 ? "< 1 µs" : duration(sync_us).join(" "));
 export const bytes = (value) => scaled(value, [[1e12, "TB"], [1e9, "GB"], [1e6, "MB"], [1e3, "KB"], [1, "B"]]).join(" ");
 export const age = (s) => scaled(s, [[86400, "d"], [3600, "h"], [60, "min"], [1, "s"]]).join(" ");
 export const clock = (date) => date.toLocaleTimeString("en-GB");

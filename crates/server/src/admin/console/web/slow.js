@@ -1,6 +1,6 @@
 // The slow requests of the last hour: how many there were in each minute, what they waited for, and a few of them at a time.
 
-import { $, clock, count, duration, h, plural, short, show, table } from "/elements.js";
+import { $, clock, count, duration, h, plural, short, show, syncTime, table } from "/elements.js";
 
 /// For each cause: its colour, its name, and the words before its node.
 const CAUSES = {
@@ -15,6 +15,8 @@ const CAUSES = {
 };
 /// Smaller parts of a time are named together.
 const NAMED_SHARE_MIN = 0.05;
+/// The usual speed of a disk does not explain a wait of so many of its syncs.
+const UNEXPLAINED_SYNCS_MIN = 10;
 
 const choice = { slow: "newest", minute: "", skip: 0 };
 let summary = null;
@@ -72,7 +74,15 @@ function showMinutes({ minutes, first_minute_s }) {
   });
 }
 
-export function showSlow({ slow, slow_summary }) {
+/// A wait for a sync includes the time until the node notices its end. Says so if the largest part blames a disk that is fast.
+function doubtAboutDisk({ count: requests, waits: [longest] }, nodes) {
+  const node = nodes.find(({ node }) => longest?.cause === "sync" && longest.node === node);
+  if (!Number.isFinite(node?.sync_us) || node.is_disk_slow || longest.us / requests < UNEXPLAINED_SYNCS_MIN * node.sync_us) return "";
+  return `The disk of node ${short(node.node)} is fast now: a sync usually takes ${syncTime(node)}. ` +
+    "Either the node lacked processor time and noticed late that its syncs had ended, or the disk was slow only at times.";
+}
+
+export function showSlow({ slow, slow_summary, nodes }) {
   summary = slow_summary;
   const { count: all, kept, skipped, waits } = summary;
   const when = choice.minute === "" ? "in the last hour" : `at ${minuteName(choice.minute)}`;
@@ -82,6 +92,7 @@ export function showSlow({ slow, slow_summary }) {
     h("p", {}, `${plural(all, "slow request")} ${when}.`, waits.length > 0 ? " The time went to:" : null),
     ...(waits.length > 0 ? [parts(waits, percent)] : []),
   ]);
+  show("slow-doubt", doubtAboutDisk(summary, nodes), (text) => [text]);
   show("slow", slow, () =>
     table(slow, [
       ["Request", (row) => h("span", {}, row.command, " ", row.key === null ? null : h("code", {}, row.key)), "name"],
