@@ -71,7 +71,6 @@ def fill() -> None:
         values = {key: hashlib.sha256(key).hexdigest()[:25].encode() * 4 for key in keys}
         until("the keys are set", lambda values=values: is_set(client, values))
     run(client, every_type(f"{TENANT}typed:", options.members))
-    until("there are several ranges", lambda: "tenant:" in program.run("cluster", "ranges", "--connect", addresses[0]))
 
 
 def compare() -> None:
@@ -149,9 +148,14 @@ def check(mistake: Callable[[list[bytes]], object]) -> str:
     return output
 
 
-fill()
-typed, writers = state(client, f"{TENANT}typed:*"), [Writer(number) for number in range(4)]
+# The first split ends an archive, so it comes before that.
+assert is_set(client, {b"tenant:first:%d" % number: b"" for number in range(100)})
+until("there are several ranges", lambda: "tenant:" in program.run("cluster", "ranges", "--connect", addresses[0]))
 with program.following():
+    fill()
+    typed, writers = state(client, f"{TENANT}typed:*"), [Writer(number) for number in range(4)]
+    program.run("backup", "backup", "--connect", addresses[0])
+    program.wait_for_archive()
     for each in writers:
         each.start()
     told = check(delete_tenant)
