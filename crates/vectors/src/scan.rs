@@ -187,6 +187,11 @@ impl Scan {
         }
     }
 
+    /// Makes entries candidates that are up to so many standard deviations farther. That pays if a candidate is cheap to check.
+    pub fn widen(&mut self, deviations: f32) {
+        self.deviations += deviations;
+    }
+
     /// The work for so many bytes of centres or lists: about its nanoseconds.
     pub fn work(bytes: usize) -> usize {
         50 + bytes / 12

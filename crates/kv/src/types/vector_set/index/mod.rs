@@ -27,6 +27,8 @@ const COMPARED_LISTS: usize = 256;
 const COMPARED_EACH: usize = 16;
 /// A search fails if a list is absent, but first [looks ahead](Elements::look_ahead) until so many are.
 const ABSENT_LISTS_MAX: usize = 64;
+/// The check of a candidate is one lookup, so a search takes more candidates than one that must read documents.
+const EXTRA_DEVIATIONS: f32 = 0.7;
 
 /// Says whether an element may be a candidate, or ends the search.
 pub(super) type Admission<'f> = dyn FnMut(u32) -> Result<ControlFlow<(), bool>, Stop> + 'f;
@@ -106,6 +108,7 @@ impl Index {
     ) -> Result<Vec<Candidate>, Stop> {
         let point = point(origin, elements.settings);
         let (mut scan, mut walk) = (Scan::new(&point, METRIC, goal), self.tree.walk(&point));
+        scan.widen(EXTRA_DEVIATIONS);
         // The source of a leaf's centres is the place of its first list here.
         let (mut lists, mut wanted, mut absent) = (Vec::new(), 2 * COMPARED_LISTS, 0);
         let mut verdict = Ok(ControlFlow::Continue(true));
