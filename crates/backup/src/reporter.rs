@@ -17,7 +17,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A report is tried for so long. That is enough for an election.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
 
-/// See the [module](self).
+/// Tells the cluster which backup and how much of the archive are durably stored.
 pub struct Reporter<'a> {
     cluster: &'a Cluster<'a>,
     backup: &'a Manifest,

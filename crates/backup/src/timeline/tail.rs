@@ -27,7 +27,7 @@ pub enum LaterChange<'a> {
 
 type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
 
-/// See the [module](self).
+/// Reads the changes that an archive has after some moment, while it grows.
 #[derive(Debug)]
 pub struct Tail {
     cluster: String,
