@@ -18,6 +18,7 @@ mod indexing;
 mod library;
 mod locking;
 mod long_writes;
+mod open_entry;
 mod participant;
 #[cfg(feature = "planted")]
 mod planted;

@@ -23,6 +23,7 @@ use dstore_transaction::messages::batch::Writer;
 use dstore_transaction::name_of;
 use dstore_wire::{Done, Now, Outgoing, ReplyBudget, planted};
 
+use super::open_entry::OpenEntry;
 use super::results::{Pending, PendingResults};
 use super::sizes::Sizes;
 use super::unsplit;
@@ -67,50 +68,6 @@ pub(crate) struct Proposals {
     prepared_versions: Option<FeedVersions>,
     sizes: Sizes,
     pub(super) indexer: Indexer,
-}
-
-#[derive(Debug, Default)]
-struct OpenEntry {
-    /// The stamp of its first turn.
-    first_stamp: Stamp,
-    /// The stamp of the current turn.
-    stamp: Stamp,
-    /// That turn has ended: call [`OpenEntry::resume`] before the next command.
-    is_kept: bool,
-    /// The version for the next written key.
-    next_version: u64,
-    ops: Vec<WriteOp>,
-    bytes: usize,
-    /// A reply depends on this entry's time: log it even without operations.
-    carries_time: bool,
-    /// Messages to publish once the entry is applied.
-    messages: Vec<Outgoing>,
-    /// How many of them, at the end, are those of the last outcome and have no cause yet.
-    unsigned: usize,
-    /// The positions of the operations that evict keys.
-    evictions: Vec<std::ops::Range<u64>>,
-}
-
-impl OpenEntry {
-    fn at(stamp: Stamp) -> OpenEntry {
-        OpenEntry { first_stamp: stamp, stamp, next_version: stamp.as_u64(), ..OpenEntry::default() }
-    }
-
-    /// Begins another turn.
-    fn resume(&mut self, date_ms: u64) {
-        self.stamp = Stamp::next(self.last_stamp().as_u64(), date_ms);
-        (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
-    }
-
-    /// The highest stamp or version so far.
-    fn last_stamp(&self) -> Stamp {
-        Stamp::from_u64(self.next_version - 1).max(self.stamp)
-    }
-
-    /// Whether it must be logged.
-    fn matters(&self) -> bool {
-        !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
-    }
 }
 
 impl Proposals {
