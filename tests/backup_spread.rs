@@ -3,7 +3,9 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what the tools say is printed
 
 use std::fs;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -99,6 +101,38 @@ fn money_adds_up_in_backups_and_the_archive_has_no_gap_while_replicas_move() {
         let transfers = audit(restore(&cluster, &[flag, state]).address());
         assert!(expected.contains(&transfers), "{flag} {state}: {transfers} transfers, not {expected:?}");
     }
+    assert_eq!(audit(restore(&cluster, &[]).address()), all);
+}
+
+#[test]
+fn the_archive_has_the_log_that_the_cluster_has_dropped_during_its_backup() {
+    let cluster = start("backup-spool");
+    let (address, backups) = (cluster.address(0), path(&cluster, "backups"));
+    // With a full output, the program stands still between its backup and its archive.
+    let (mut output, said) = UnixStream::pair().unwrap();
+    output.set_nonblocking(true).unwrap();
+    while output.write(b"\n").is_ok() {}
+    output.set_nonblocking(false).unwrap();
+    let words = ["backup", &backups, "--connect", &address.to_string(), "--follow"];
+    let mut following = Following(dstore(&words).stdout(OwnedFd::from(output)).spawn().unwrap());
+    let listed = || String::from_utf8(run_to_end(&mut dstore(&["backup", "list", &backups]), b"").stdout).unwrap();
+    until("the backup", || listed().contains(" keys").then_some(()));
+
+    let (tip, _): (String, String) = query(address, &["KV.BACKUP", "TIP", "1", "0", "0"]);
+    let bank = Bank::open(&cluster);
+    ranges::split(address, "b");
+    (0..4).for_each(|node| (0..2).for_each(|at| keep_away(&cluster, at, node)));
+    run(&mut ranges::command(&[address], &["merge", "b"]), b"");
+    let all = bank.close();
+    let entries = redis::cmd("KV.BACKUP").arg(&["ENTRIES", "1", &tip]).clone();
+    let is_kept = || matches!(entries.query(&mut connect(address)), Ok(redis::Value::BulkString(_)));
+    until("no node has the log", || (!is_kept()).then_some(()));
+
+    let mut said = BufReader::new(said).lines().map(Result::unwrap);
+    assert!(said.any(|line| line.starts_with("archiving")));
+    send(Signal::TERM, following.0.id());
+    let said = Vec::from_iter(said).join("\n");
+    assert!(following.0.wait().unwrap().success() && !said.contains("a new backup follows"), "{said}");
     assert_eq!(audit(restore(&cluster, &[]).address()), all);
 }
 

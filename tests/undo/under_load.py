@@ -151,8 +151,8 @@ def check(mistake: Callable[[list[bytes]], object]) -> str:
 # The first split ends an archive, so it comes before that.
 assert is_set(client, {b"tenant:first:%d" % number: b"" for number in range(100)})
 until("there are several ranges", lambda: "tenant:" in program.run("cluster", "ranges", "--connect", addresses[0]))
+fill()
 with program.following():
-    fill()
     typed, writers = state(client, f"{TENANT}typed:*"), [Writer(number) for number in range(4)]
     program.run("backup", "backup", "--connect", addresses[0])
     program.wait_for_archive()

@@ -209,7 +209,7 @@ impl Taker<'_> {
     fn follow_at(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
         loop {
             // What was acknowledged before the program was stopped is still archived.
-            let ends = watch.is_over.load(Ordering::Relaxed);
+            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
             // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
             let now_ms = time(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
@@ -223,8 +223,13 @@ impl Taker<'_> {
                     break;
                 }
                 let end = LogEnd { range: log.range, index: log.archive.last(), term: log.term };
-                log.add(&entries(client, "LOG", end, CATCH_UP_WITHIN)?.1, (stamp, now_ms))?;
+                let piece = match self.cluster.spool.entries(end).filter(|(last, _)| last.term == log.term) {
+                    Some((_, saved)) => check_not_recovered(client, log.range, log.term).map(|()| saved)?,
+                    None => entries(client, "LOG", end, CATCH_UP_WITHIN)?.1,
+                };
+                log.add(&piece, (stamp, now_ms))?;
             }
+            self.cluster.spool.end_round(asked.elapsed());
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
             // A frame without entries says that this time can be restored.

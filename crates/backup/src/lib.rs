@@ -24,6 +24,7 @@
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
 //! | `follow_ranges` | the same for several ranges, through splits and merges |
 //! | `log_source` | asks a node for the logs of several ranges |
+//! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
 //! | `standby` | spare connections to all nodes |
 //! | `ledger` | the transactions that are open where the archived logs end, and their [`Settlement`] |
 //! | `archive` | the files of the archived log |
@@ -61,6 +62,7 @@ mod read;
 mod remove;
 mod reporter;
 mod spans;
+mod spool;
 mod standby;
 mod store;
 mod take;
@@ -80,6 +82,7 @@ pub use self::place::Place;
 pub use self::point::Point;
 pub use self::read::Verified;
 pub use self::reporter::Reporter;
+pub use self::spool::Spool;
 pub use self::store::Store;
 pub use self::take::{Cluster, Look, Progress, Taken, take};
 pub use self::timeline::{

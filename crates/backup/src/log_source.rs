@@ -8,6 +8,7 @@ use dstore_import::Client;
 use dstore_resp::Reply;
 
 use crate::archive::Archive;
+use crate::spool::Spool;
 use crate::take::{RETRY_INTERVAL, has_code, number, numbers};
 
 /// The code with which a node says that its log begins later.
@@ -49,6 +50,8 @@ pub(crate) trait LogSource {
 /// Asks a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
 pub(crate) struct NodeLogs<'a> {
     pub(crate) client: &'a mut Client,
+    /// It is asked before the node.
+    pub(crate) spool: &'a Spool,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) patience: Duration,
     /// Waits until the archive can take more.
@@ -58,14 +61,22 @@ pub(crate) struct NodeLogs<'a> {
 impl LogSource for NodeLogs<'_> {
     fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
-        entries(self.client, "ENTRIES", end, self.patience)
+        match self.spool.entries(end) {
+            // The question for the tip fails if a recovery has discarded these entries.
+            Some((last, saved)) => self.tip(last).map(|_| (last.term, saved)),
+            None => entries(self.client, "ENTRIES", end, self.patience),
+        }
     }
 
-    fn tip(&mut self, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<Tip> {
-        match call(self.client, "TIP", &[range, index, term]) {
-            Err(error) if has_code(&error, "ERR") => Ok(Tip::default()),
-            reply => numbers(reply?).map(|[index, is_led]| Tip { index, is_led: is_led == 1 }),
-        }
+    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip> {
+        tip(self.client, end)
+    }
+}
+
+pub(crate) fn tip(client: &mut Client, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<Tip> {
+    match call(client, "TIP", &[range, index, term]) {
+        Err(error) if has_code(&error, "ERR") => Ok(Tip::default()),
+        reply => numbers(reply?).map(|[index, is_led]| Tip { index, is_led: is_led == 1 }),
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use dstore_range::{Entry, Phase, Shape};
 
 /// A new range's log begins behind this index.
-const FOUNDING_INDEX: u64 = 1;
+pub(crate) const FOUNDING_INDEX: u64 = 1;
 
 /// The last log entry of each range, by the range's id.
 pub(crate) type Indexes = BTreeMap<u64, u64>;
@@ -104,6 +104,11 @@ pub(crate) fn absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
     }
 }
 
+/// The range that an entry splits off.
+pub(crate) fn created_by(entry: &Entry) -> Option<u64> {
+    Shape::written_by(entry.ops.last()?)?.child().map(|(child, _)| child.0)
+}
+
 /// Moves a range on to its next entry, which may create or end another range. `entry` is none if it has no effects.
 pub(crate) fn advance(indexes: &mut Indexes, (range, index): (u64, u64), entry: Option<&Entry>) -> Result<(), String> {
     let last = indexes.get(&range).ok_or_else(|| format!("there is no range {range}"))?;
@@ -115,11 +120,11 @@ pub(crate) fn advance(indexes: &mut Indexes, (range, index): (u64, u64), entry: 
             return Err(format!("range {range} absorbs range {right}, whose entries up to {seal} are missing"));
         }
         indexes.remove(&right);
-    } else if let Some((child, _)) = entry.and_then(|entry| Shape::written_by(entry.ops.last()?)?.child()) {
-        if indexes.contains_key(&child.0) {
+    } else if let Some(child) = entry.and_then(created_by) {
+        if indexes.contains_key(&child) {
             return Err(format!("range {range} creates range {child}, which exists"));
         }
-        indexes.insert(child.0, FOUNDING_INDEX);
+        indexes.insert(child, FOUNDING_INDEX);
     }
     indexes.insert(range, index);
     Ok(())

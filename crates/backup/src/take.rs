@@ -20,9 +20,11 @@ use dstore_storage::RangeId;
 
 use crate::download::Download;
 use crate::error::StoreError;
+use crate::log_source::LogEnd;
 use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup, is_cluster};
 use crate::parallel::in_parallel;
 use crate::point::Point;
+use crate::spool::{Ends, Spool};
 use crate::store::Store;
 
 /// Maximum time for connecting and for a reply. A node that takes longer is given up.
@@ -48,6 +50,8 @@ pub struct Cluster<'a> {
     pub bytes_per_second: u64,
     /// The nodes that the cluster has last named. Those of the target may all be lost by now.
     pub seen: RefCell<Vec<String>>,
+    /// Keeps its logs for [`follow`](crate::follow()).
+    pub spool: Spool,
 }
 
 /// What a node tells of its cluster.
@@ -83,6 +87,8 @@ pub enum Progress<'a> {
     CaughtUp,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
+    /// For this reason, the logs are not saved while the backup is taken.
+    NoSpool(&'a str),
 }
 
 /// A new backup.
@@ -109,9 +115,9 @@ pub fn take(
     let manifest = taker.persist(PATIENCE, |taker| {
         let (node, cluster, mut client) = taker.connect()?;
         let download = Download::new(store.clone(), taker.cluster.bytes_per_second);
-        let (format, taken) = match taker.take_only_range((&node, &mut client), &download) {
+        let (format, taken) = match taker.take_only_range((&node, &mut client), &cluster, &download) {
             Err(error) if has_code(&error, SHARDED) => {
-                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), &download))
+                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), &cluster, &download))
             }
             taken => (FORMAT, taken.map(|range| vec![range])),
         };
@@ -249,10 +255,12 @@ impl<'a> Taker<'a> {
     fn take_only_range(
         &mut self,
         (node, client): (&str, &mut Client),
+        cluster_id: &str,
         download: &Download,
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &ranges(client)?[..] else { bail!("it does not name one range") };
-        let position = begin(client, *range)?;
+        let position @ [index, term, _] = begin(client, *range)?;
+        self.begin_spool(node, cluster_id, Ends::OnlyRange(LogEnd { range: range.0, index, term }));
         download.range(client, (*range, start), position, || {
             self.progressed = Instant::now();
             self.tell(node, download);
@@ -264,11 +272,13 @@ impl<'a> Taker<'a> {
     fn take_all(
         &mut self,
         (node, client): (&str, &mut Client),
+        cluster_id: &str,
         download: &Download,
     ) -> anyhow::Result<Vec<RangeBackup>> {
         let open = ["KV.BACKUP", "OPEN"];
         let [opened_at, id] = numbers(client.call(&open)?)?;
         let ((point, starts), target) = (point(client)?, &self.cluster.target);
+        self.begin_spool(node, cluster_id, Ends::at(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
                 Some(reader) => reader,
@@ -300,6 +310,15 @@ impl<'a> Taker<'a> {
         })
     }
 
+    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: Ends) {
+        let mut target = self.cluster.target.clone();
+        target.addresses.insert(0, node.to_owned());
+        target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
+        if let Err(error) = self.cluster.spool.begin(target, cluster_id, ends) {
+            (self.show)(&Progress::NoSpool(&error.to_string()));
+        }
+    }
+
     /// Remembers that a node has failed, if it has.
     pub(crate) fn blame<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
@@ -312,6 +331,9 @@ impl<'a> Taker<'a> {
     }
 
     fn tell(&mut self, node: &str, download: &Download) {
+        if let Some(error) = self.cluster.spool.take_failure() {
+            (self.show)(&Progress::NoSpool(&error.to_string()));
+        }
         (self.show)(&Progress::Reading {
             node,
             keys: download.sum(|cut| cut.keys),

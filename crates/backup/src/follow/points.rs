@@ -97,6 +97,7 @@ impl Taker<'_> {
             let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RECOVERY_TIME_MIN);
             self.archive_point(client, (&point, after_pause || ends), points, watch)?;
+            self.cluster.spool.end_round(asked.elapsed());
             if ends {
                 return Ok(points.logs.sequence.archive.covered_ms());
             }
@@ -113,8 +114,9 @@ impl Taker<'_> {
         points: &mut Points,
         watch: &mut Watch<'_>,
     ) -> anyhow::Result<()> {
+        let spool = &self.cluster.spool;
         let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
-        points.logs.reach(point, is_forced, &mut NodeLogs { client, patience: CATCH_UP_WITHIN, make_room })?;
+        points.logs.reach(point, is_forced, &mut NodeLogs { client, spool, patience: CATCH_UP_WITHIN, make_room })?;
         let was_partial = points.logs.behind().is_some();
         if is_forced || was_partial || points.is_due(point.at_ms) {
             points.logs.add_point(point.at_ms)?;
@@ -133,8 +135,9 @@ impl Taker<'_> {
         watch: &mut Watch<'_>,
     ) -> anyhow::Result<bool> {
         let now_ms = time(client)?;
+        let spool = &self.cluster.spool;
         let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
-        let lag = points.logs.reach_tips(&mut NodeLogs { client, patience: Duration::ZERO, make_room })?;
+        let lag = points.logs.reach_tips(&mut NodeLogs { client, spool, patience: Duration::ZERO, make_room })?;
         if lag.as_ref().is_none_or(|lag| lag.has_all_leaders()) {
             points.retry_at = Instant::now();
         }

@@ -12,8 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    Cluster, Followed, Look, Manifest, Place, Point, Progress, Reporter, Resumption, Store, StoreError, Taken, Use,
-    follow, take,
+    Cluster, Followed, Look, Manifest, Place, Point, Progress, Reporter, Resumption, Spool, Store, StoreError, Taken,
+    Use, follow, take,
 };
 use dstore_import::Target;
 use dstore_storage::date::time;
@@ -34,6 +34,8 @@ use crate::progress::Line;
 const NICENESS: i32 = 10;
 /// With `--follow`, the pause before a failed backup is taken again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The log that is saved during a backup takes at most this, and a quarter of the free space.
+const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
 #[derive(Args)]
 pub struct Backup {
@@ -182,7 +184,10 @@ fn verify(store: &Store) -> anyhow::Result<()> {
 impl Taking {
     fn run(self) -> anyhow::Result<()> {
         let place = self.place.context("a place for the backup is needed")?;
-        let cluster = in_background(self.connect.target()?, self.rate);
+        let mut cluster = in_background(self.connect.target()?, self.rate);
+        if self.follow {
+            cluster.spool = Spool::new(spool_file);
+        }
         let (is_over, is_taken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
             // While a backup is taken, a signal ends the program at once.
@@ -242,6 +247,13 @@ impl Taking {
     }
 }
 
+/// A file without a name, so that it never outlives the program; and its largest size.
+fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
+    let file = tempfile::tempfile()?;
+    let space = rustix::fs::fstatvfs(&file)?;
+    Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
+}
+
 /// The archive to continue, if a range without a quorum prevents a new backup.
 fn find_resumption(place: &Place, cluster: &Cluster<'_>) -> Option<Resumption> {
     Resumption::prepare(place, cluster)
@@ -281,7 +293,7 @@ fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
 /// The cluster to read from. Lowers this program's priority: on a machine with a node, its clients come first.
 pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
     let _ = rustix::process::nice(NICENESS);
-    Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default() }
+    Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default(), spool: Spool::default() }
 }
 
 /// Takes a backup, and returns it with its name.
@@ -354,6 +366,9 @@ fn show(line: &mut Line, progress: &Progress<'_>) {
         Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", lag(behind))),
         Progress::CaughtUp => line.note("all ranges have caught up"),
         Progress::Failed(why) => line.note(&format!("{why}: trying again")),
+        Progress::NoSpool(why) => {
+            line.note(&format!("cannot save the log in TMPDIR, so a gap may follow this backup: {why}"))
+        }
     }
 }
 

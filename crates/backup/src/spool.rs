@@ -1,0 +1,250 @@
+//! [`Spool`]: saves the logs in a temporary file while a backup is taken, since the cluster does not keep them for so long.
+//!
+//! The archive cannot take them yet: if the backup failed, they would lie behind a gap. Afterwards the archive asks the spool first, and a
+//! node for whatever that lacks. So a spool may miss entries, or stop at any time.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use bytes::Bytes;
+use dstore_import::{Client, Target};
+use dstore_range::Entry;
+use dstore_storage::snapshot::Records;
+
+use crate::files::lock;
+use crate::log_source::{LogEnd, entries, is_answer, tip};
+use crate::point::{FOUNDING_INDEX, absorbed_by, created_by};
+use crate::take::dial;
+
+const READ_INTERVAL: Duration = Duration::from_millis(500);
+/// Bounds the memory of the file's directory, to about 100 MB.
+const PIECES_MAX: usize = 1 << 20;
+/// A smaller reply has reached the end of its log.
+const FULL_PIECE_BYTES: usize = 64 << 10;
+/// An archive that reaches the present within this time needs no spool any more.
+const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
+
+/// Creates a temporary file, and returns it with its largest size.
+type CreateFile = fn() -> std::io::Result<(File, u64)>;
+
+/// Keeps the logs from the moment of a backup until their archive has caught up. The default keeps nothing.
+#[derive(Debug, Default)]
+pub struct Spool {
+    create_file: Option<CreateFile>,
+    /// The thread that fills it ends when it is dropped.
+    file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
+}
+
+/// The logs of a cluster, each with its last saved entry.
+pub(crate) enum Ends {
+    OnlyRange(LogEnd),
+    Ranges {
+        ends: BTreeMap<u64, LogEnd>,
+        /// The last entry that matters of each range that was merged away.
+        seals: BTreeMap<u64, u64>,
+    },
+}
+
+impl Spool {
+    /// `create_file` returns a new temporary file and its largest size.
+    pub fn new(create_file: CreateFile) -> Spool {
+        Spool { create_file: Some(create_file), ..Spool::default() }
+    }
+
+    /// Forgets all entries, and saves those behind `ends` from now on.
+    pub(crate) fn begin(&self, target: Target, cluster_id: &str, mut ends: Ends) -> std::io::Result<()> {
+        let Some(create_file) = self.create_file else { return Ok(()) };
+        self.file.take();
+        let (file, bytes_max) = create_file()?;
+        let file = Arc::new(Mutex::new(SpoolFile::new(file, bytes_max)));
+        let (filled, cluster_id) = (Arc::downgrade(&file), cluster_id.to_owned());
+        std::thread::spawn(move || {
+            for address in target.addresses.iter().cycle().take_while(|_| has_room(&filled)) {
+                // The backup and the archive report nodes that fail.
+                let _ = dial(&target, address).and_then(|client| ends.save_from(client, &cluster_id, &filled));
+                std::thread::sleep(READ_INTERVAL);
+            }
+        });
+        self.file.replace(Some(file));
+        Ok(())
+    }
+
+    /// Why the file takes no more entries. It is returned once.
+    pub(crate) fn take_failure(&self) -> Option<std::io::Error> {
+        lock(self.file.borrow().as_ref()?).failure.take()
+    }
+
+    /// The next entries and their end, if they were saved. The caller must check that no recovery has discarded them since.
+    pub(crate) fn entries(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
+        lock(self.file.borrow().as_ref()?).read(end)
+    }
+
+    /// The archive has reached the moment at which its round began. The spool ends after a short round, or when it is used up.
+    pub(crate) fn end_round(&self, took: Duration) {
+        self.file.borrow_mut().take_if(|file| {
+            let mut file = lock(file);
+            let was_read = std::mem::take(&mut file.was_read);
+            took < CAUGHT_UP_WITHIN || (file.is_full && !was_read)
+        });
+    }
+}
+
+fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
+    file.upgrade().is_some_and(|file| !lock(&file).is_full)
+}
+
+impl Ends {
+    /// The ranges at these indexes.
+    pub(crate) fn at(indexes: &BTreeMap<u64, u64>) -> Ends {
+        let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
+        Ends::Ranges { ends, seals: BTreeMap::new() }
+    }
+
+    /// Saves what one node sends, until that fails or the file takes no more.
+    fn save_from(&mut self, mut client: Client, cluster_id: &str, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
+        ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "it belongs to another cluster");
+        while has_room(file) {
+            let mut visited = 0;
+            // A child has a higher id than its parent.
+            while let Some(end) = self.first_from(visited + 1) {
+                self.save_log(&mut client, end, file)
+                    .or_else(|error| if is_answer(&error) { Ok(()) } else { Err(error) })?;
+                visited = end.range;
+            }
+            std::thread::sleep(READ_INTERVAL);
+        }
+        Ok(())
+    }
+
+    fn first_from(&self, range: u64) -> Option<LogEnd> {
+        match self {
+            Ends::OnlyRange(end) => Some(*end).filter(|end| end.range >= range),
+            Ends::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
+        }
+    }
+
+    fn save_log(&mut self, client: &mut Client, mut end: LogEnd, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
+        let save = |end, term, piece: &[u8]| lock(&*file.upgrade().context("it has ended")?).append(end, term, piece);
+        let (ends, seals) = match self {
+            Ends::Ranges { ends, seals } => (ends, seals),
+            Ends::OnlyRange(end) => loop {
+                let (_, piece) = entries(client, "LOG", *end, Duration::ZERO)?;
+                *end = save(*end, end.term, &piece)?;
+                if piece.len() < FULL_PIECE_BYTES {
+                    return Ok(());
+                }
+            },
+        };
+        let goal = seals.get(&end.range).map_or_else(|| tip(client, end).map(|tip| tip.index), |seal| Ok(*seal))?;
+        while end.index < goal {
+            let (term, piece) = entries(client, "ENTRIES", end, Duration::ZERO)?;
+            end = save(end, term, &piece)?;
+            ends.insert(end.range, end);
+            for (_, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)?.filter(|it| !it.1.is_empty()) {
+                let entry = Entry::decode(&piece.slice_ref(payload))?;
+                seals.extend(absorbed_by(&entry));
+                ends.extend(created_by(&entry).map(|range| (range, LogEnd { range, index: FOUNDING_INDEX, term: 0 })));
+            }
+        }
+        if seals.remove(&end.range).is_some() {
+            ends.remove(&end.range);
+        }
+        Ok(())
+    }
+}
+
+/// The replies of nodes, one behind the other.
+#[derive(Debug)]
+struct SpoolFile {
+    file: File,
+    /// By their range and their last index.
+    pieces: BTreeMap<(u64, u64), Piece>,
+    bytes: u64,
+    bytes_max: u64,
+    is_full: bool,
+    failure: Option<std::io::Error>,
+    /// Whether the archive has used it in this round.
+    was_read: bool,
+}
+
+#[derive(Debug)]
+struct Piece {
+    /// The index before its first entry.
+    after: u64,
+    term: u64,
+    offset: u64,
+    bytes: usize,
+    checksum: u32,
+}
+
+impl SpoolFile {
+    fn new(file: File, bytes_max: u64) -> SpoolFile {
+        SpoolFile { file, pieces: BTreeMap::new(), bytes: 0, bytes_max, is_full: false, failure: None, was_read: false }
+    }
+
+    /// Adds the entries that follow `end`, and returns their own end.
+    fn append(&mut self, end: LogEnd, term: u64, entries: &[u8]) -> anyhow::Result<LogEnd> {
+        let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
+        ensure!(count > 0, "it sent no entry");
+        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.pieces.len() < PIECES_MAX;
+        self.failure = if fits {
+            self.file.write_all_at(entries, self.bytes).err()
+        } else {
+            Some(std::io::ErrorKind::FileTooLarge.into())
+        };
+        self.is_full |= self.failure.is_some();
+        ensure!(!self.is_full, "the spool is full");
+        let (index, checksum) = (end.index + count, crc32c::crc32c(entries));
+        let piece = Piece { after: end.index, term, offset: self.bytes, bytes: entries.len(), checksum };
+        self.pieces.insert((end.range, index), piece);
+        self.bytes += entries.len() as u64;
+        Ok(LogEnd { index, term, ..end })
+    }
+
+    fn read(&mut self, LogEnd { range, index, .. }: LogEnd) -> Option<(LogEnd, Bytes)> {
+        let (&(_, last), piece) = self.pieces.range((range, index + 1)..=(range, u64::MAX)).next()?;
+        let (skipped, mut stored, mut entries) = (index.checked_sub(piece.after)?, vec![0; piece.bytes], Vec::new());
+        self.file
+            .read_exact_at(&mut stored, piece.offset)
+            .ok()
+            .filter(|()| crc32c::crc32c(&stored) == piece.checksum)?;
+        for (index, payload) in Records::parse(&stored).ok()?.skip(skipped as usize) {
+            Records::push(&mut entries, index, payload);
+        }
+        self.was_read = true;
+        Some((LogEnd { range, index: last, term: piece.term }, entries.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn piece(indexes: std::ops::RangeInclusive<u64>) -> Bytes {
+        let mut entries = Vec::new();
+        indexes.for_each(|index| Records::push(&mut entries, &index.to_be_bytes(), b"effects"));
+        entries.into()
+    }
+
+    #[test]
+    fn a_file_gives_only_the_undamaged_entries_that_continue_a_log() {
+        let mut file = SpoolFile::new(tempfile::tempfile().unwrap(), u64::MAX);
+        let end = |range, index| LogEnd { range, index, term: 0 };
+        let saved = file.append(end(1, 4), 7, &piece(5..=8)).unwrap();
+        file.append(end(2, 1), 3, &piece(2..=20)).unwrap();
+        let saved = file.append(saved, 8, &piece(9..=9)).unwrap();
+        file.bytes_max = file.bytes;
+        assert!(file.append(saved, 8, &piece(10..=10)).is_err() && file.failure.is_some());
+
+        let read = |file: &mut SpoolFile, end| file.read(end).map(|(last, entries)| (last.term, last.index, entries));
+        let expected = [None, Some((7, 8, piece(5..=8))), Some((7, 8, piece(8..=8))), Some((8, 9, piece(9..=9))), None];
+        assert_eq!([3, 4, 7, 8, 9].map(|index| read(&mut file, end(1, index))), expected);
+        file.file.write_all_at(b"x", 20).unwrap();
+        assert_eq!([end(1, 4), end(2, 1)].map(|end| read(&mut file, end)), [None, Some((3, 20, piece(2..=20)))]);
+    }
+}
