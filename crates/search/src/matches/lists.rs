@@ -96,8 +96,9 @@ fn scan(
         scope.hold(centres.len() + outline.len())?;
         outlined.add(&mut scan, centres, outline);
     }
+    let opened = groups.iter().map(|(_, group)| group.open_lists()).collect::<Result<Vec<_>, _>>()?;
     let (mut work, mut following) = (VectorWork::default(), None);
-    let read = |list: ListId| groups[list.source as usize].1.list(list.number).map(|chunk| (list, chunk));
+    let read = |list: ListId| opened[list.source as usize].get(list.number).map(|chunk| (list, chunk));
     while let Some(next) = outlined.next_list(&mut scan) {
         let (_, list) = following.filter(|(id, _)| *id == next).map_or_else(|| read(next), Ok)?;
         following = scan.following_list().map(read).transpose()?;

@@ -2,9 +2,13 @@
 //!
 //! Clustering needs its codes in memory. So the vectors of a large segment are divided into *groups*, each with centres of its own.
 
+use std::ops::Deref;
+use std::sync::Arc;
+
 use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids, outline};
 use roaring::RoaringBitmap;
 
+use super::cache::Bundle;
 use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::postings::{encode_bitmap, read_bitmap};
 use crate::error::{Error, damaged};
@@ -127,7 +131,7 @@ pub(crate) struct Group<'a> {
     pub(super) stored: &'a StoredGroup,
 }
 
-impl Group<'_> {
+impl<'a> Group<'a> {
     /// The number of its lists.
     pub(crate) fn lists(self) -> usize {
         self.stored.lists.len()
@@ -141,8 +145,12 @@ impl Group<'_> {
         Ok((self.file.read(centres)?, self.file.read(outline)?))
     }
 
-    pub(crate) fn list(self, number: u32) -> Result<Chunk, Error> {
-        self.file.read(*self.stored.lists.get(number as usize).ok_or_else(damaged)?)
+    pub(crate) fn open_lists(self) -> Result<Lists<'a>, Error> {
+        let (Group { file, .. }, extents) = (self, &self.stored.lists[..]);
+        // The first and the last page have other chunks too.
+        let pages = extents.first().zip(extents.last()).map_or(0..0, |(first, last)| first.page + 1..last.page);
+        let bundle = if pages.len() > 1 { file.pages.cache().bundle(file.file.digest()?, pages.clone()) } else { None };
+        Ok(Lists { file, extents, first_page: pages.start, bundle })
     }
 
     pub(crate) fn strays(self) -> Result<RoaringBitmap, Error> {
@@ -152,9 +160,49 @@ impl Group<'_> {
     /// Reads all its parts, and returns its rows.
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
+        let lists = self.open_lists()?;
         for number in 0..self.centres()?.0.len() / code_bytes(dimensions) {
-            rows.extend(list_ids(&self.list(number as u32)?, dimensions));
+            rows.extend(list_ids(&lists.get(number as u32)?, dimensions));
         }
         Ok(rows)
+    }
+}
+
+/// Reads the lists of a group.
+pub(crate) struct Lists<'a> {
+    file: FileReader<'a>,
+    extents: &'a [Extent],
+    first_page: u32,
+    /// The pages from that one on, if all are cached.
+    bundle: Option<Arc<Bundle>>,
+}
+
+/// The bytes of a list.
+pub(crate) enum List<'a> {
+    Bundled(&'a [u8]),
+    Single(Chunk),
+}
+
+impl Lists<'_> {
+    pub(crate) fn get(&self, number: u32) -> Result<List<'_>, Error> {
+        let extent = *self.extents.get(number as usize).ok_or_else(damaged)?;
+        self.bundled(extent).map_or_else(|| self.file.read(extent).map(List::Single), |list| Ok(List::Bundled(list)))
+    }
+
+    fn bundled(&self, Extent { page, start, len }: Extent) -> Option<&[u8]> {
+        let page = self.bundle.as_ref()?.get(page.checked_sub(self.first_page)? as usize)?;
+        page.get(start as usize..)?.get(..len as usize)
+    }
+}
+
+impl Deref for List<'_> {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        match self {
+            List::Bundled(list) => list,
+            List::Single(chunk) => chunk,
+        }
     }
 }
