@@ -114,6 +114,12 @@ impl<'a> Searchers<'a> {
         Searchers { during: 5 * self.during, ..self }
     }
 
+    /// Keeps at most so many connections.
+    pub(super) fn at_most(mut self, connections: usize) -> Self {
+        self.connections.truncate(connections);
+        self
+    }
+
     /// The memory of the server while these are connected.
     pub(super) fn server_memory_mib(&self) -> f64 {
         usage::proportional_memory_mib(&self.pids)
