@@ -14,7 +14,7 @@ use dstore_storage::layout::tag;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
-use self::frozen::Frozen;
+pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
 use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
@@ -22,6 +22,12 @@ use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
 const INDEX_VALUE_BYTES_MAX: usize = 4 << 10;
+
+/// Whether a record that was read may enter the record cache.
+fn is_cacheable(key: &[u8], value: Option<&Bytes>) -> bool {
+    let bytes_max = if key.first() == Some(&tag::INDEX) { INDEX_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
+    value.is_none_or(|value| value.len() <= bytes_max)
+}
 
 /// An engine with a record cache and a write buffer. Clones share all three.
 pub struct Cached<E> {
@@ -325,8 +331,7 @@ impl<E: Engine> Cached<E> {
             state.engine_writes
         };
         let value = read(&self.shared.engine)?;
-        let bytes_max = if key.first() == Some(&tag::INDEX) { INDEX_VALUE_BYTES_MAX } else { VALUE_BYTES_MAX };
-        if value.as_ref().is_none_or(|value| value.len() <= bytes_max) {
+        if is_cacheable(key, value.as_ref()) {
             let mut state = self.state_mut();
             if state.engine_writes == read_at {
                 state.records.insert(Record::new(key, value.as_deref()));
@@ -395,10 +400,7 @@ impl<E: Engine> Engine for Cached<E> {
     fn freeze(&self, caching: Caching) -> Box<dyn Reader + Send + Sync> {
         let layers = self.state().buffer.layers();
         let below = match caching {
-            Caching::Keep => {
-                let (view, frozen_at) = self.freeze_inner();
-                Box::new(Frozen { view, frozen_at, shared: self.shared.clone() })
-            }
+            Caching::Keep => Box::new(self.frozen()),
             // Checks must see what the engine has.
             Caching::Pass => self.shared.engine.freeze(caching),
         };

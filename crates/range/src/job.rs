@@ -24,8 +24,10 @@ pub enum JobPurpose {
     Consensus,
     /// Clients may wait for it.
     Clients,
-    /// It searches an index, or runs KV.SIZES. The indexer and the writers go first, or the next search would have more to read.
+    /// It is the first try of a search, which mostly computes. The indexer and the writers go first, or the next search would have more to read.
     Search,
+    /// It is a search that has outgrown its first try, or KV.SIZES.
+    Scan,
     /// It fills an index, or merges its segments. A new index has such a job in each range, for a long time.
     Indexing,
     /// It compares an index with its documents.
@@ -119,6 +121,8 @@ pub(crate) struct Prefetched {
 /// The result of a long read.
 #[derive(Debug)]
 pub(crate) struct Answer {
+    /// What its meter has counted.
+    pub(crate) spent: u64,
     /// None if the read needs a later time than the log has.
     pub(crate) done: Option<Done>,
     pub(crate) events: Vec<Message>,

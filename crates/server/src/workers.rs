@@ -7,20 +7,25 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dstore_driver::{Job, Mail, STEP_BYTES, SnapshotJob, Step};
 use dstore_net::Mailbox;
 use dstore_node::JobPurpose;
 use dstore_storage_rocksdb::RocksEngine;
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::allocator;
 
-/// A command that takes less time has not freed much memory.
+/// A command that takes less processor time has not freed much memory. A needless purge costs page faults, and breaks up huge pages.
 const PURGE_AFTER: Duration = Duration::from_millis(5);
 
 /// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
 const READERS_MAX: usize = 8;
+
+/// Searches get a thread for each core, within these limits.
+const SEARCHERS_MIN: usize = 2;
+const SEARCHERS_MAX: usize = 16;
 
 /// More ranges that fill or merge indexes take turns. Each step holds a few MiB of documents, and keeps a processor busy.
 const INDEXERS_MAX: usize = 2;
@@ -48,6 +53,7 @@ pub struct Workers {
     flusher: Lane,
     readers: Lane,
     searchers: Lane,
+    scanners: Lane,
     indexers: Lane,
     snapshots: Lane,
     /// Apart from the transfers, since writes may wait for an install.
@@ -61,15 +67,14 @@ impl Workers {
     pub fn new(memory_bytes_max: usize) -> Workers {
         // The caches take up to three quarters.
         let of_readers = || Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
+        let yielding = |lane| Lane { shared: Arc::new(of_readers()), niceness: YIELDING, ..lane };
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Workers {
             write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
             readers: Lane { shared: Arc::new(of_readers()), ..Lane::new("reader", READERS_MAX) },
-            searchers: Lane {
-                shared: Arc::new(of_readers()),
-                niceness: YIELDING,
-                ..Lane::new("searcher", READERS_MAX)
-            },
+            searchers: yielding(Lane::new("searcher", cores.clamp(SEARCHERS_MIN, SEARCHERS_MAX))),
+            scanners: yielding(Lane::new("scanner", READERS_MAX)),
             indexers: Lane::new("indexer", INDEXERS_MAX),
             snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
             installs: Lane::new("install", 1),
@@ -89,6 +94,7 @@ impl Workers {
                 JobPurpose::Consensus => self.readers.start(job, true, mailbox),
                 JobPurpose::Clients => self.readers.start(job, false, mailbox),
                 JobPurpose::Search => self.searchers.start(job, false, mailbox),
+                JobPurpose::Scan => self.scanners.start(job, false, mailbox),
                 JobPurpose::Indexing => self.indexers.start(job, false, mailbox),
                 JobPurpose::Check => self.sums.start(job, false, mailbox),
             },
@@ -107,6 +113,7 @@ impl Workers {
         for lane in [
             self.readers,
             self.searchers,
+            self.scanners,
             self.indexers,
             self.snapshots,
             self.installs,
@@ -120,6 +127,11 @@ impl Workers {
             self.flusher.end();
         }
     }
+}
+
+/// That of the calling thread.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 /// The threads for one kind of job.
@@ -175,10 +187,10 @@ impl Shared {
 
     /// Runs a job to its end, unless the node stops first.
     fn finish(&self, mut job: Work) -> Option<Mail> {
-        let begun = Instant::now();
+        let purges_at = processor_time() + PURGE_AFTER;
         loop {
             match job.step(STEP_BYTES) {
-                Step::Done(Mail::Read(done)) if done.is_of_long_command() && begun.elapsed() >= PURGE_AFTER => {
+                Step::Done(Mail::Read(done)) if done.is_of_long_command() && processor_time() >= purges_at => {
                     self.purge_above.into_iter().for_each(allocator::purge_above);
                     return Some(Mail::Read(done));
                 }

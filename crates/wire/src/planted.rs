@@ -93,6 +93,8 @@ planted_bugs! {
     FreezeWithoutGathered,
     /// Reads of frozen data take records from the cache that have changed since.
     FrozenSeesCache,
+    /// The records that a search has read on its thread enter the cache although they have changed since.
+    CacheStaleMisses,
     /// The answer of a rehearsal is sent although buffered operations have replaced what it read.
     AnswerWithoutGathered,
     /// INCR reads the applied state and misses logged writes.

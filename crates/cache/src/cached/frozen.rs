@@ -1,34 +1,96 @@
 //! [`Frozen`]: a frozen view of the engine that takes unchanged records from the record cache, where a lookup is much faster.
+//!
+//! Its thread never writes to the cache: with its low priority, it could keep the loop waiting for the lock. It may collect [`Misses`] instead.
 
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use dstore_storage::{Direction, Engine, Reader};
 
-use super::{Begun, EngineWrites, Found, Shared};
+use super::{Begun, Cached, EngineWrites, Found, Shared, State, is_cacheable, lock};
+use crate::record_cache::Record;
+
+/// A view collects at most so many records and bytes, so that a long search neither empties the cache nor holds up the loop.
+const MISSES_MAX: usize = 128;
+const MISSES_BYTES_MAX: usize = 512 << 10;
 
 /// See the [module](self).
 pub(super) struct Frozen<E> {
-    pub(super) view: Box<dyn Reader + Send + Sync>,
+    view: Box<dyn Reader + Send + Sync>,
     /// Taken before the view.
-    pub(super) frozen_at: EngineWrites,
-    pub(super) shared: Arc<Shared<E>>,
+    frozen_at: EngineWrites,
+    shared: Arc<Shared<E>>,
+    misses: Option<Arc<Mutex<Vec<Record>>>>,
+}
+
+/// The first records that a frozen view had to read from the engine.
+pub struct Misses {
+    frozen_at: EngineWrites,
+    records: Arc<Mutex<Vec<Record>>>,
+}
+
+impl State {
+    /// A change since the freeze is either still in the write buffer, or has been counted as a write to the engine.
+    fn is_unchanged(&self, key: &[u8], frozen_at: EngineWrites) -> bool {
+        self.engine_writes == frozen_at && !self.is_installing && self.buffer.get(key).is_none()
+    }
+}
+
+impl<E: Engine> Cached<E> {
+    /// Freezes what is below the write buffer.
+    pub(super) fn frozen(&self) -> Frozen<E> {
+        let (view, frozen_at) = self.freeze_inner();
+        Frozen { view, frozen_at, shared: self.shared.clone(), misses: None }
+    }
+
+    /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.
+    pub fn freeze_with_misses(&self) -> (Box<dyn Reader + Send + Sync>, Misses) {
+        let layers = self.state().buffer.layers();
+        let frozen = self.frozen();
+        let misses = Misses { frozen_at: frozen.frozen_at, records: Arc::default() };
+        (layers.over_view(Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen })), misses)
+    }
+
+    /// Caches those of the records that are still current. Returns the number of all.
+    pub fn cache_misses(&self, misses: &Misses) -> usize {
+        let records = std::mem::take(&mut *lock(&misses.records));
+        let count = records.len();
+        if count > 0 {
+            let mut state = self.state_mut();
+            for record in records {
+                if state.is_unchanged(record.key(), misses.frozen_at) || planted!(state, CacheStaleMisses) {
+                    state.records.insert(record);
+                }
+            }
+        }
+        count
+    }
 }
 
 impl<E> Frozen<E> {
-    /// A change since the freeze is either still in the write buffer, or has been counted as a write to the engine.
     fn unchanged(&self, key: &[u8]) -> Option<Option<Bytes>> {
         let state = self.shared.state.try_read()?;
-        let is_unchanged =
-            state.engine_writes == self.frozen_at && !state.is_installing && state.buffer.get(key).is_none();
+        let is_unchanged = state.is_unchanged(key, self.frozen_at);
         if is_unchanged || planted!(state, FrozenSeesCache) { state.records.get(key) } else { None }
+    }
+
+    fn read_engine(&self, key: &[u8]) -> Found {
+        let value = self.view.get(key)?;
+        if let Some(mut misses) = self.misses.as_deref().map(lock)
+            && misses.len() < MISSES_MAX
+            && misses.iter().map(Record::value_bytes).sum::<usize>() < MISSES_BYTES_MAX
+            && is_cacheable(key, value.as_ref())
+        {
+            misses.push(Record::new(key, value.as_deref()));
+        }
+        Ok(value)
     }
 }
 
 impl<E: Engine> Reader for Frozen<E> {
     fn get(&self, key: &[u8]) -> Found {
-        self.unchanged(key).map_or_else(|| self.view.get(key), Ok)
+        self.unchanged(key).map_or_else(|| self.read_engine(key), Ok)
     }
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {

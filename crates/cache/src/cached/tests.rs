@@ -170,6 +170,28 @@ fn a_frozen_view_takes_only_unchanged_records_from_the_cache() {
 }
 
 #[test]
+fn only_the_unchanged_misses_of_a_frozen_view_enter_the_cache() {
+    for is_written_back in [false, true] {
+        let cached = small(10);
+        let put = |key: &'static str, value: &'static str| WriteOp::Put { key: key.into(), value: value.into() };
+        cached.inner().write(&["same", "changed", "deleted"].map(|key| put(key, "old"))).unwrap();
+        let keys = ["same", "changed", "deleted", "created"].map(str::as_bytes);
+        let (frozen, misses) = cached.freeze_with_misses();
+        keys.iter().for_each(|key| drop(frozen.get(key).unwrap()));
+        for op in [put("changed", "new"), WriteOp::Delete { key: "deleted".into() }, put("created", "new")] {
+            apply(&cached, op).unwrap();
+        }
+        if is_written_back {
+            cached.write_back_all().unwrap();
+        }
+        cached.cache_misses(&misses);
+        assert_eq!(cached.try_pin().unwrap().get(b"same").is_ok(), !is_written_back);
+        let expected = [Some("old"), Some("new"), None, Some("new")].map(|value| value.map(Bytes::from));
+        assert_eq!(keys.map(|key| cached.get(key).unwrap()), expected);
+    }
+}
+
+#[test]
 fn each_buffered_key_reaches_the_engine_once_and_with_all_others() {
     let cached = small(3);
     let put = |key: &'static str, value: &'static str| {

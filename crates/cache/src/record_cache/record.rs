@@ -88,7 +88,7 @@ impl Record {
     }
 
     #[inline]
-    pub(super) fn value_bytes(&self) -> usize {
+    pub(crate) fn value_bytes(&self) -> usize {
         self.block.len() - self.key_len as usize
     }
 

@@ -2,6 +2,7 @@
 
 use crate::driver::{Driver, limits};
 use bytes::Bytes;
+use dstore_node::{JobPurpose, NodeLimits};
 
 const KEYS: usize = 5_000;
 
@@ -113,4 +114,58 @@ fn a_search_with_endless_work_is_refused() {
     assert_eq!(driver.settle(client, &format!("FT.SEARCH nested * RETURN 1 ${}.x", "..*".repeat(12))), "");
     driver.read_all();
     assert!(driver.replies(client).starts_with("-ERR the search takes too much work"));
+}
+
+/// A node with an empty cache. A search of `costly` fits into the loop's limit, and one of `huge` does not.
+fn with_documents() -> Driver {
+    let mut driver = Driver::new();
+    let client = driver.connect();
+    for (key, bytes) in [("small", 1), ("costly", 200 << 10), ("huge", 2 << 20)] {
+        assert_eq!(driver.run(client, &format!("HSET {key} color red pad {}", "x".repeat(bytes))), ":2");
+    }
+    assert_eq!(driver.run(client, "FT.CREATE all SCHEMA color TAG"), "+OK");
+    let mut driver = driver.restart_with(NodeLimits { warm_up_records: 0, ..limits() });
+    driver.read_all();
+    driver
+}
+
+#[test]
+fn costly_searches_leave_the_loop_only_if_they_come_together() {
+    let mut driver = with_documents();
+    let clients = Vec::from_iter((0..20).map(|_| driver.connect()));
+    // So many clients search in one turn. Returns how many of the searches run on threads at the same time.
+    let mut on_threads = |count: usize, key: &str| {
+        for client in &clients[..count] {
+            driver.request(*client, &format!("FT.SEARCH all * NOCONTENT INKEYS 1 {key}"));
+        }
+        driver.end_turn();
+        let running = driver.readings.iter().filter(|job| job.purpose() == JobPurpose::Search).count();
+        driver.read_all();
+        for client in &clients[..count] {
+            assert_eq!(driver.replies(*client), format!("*2 :1 ${} {key}", key.len()));
+        }
+        running
+    };
+    assert_eq!([1, 1, 1, 5, 20, 1].map(|count| on_threads(count, "costly")), [0, 0, 0, 4, 16, 0]);
+    assert_eq!(on_threads(20, "small"), 0);
+    assert_eq!(["huge", "small", "huge", "huge", "small", "small"].map(|key| on_threads(1, key)), [1, 0, 1, 1, 1, 0]);
+}
+
+#[test]
+fn a_search_on_a_thread_does_not_cache_a_document_that_has_changed_meanwhile() {
+    let color_afterwards = |mut driver: Driver| {
+        let (searcher, writer) = (driver.connect(), driver.connect());
+        assert_eq!(driver.call(searcher, "FT.SEARCH all @color:{red} LIMIT 0 0 INKEYS 2 huge small"), "");
+        assert_eq!(driver.settle(writer, "HSET small color blue"), ":0");
+        driver.read_all();
+        assert_eq!(driver.replies(searcher), "*1 :2");
+        driver.run(writer, "HGET small color")
+    };
+    assert_eq!(color_afterwards(with_documents()), "$4 blue");
+    #[cfg(feature = "planted")]
+    {
+        let mut driver = with_documents();
+        driver.node.plant(dstore_node::Planted::CacheStaleMisses);
+        assert_eq!(color_afterwards(driver), "$3 red");
+    }
 }

@@ -178,7 +178,7 @@ impl Ownership {
         &self.locked
     }
 
-    pub(super) fn prepared(&self) -> &BTreeMap<Id, Arc<Prepared>> {
+    pub(crate) fn prepared(&self) -> &BTreeMap<Id, Arc<Prepared>> {
         &self.prepared
     }
 

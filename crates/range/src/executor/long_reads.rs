@@ -12,21 +12,23 @@
 //!
 //! The answer reflects the moment when the data was frozen, which is after the request arrived and after this node's
 //! leadership was confirmed. Later writes are not visible. Only a few reads run at a time, since each occupies a
-//! thread, holds its reply in memory and keeps old data alive; the others wait. There are two queues: a read that does
-//! not finish within [`FIRST_TRY_PORTIONS`] restarts in the second. So a GET of a few megabytes does not wait for a
+//! thread, holds its reply in memory and keeps old data alive; the others wait. There are several [queues](Queue): a read that does
+//! not finish within [`FIRST_TRY_PORTIONS`] restarts in the last. So a GET of a few megabytes does not wait for a
 //! scan of the whole database. A read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use dstore_cache::Misses;
 use dstore_kv::{Meter, ViewError};
 use dstore_raft::Time;
 use dstore_resp::CommandId;
-use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused};
+use dstore_storage::{Engine, Reader};
+use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused, Work};
 
 use super::Executor;
+use super::searches::{CachingPace, SearchCosts, is_costly, is_search};
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
 use crate::eval::view::OverlayView;
 use crate::eval::{CancelOnDrop, Evaluator, LongWork, conclude_calls, freeze_for};
@@ -39,7 +41,10 @@ use crate::scheduler::{Reason, Resume, Scheduler, Task};
 /// Concurrent reads per queue. In total fewer than there are reader threads, so that other reads still get through.
 const RUNNING_MAX: usize = 2;
 
-/// The read limit in the first queue, as a multiple of the loop's limit.
+/// The same for searches. They have a thread for each core, which finds its next job without waiting for the loop.
+const SEARCHES_RUNNING_MAX: usize = 16;
+
+/// The read limit of a first try, as a multiple of the loop's limit.
 const FIRST_TRY_PORTIONS: u64 = 128;
 
 /// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
@@ -47,6 +52,17 @@ const FIRST_TRY_PORTIONS: u64 = 128;
 pub(crate) struct LongReads {
     running: Vec<Running>,
     queued: VecDeque<LongRead>,
+    pub(crate) search_costs: SearchCosts,
+    caching: CachingPace,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Queue {
+    /// First tries.
+    Reads,
+    Searches,
+    /// Second tries, without a limit.
+    Endless,
 }
 
 struct LongRead {
@@ -55,8 +71,7 @@ struct LongRead {
     batch: Arc<Batch>,
     /// The memory of its reply.
     claim: Claim,
-    /// Whether it is in the second queue.
-    is_endless: bool,
+    queue: Queue,
     /// It is dropped at this time, unless its gateway says that it still waits. None for a local client.
     deadline: Option<Time>,
     /// If set: read as of this time, once the range has reached it.
@@ -67,9 +82,20 @@ struct Running {
     read: LongRead,
     now_ms: u64,
     handle: CancelOnDrop,
+    misses: Option<Misses>,
 }
 
 impl LongReads {
+    /// Whether a search should come here without a try on the loop.
+    pub(crate) fn wants_search(&self, search: &Work, executor: &Executor, replica: &Replica<impl Engine>) -> bool {
+        let limits = &executor.settings.limits;
+        let is_crowded =
+            is_costly(executor.pool.turn.read_bytes(), limits) || self.all().any(|read| read.queue == Queue::Searches);
+        // Only on the loop can a read wait for a transaction.
+        let may_be_locked = replica.state().ownership().is_some_and(|ownership| !ownership.prepared().is_empty());
+        !may_be_locked && self.search_costs.favour_thread(search, is_crowded, limits)
+    }
+
     /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
         // A gateway does not ask about a blocking command before its own timeout, and says when its client is gone.
@@ -82,14 +108,16 @@ impl LongReads {
             (!task.is_local()).then(|| now + executor.settings.limits.request_timeout + blocks.unwrap_or_default());
         let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());
         let token = scheduler.park(now, task, Reason::LongRead, Resume::LongRead);
-        self.queued.push_back(LongRead { token, origin, batch, claim, is_endless: false, deadline, as_of_ms: None });
+        let queue = if is_search(&batch.items[0].work) { Queue::Searches } else { Queue::Reads };
+        self.queued.push_back(LongRead { token, origin, batch, claim, queue, deadline, as_of_ms: None });
     }
 
     /// Whether a queued read may start. If so, its claim is granted.
     fn try_begin(&self, read: &LongRead, applied: Stamp) -> bool {
-        let beside = self.running.iter().filter(|running| running.read.is_endless == read.is_endless);
+        let beside = self.running.iter().filter(|running| running.read.queue == read.queue);
+        let running_max = if read.queue == Queue::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_MAX };
         read.as_of_ms.is_none_or(|as_of_ms| applied.ms() >= as_of_ms)
-            && beside.count() < RUNNING_MAX
+            && beside.count() < running_max
             && read.claim.try_grant()
     }
 
@@ -107,8 +135,16 @@ impl LongReads {
         {
             mark!(LongReadElsewhere);
             let now_ms = read.as_of_ms.unwrap_or_else(|| replica.date_ms(now));
-            let running = Running { read, now_ms, handle: CancelOnDrop::default() };
-            running.spawn(absent.map(AbsentKeys::freeze), replica, executor, scheduler);
+            let work = &read.batch.items[0].work;
+            let is_one_search = read.queue == Queue::Searches && matches!(work, Work::One(_));
+            let (data, misses) = if is_one_search && self.caching.begin_search() {
+                let (data, misses) = replica.state().engine().freeze_with_misses();
+                (data, Some(misses))
+            } else {
+                (freeze_for(work, replica.state().engine()), None)
+            };
+            let running = Running { read, now_ms, handle: CancelOnDrop::default(), misses };
+            running.spawn(data, absent.map(AbsentKeys::freeze), replica, executor, scheduler);
             self.running.push(running);
         }
     }
@@ -119,11 +155,12 @@ impl LongReads {
         &mut self,
         token: Token,
         answer: Option<Answer>,
+        replica: &Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) -> bool {
         let Some(at) = self.running.iter().position(|running| running.read.token == token) else { return false };
-        let Running { mut read, now_ms, .. } = self.running.remove(at);
+        let Running { mut read, now_ms, misses, .. } = self.running.remove(at);
         if read.claim.waits() {
             mark!(ReplyWaitsForMemory);
             self.queued.push_front(read);
@@ -131,11 +168,17 @@ impl LongReads {
         }
         // If it must wait again, others may build a large reply meanwhile.
         read.claim = executor.pool.replies.claim();
-        let Some(Answer { done, events, script_calls, cursors }) = answer else {
+        let Some(Answer { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
-            self.queued.push_back(LongRead { is_endless: true, ..read });
+            self.queued.push_back(LongRead { queue: Queue::Endless, ..read });
             return false;
         };
+        if read.queue == Queue::Searches {
+            self.search_costs.note(&read.batch.items[0].work, spent);
+        }
+        if let Some(misses) = misses {
+            self.caching.count(replica.state().engine().cache_misses(&misses));
+        }
         executor.cursors.join(cursors);
         let Some(mut done) = done else {
             self.queued.push_back(LongRead { as_of_ms: Some(now_ms), ..read });
@@ -204,45 +247,48 @@ impl LongReads {
 }
 
 impl Running {
-    /// Runs the read on another thread, over the data as it is now.
+    /// Runs the read on another thread, over frozen data.
     fn spawn(
         &self,
+        data: Box<dyn Reader + Send + Sync>,
         absent: Option<AbsentKeys>,
         replica: &Replica<impl Engine>,
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) {
-        let (batch, is_endless) = (self.read.batch.clone(), self.read.is_endless);
+        let (batch, is_endless) = (self.read.batch.clone(), self.read.queue == Queue::Endless);
         let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
         let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
         let mut long = LongWork::new(work, self.read.claim.clone(), &self.handle);
         if !is_endless {
             long.set_limit(FIRST_TRY_PORTIONS * settings.limits.portion_bytes_max);
         }
-        let (data, ownership) = (freeze_for(work, replica.state().engine()), replica.state().ownership().cloned());
+        let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());
-        let searches = work.commands().iter().any(|command| {
-            matches!(
-                command.spec.id,
-                CommandId::FtSearch | CommandId::FtAggregate | CommandId::FtHybrid | CommandId::KvSizes
-            )
-        });
+        let purpose = match self.read.queue {
+            Queue::Searches => JobPurpose::Search,
+            _ if is_search(work) || work.commands().iter().any(|it| it.spec.id == CommandId::KvSizes) => {
+                JobPurpose::Scan
+            }
+            Queue::Reads | Queue::Endless => JobPurpose::Clients,
+        };
         let job = Reading::new(range, self.read.token, move || {
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let (item, mut events) = (&batch.items[0], Vec::new());
             let evaluate = |meter: &Meter<'_>| {
                 let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
-                (evaluator.answer(item, &view, applied, absent.as_ref(), &mut events), meter.take_script_calls())
+                let answer = evaluator.answer(item, &view, applied, absent.as_ref(), &mut events);
+                (answer, meter.take_script_calls(), meter.spent())
             };
-            let (answer, script_calls) = long.metered(&settings.limits, None, || true, evaluate);
+            let (answer, script_calls, spent) = long.metered(&settings.limits, None, || true, evaluate);
             match answer {
                 Ok(Some(done)) if !long.claim().hold(done.bytes()) => Ok(Read::Stopped),
                 Err(ViewError::TooMuch) if long.claim().waits() => Ok(Read::Stopped),
-                Ok(done) => Ok(Read::Answer(Answer { done, events, script_calls, cursors })),
+                Ok(done) => Ok(Read::Answer(Answer { spent, done, events, script_calls, cursors })),
                 // A script may run forever; end it, since others need the thread.
                 Err(ViewError::TooMuch) if is_endless && item.work.runs_script() => {
                     let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
-                    Ok(Read::Answer(Answer { done, events: Vec::new(), script_calls: None, cursors }))
+                    Ok(Read::Answer(Answer { spent, done, events: Vec::new(), script_calls: None, cursors }))
                 }
                 Err(ViewError::TooMuch) => Ok(Read::Stopped),
                 Err(ViewError::NotHere) => Ok(Read::Refused(Refused::WrongRange)),
@@ -250,6 +296,6 @@ impl Running {
                 Err(error) => Err(error.into()),
             }
         });
-        scheduler.push(Output::Read(if searches { job.with_purpose(JobPurpose::Search) } else { job }));
+        scheduler.push(Output::Read(job.with_purpose(purpose)));
     }
 }

@@ -13,6 +13,7 @@ mod load;
 pub(crate) mod long_reads;
 pub(crate) mod prefetch;
 pub(crate) mod preload;
+pub(crate) mod searches;
 pub(crate) mod uses;
 
 use std::sync::Arc;
@@ -254,9 +255,7 @@ impl Executor {
         if let Some(refusal) = self.settings.has_no_room(work) {
             return Ok(Tried::Done(refusal, false));
         }
-        if self.hot_keys.is_next() {
-            self.sample(now, work, replica);
-        }
+        self.maybe_sample(now, work, replica);
         let meter = loop_meter(&self.settings.limits, work);
         let mut tried = match run(self, replica, &meter) {
             Err(ViewError::NotInMemory) => Ok(Tried::NotInMemory),
@@ -362,6 +361,14 @@ impl Executor {
         self.recycle(outcome.changes);
         self.read_events.extend(outcome.messages);
         Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
+    }
+
+    /// To be called for all work. Some of it is [sampled](Executor::sample).
+    #[inline(always)]
+    pub(crate) fn maybe_sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
+        if self.hot_keys.is_next() {
+            self.sample(now, work, replica);
+        }
     }
 
     /// Counts work as load, and a command on its first key.

@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::Tried;
 use crate::eval::decided::Decided;
-use crate::executor::{Executor, prefetch};
+use crate::executor::{Executor, prefetch, searches};
 use crate::job::{Prefetched, Read, ReadDone, Token};
 use crate::leader::Leader;
 use crate::leader::gateways::forget_connections;
@@ -155,6 +155,13 @@ impl<E: Engine> Range<E> {
             return Ok(());
         }
         let Range { replica, leader, executor, scheduler, .. } = self;
+        let is_one_search = matches!(&task.batch().items[..], [item] if searches::is_search(&item.work));
+        if is_one_search && self.long_reads.wants_search(&task.batch().items[0].work, executor, replica) {
+            executor.maybe_sample(now, &task.batch().items[0].work, replica);
+            self.long_reads.push(now.mono, task, executor, scheduler);
+            return Ok(());
+        }
+        let spent_before = executor.pool().turn.read_bytes();
         executor.begin_batch(task.batch(), replica);
         let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
         for Item { work, .. } in &task.batch().items {
@@ -171,6 +178,9 @@ impl<E: Engine> Range<E> {
             };
             match tried {
                 Tried::Done(result, _) => {
+                    if is_one_search {
+                        self.long_reads.search_costs.note(work, executor.pool().turn.read_bytes() - spent_before);
+                    }
                     if let Some(new) = executor.take_read_events() {
                         events.push((done.len(), new));
                     }
@@ -329,9 +339,9 @@ impl<E: Engine> Range<E> {
                 mark!(LogDamaged);
                 NodeError::Log(error)
             })?,
-            Read::Stopped => _ = long_reads.ended(token, None, executor, scheduler),
+            Read::Stopped => _ = long_reads.ended(token, None, replica, executor, scheduler),
             Read::Answer(answer) => {
-                let needs_time = long_reads.ended(token, Some(answer), executor, scheduler);
+                let needs_time = long_reads.ended(token, Some(answer), replica, executor, scheduler);
                 match serving(leader, replica) {
                     _ if !needs_time => {}
                     Some(leader) => leader.proposals_mut().keep_time(now, replica),
