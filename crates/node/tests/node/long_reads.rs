@@ -136,13 +136,13 @@ fn costly_searches_leave_the_loop_only_if_they_come_together() {
     // So many clients search in one turn. Returns how many of the searches run on threads at the same time.
     let mut on_threads = |count: usize, key: &str| {
         for client in &clients[..count] {
-            driver.request(*client, &format!("FT.SEARCH all * NOCONTENT INKEYS 1 {key}"));
+            driver.request(*client, &format!("FT.SEARCH all * LIMIT 0 0 INKEYS 1 {key}"));
         }
         driver.end_turn();
         let running = driver.readings.iter().filter(|job| job.purpose() == JobPurpose::Search).count();
         driver.read_all();
         for client in &clients[..count] {
-            assert_eq!(driver.replies(*client), format!("*2 :1 ${} {key}", key.len()));
+            assert_eq!(driver.replies(*client), "*1 :1");
         }
         running
     };
