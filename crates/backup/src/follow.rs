@@ -22,13 +22,14 @@ use dstore_storage::snapshot::Records;
 use self::points::Points;
 pub use self::resumption::Resumption;
 use crate::archive::{Archive, Sequence};
+use crate::dialogue::{RETRY_INTERVAL, has_code, number};
 use crate::files::lock;
 use crate::follow_ranges::Logs;
 use crate::log_source::{DIVERGED, GONE, LogEnd, check_not_recovered, entries, is_answer};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::reporter::Reporter;
-use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, RETRY_INTERVAL, SHARDED, Taker, has_code, number};
+use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, SHARDED, Taker};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);

@@ -13,12 +13,12 @@ use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::snapshot::Records;
 
 use crate::archive::{Archive, Sequence};
+use crate::dialogue::has_code;
 use crate::ledger::Ledger;
 use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYet};
 use crate::manifest::Manifest;
 use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
 use crate::store::Store;
-use crate::take::has_code;
 
 /// See the [module](self). After a failure it goes on with any later point.
 #[derive(Debug)]

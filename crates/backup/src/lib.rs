@@ -18,6 +18,7 @@
 //! | `manifest` | [`Manifest`]: what a backup consists of |
 //! | `point` | [`Point`]: one moment of several ranges |
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
+//! | `dialogue` | connects to a node, and interprets its replies |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
 //! | `download` | reads a frozen range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
@@ -44,6 +45,7 @@ mod bucket;
 mod chunk;
 mod compression;
 mod cut;
+mod dialogue;
 mod directory;
 mod download;
 mod error;

@@ -8,8 +8,7 @@ use dstore_import::Client;
 use dstore_resp::Reply;
 
 use crate::archive::Archive;
-use crate::spool::Spool;
-use crate::take::{RETRY_INTERVAL, has_code, number, numbers};
+use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
 
 /// The code with which a node says that its log begins later.
 pub(crate) const GONE: &str = "GONE";
@@ -50,8 +49,8 @@ pub(crate) trait LogSource {
 /// Asks a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
 pub(crate) struct NodeLogs<'a> {
     pub(crate) client: &'a mut Client,
-    /// It is asked before the node.
-    pub(crate) spool: &'a Spool,
+    /// The entries that were saved during the backup, with their end. It is asked before the node.
+    pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) patience: Duration,
     /// Waits until the archive can take more.
@@ -61,7 +60,7 @@ pub(crate) struct NodeLogs<'a> {
 impl LogSource for NodeLogs<'_> {
     fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
-        match self.spool.entries(end) {
+        match (self.saved)(end) {
             // The question for the tip fails if a recovery has discarded these entries.
             Some((last, saved)) => self.tip(last).map(|_| (last.term, saved)),
             None => entries(self.client, "ENTRIES", end, self.patience),

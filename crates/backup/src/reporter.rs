@@ -9,8 +9,9 @@ use anyhow::{anyhow, ensure};
 use dstore_import::Target;
 use dstore_resp::Reply;
 
+use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final};
 use crate::manifest::Manifest;
-use crate::take::{Cluster, RETRY_INTERVAL, dial, has_code, is_final};
+use crate::take::Cluster;
 
 /// Time between two reports of the archive. Each costs the cluster one small log entry.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);

@@ -16,10 +16,10 @@ use dstore_import::{Client, Target};
 use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
+use crate::dialogue::dial;
 use crate::files::lock;
 use crate::log_source::{LogEnd, entries, is_answer, tip};
 use crate::point::{FOUNDING_INDEX, absorbed_by, created_by};
-use crate::take::dial;
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds the memory of the file's directory, to about 100 MB.

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use dstore_import::{Client, Target};
 
+use crate::dialogue::dial;
 use crate::files::lock;
-use crate::take::dial;
 
 /// Interval at which a connection is tested, or opened again.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);

@@ -18,6 +18,7 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
+use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final, number, numbers};
 use crate::download::Download;
 use crate::error::StoreError;
 use crate::log_source::LogEnd;
@@ -27,16 +28,12 @@ use crate::point::Point;
 use crate::spool::{Ends, Spool};
 use crate::store::Store;
 
-/// Maximum time for connecting and for a reply. A node that takes longer is given up.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
 /// Time without any progress after which the backup fails.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Time for a node to apply what the leader has.
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// Interval at which the node is asked to keep several frozen ranges.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
-/// Pause between attempts.
-pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The code with which a cluster of several ranges refuses the dialogue for one.
 pub(crate) const SHARDED: &str = "SHARDED";
 
@@ -158,23 +155,6 @@ pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Byte
         starts.insert(start.clone(), RangeId(number(id)?));
     }
     Ok((point, starts))
-}
-
-pub(crate) fn number(reply: &Reply) -> anyhow::Result<u64> {
-    let Reply::Bulk(text) = reply else { bail!("{reply:?} is no number") };
-    Ok(std::str::from_utf8(text)?.parse()?)
-}
-
-/// Whether this is a node's error reply with this first word.
-pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
-    error.root_cause().to_string().split(' ').next() == Some(code)
-}
-
-/// Whether another attempt, or another node, will not help.
-pub(crate) fn is_final(error: &anyhow::Error) -> bool {
-    let text = format!("{error:#}");
-    let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
-    error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))
 }
 
 pub(crate) struct Taker<'a> {
@@ -344,13 +324,6 @@ impl<'a> Taker<'a> {
     }
 }
 
-pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
-    let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
-    client.log_in(&target.login)?;
-    client.call(&["PING"])?;
-    Ok(client)
-}
-
 /// Has the node freeze a range. Returns the position: index, term and stamp.
 fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;
@@ -364,10 +337,4 @@ fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
             Err(error) => return Err(error),
         }
     }
-}
-
-pub(crate) fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
-    let Reply::Array(parts) = reply else { bail!("{reply:?} is no list of numbers") };
-    let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
-    numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
 }

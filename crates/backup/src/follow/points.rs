@@ -8,11 +8,12 @@ use dstore_import::Client;
 
 use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, OutageOver, Stranger, Watch, time};
 use crate::archive::Archive;
+use crate::dialogue::is_final;
 use crate::follow_ranges::Logs;
 use crate::log_source::{NodeLogs, is_answer};
 use crate::point::Point;
 use crate::standby::Standby;
-use crate::take::{CATCH_UP_WITHIN, Progress, Taker, is_final, point};
+use crate::take::{CATCH_UP_WITHIN, Progress, Taker, point};
 
 /// Writers may wait while a point is taken. The pause behind it is at least so many times as long, up to a limit.
 const POINT_PAUSE_FACTOR: u32 = 10;
@@ -115,8 +116,9 @@ impl Taker<'_> {
         watch: &mut Watch<'_>,
     ) -> anyhow::Result<()> {
         let spool = &self.cluster.spool;
+        let saved = &|end| spool.entries(end);
         let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
-        points.logs.reach(point, is_forced, &mut NodeLogs { client, spool, patience: CATCH_UP_WITHIN, make_room })?;
+        points.logs.reach(point, is_forced, &mut NodeLogs { client, saved, patience: CATCH_UP_WITHIN, make_room })?;
         let was_partial = points.logs.behind().is_some();
         if is_forced || was_partial || points.is_due(point.at_ms) {
             points.logs.add_point(point.at_ms)?;
@@ -136,8 +138,9 @@ impl Taker<'_> {
     ) -> anyhow::Result<bool> {
         let now_ms = time(client)?;
         let spool = &self.cluster.spool;
+        let saved = &|end| spool.entries(end);
         let make_room = &mut |archive: &Archive| Ok(self.wait_for_uploads(archive, BACKLOG_BYTES_MAX, watch)?);
-        let lag = points.logs.reach_tips(&mut NodeLogs { client, spool, patience: Duration::ZERO, make_room })?;
+        let lag = points.logs.reach_tips(&mut NodeLogs { client, saved, patience: Duration::ZERO, make_room })?;
         if lag.as_ref().is_none_or(|lag| lag.has_all_leaders()) {
             points.retry_at = Instant::now();
         }

@@ -5,12 +5,13 @@ use std::sync::atomic::AtomicBool;
 use super::points::Points;
 use super::{BACKLOG_BYTES_MAX, Followed, Tail, follow_from};
 use crate::archive::Archive;
+use crate::dialogue::{RETRY_INTERVAL, has_code};
 use crate::files::Use;
 use crate::follow_ranges::Logs;
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::store::Store;
-use crate::take::{Cluster, Progress, RETRY_INTERVAL, Taker, has_code, point};
+use crate::take::{Cluster, Progress, Taker, point};
 
 /// The end of an earlier run's archive, from which this run goes on during an outage.
 #[derive(Debug)]

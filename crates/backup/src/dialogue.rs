@@ -1,0 +1,44 @@
+//! Connects to a node, and interprets its replies.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use dstore_import::{Client, Target};
+use dstore_resp::Reply;
+
+use crate::error::StoreError;
+
+/// Maximum time for connecting and for a reply. A node that takes longer is given up.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
+/// Pause between attempts.
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
+    let mut client = (target.dial)(address, REPLY_TIMEOUT)?;
+    client.log_in(&target.login)?;
+    client.call(&["PING"])?;
+    Ok(client)
+}
+
+pub(crate) fn number(reply: &Reply) -> anyhow::Result<u64> {
+    let Reply::Bulk(text) = reply else { bail!("{reply:?} is no number") };
+    Ok(std::str::from_utf8(text)?.parse()?)
+}
+
+pub(crate) fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> {
+    let Reply::Array(parts) = reply else { bail!("{reply:?} is no list of numbers") };
+    let numbers = parts.iter().map(number).collect::<anyhow::Result<Vec<u64>>>()?;
+    numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
+}
+
+/// Whether this is a node's error reply with this first word.
+pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
+    error.root_cause().to_string().split(' ').next() == Some(code)
+}
+
+/// Whether another attempt, or another node, will not help.
+pub(crate) fn is_final(error: &anyhow::Error) -> bool {
+    let text = format!("{error:#}");
+    let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
+    error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))
+}
