@@ -144,7 +144,7 @@ impl<E: Engine> Range<E> {
     }
 
     /// Answers a batch from the applied state, which was the latest after the batch arrived.
-    fn read(&mut self, now: Now, mut task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
+    fn read(&mut self, now: Now, task: Task, waited: Option<Reason>) -> Result<(), NodeError> {
         if !self.may_run()? {
             self.scheduler.refuse(task, Refused::NotReady);
             return Ok(());
@@ -154,13 +154,25 @@ impl<E: Engine> Range<E> {
             self.scheduler.park(now.mono, task, Reason::NextTurn, Resume::Read);
             return Ok(());
         }
-        let Range { replica, leader, executor, scheduler, .. } = self;
+        let Range { replica, executor, scheduler, .. } = self;
         let is_one_search = matches!(&task.batch().items[..], [item] if searches::is_search(&item.work));
         if is_one_search && self.long_reads.wants_search(&task.batch().items[0].work, executor, replica) {
             executor.maybe_sample(now, &task.batch().items[0].work, replica);
             self.long_reads.push(now.mono, task, executor, scheduler);
             return Ok(());
         }
+        self.read_on_loop(now, task, waited, is_one_search)
+    }
+
+    #[inline]
+    fn read_on_loop(
+        &mut self,
+        now: Now,
+        mut task: Task,
+        waited: Option<Reason>,
+        is_one_search: bool,
+    ) -> Result<(), NodeError> {
+        let Range { replica, leader, executor, scheduler, .. } = self;
         let spent_before = executor.pool().turn.read_bytes();
         executor.begin_batch(task.batch(), replica);
         let (mut done, mut events, mut bytes) = (Vec::with_capacity(task.batch().items.len()), Vec::new(), 0);
