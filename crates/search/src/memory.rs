@@ -18,7 +18,7 @@ use crate::segment::{Page, Pages, Segment, SegmentCache};
 #[derive(Clone, Debug, Default)]
 pub struct MemoryDocuments {
     values: BTreeMap<Vec<u8>, Stored>,
-    segments: Vec<Segment>,
+    pub(crate) segments: Vec<Segment>,
     /// The keys that these segments answer for.
     covered: BTreeSet<Vec<u8>>,
     pages: Vec<Page>,

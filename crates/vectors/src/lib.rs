@@ -3,7 +3,7 @@
 //! ```text
 //!  vector ──encode──> code, 8 bits an element ──cluster──> centres ──ListWriter──> lists, 1 bit an element
 //!
-//!  query ──Scan──> the nearest lists ──> candidates ──Estimator, or their true vectors──> neighbours
+//!  query ──Scan──> the nearest lists ──> near entries ──refinements, a second bit──> candidates ──true vectors──> neighbours
 //! ```
 //!
 //! The vector instructions are chosen at run time. All processors compute the same bits, since each sum of floats has a fixed order.
@@ -34,12 +34,14 @@
 //! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
 //! ```
 
+mod best;
 mod cluster;
 mod codes;
 mod kernels;
 mod list;
 mod metric;
 mod outline;
+mod refinement;
 mod scan;
 
 pub use cluster::{Cluster, cluster, nearest_centre};
@@ -47,4 +49,5 @@ pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;
 pub use outline::{Outlined, outline};
+pub use refinement::refinement_bytes;
 pub use scan::{Candidate, Goal, ListId, Scan};

@@ -20,6 +20,7 @@ use fearless_simd::{Level, dispatch, f32x16, u8x64};
 use crate::codes::{Code, Rounded};
 use crate::kernels::{STRIDE, TABLE_MAX, look_up, rotate, sum};
 use crate::metric::Metric;
+use crate::refinement::Refinement;
 
 /// The entries of a block.
 pub const BLOCK_ENTRIES: usize = 16;
@@ -104,21 +105,24 @@ impl ListWriter {
         dispatch!(Level::new(), simd => self.write(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
     }
 
+    /// The same, and appends the entry's refinement to those of the list.
+    pub fn push_refined(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
+        self.push(id, code, list);
+        let ListWriter { metric, rotated_centre, offset, spare, .. } = self;
+        dispatch!(Level::new(), simd => Refinement::write(simd, (offset, rotated_centre), *metric, spare, refinements));
+    }
+
     #[inline(always)]
     fn write<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
         let ListWriter { metric, negated_centre, rotated_centre, offset, spare } = self;
         offset.clone_from(negated_centre);
         code.add_to(offset, 1.0);
         rotate(simd, offset, spare);
-        let squares = sum(offset, offset, |a, b| a * b);
-        let factor = squares / sum(offset, offset, |a, _| a.abs()).max(f32::MIN_POSITIVE);
-        // With this term, the error grows with the query's distance from the centre, and not with its length.
-        let base = squares / 2.0 + factor * sum(offset, rotated_centre, |a, b| if a > 0.0 { b } else { -b });
-        let (base, factor) = match metric {
-            Metric::L2 => (2.0 * base, 2.0 * factor),
-            Metric::Cosine => (base, factor),
-            Metric::InnerProduct => (0.0, factor),
-        };
+        let [base, factor] = metric.base_and_factor(
+            sum(offset, offset, |a, b| a * b),
+            sum(offset, offset, |a, _| a.abs()),
+            sum(offset, rotated_centre, |a, b| if a > 0.0 { b } else { -b }),
+        );
         let (head, bits) = block.split_at_mut(HEAD_BYTES);
         for (column, word) in head.chunks_mut(COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {
             column.as_chunks_mut().0[entry] = word.to_le_bytes();
@@ -129,6 +133,15 @@ impl ListWriter {
             rows[BLOCK_ENTRIES + entry] = (signs >> 8) as u8;
         }
     }
+}
+
+/// What a block says of each entry. The offset and the factor of an unused one are NaN.
+pub(crate) struct BlockEstimates<S: Simd> {
+    /// How much farther than the centre it seems to be.
+    pub(crate) offsets: f32x16<S>,
+    pub(crate) factors: f32x16<S>,
+    /// The product of the query and its signs.
+    pub(crate) products: f32x16<S>,
 }
 
 /// A query as lists need it: for each four elements, its product with each of the 16 patterns of signs, rounded to 7 bits.
@@ -168,19 +181,40 @@ impl Tables {
 
     /// The standard deviation of an estimate over its factor. `squares` is the query's squared distance from the centre; for IP, from zero.
     pub(crate) fn deviation(&self, squares: f32) -> f32 {
-        let rounding = self.step * self.step / 12.0 * (8 * self.values.len()) as f32;
-        (VARIANCE * squares + rounding).sqrt()
+        (VARIANCE * squares + self.rounding()).sqrt()
     }
 
-    /// For each entry of a block: how much farther than the centre it seems to be, and its factor. Both are NaN for an unused entry.
+    /// The variance that the rounded values add to a product.
+    fn rounding(&self) -> f32 {
+        self.step * self.step / 12.0 * (8 * self.values.len()) as f32
+    }
+
+    /// The finer offset of an entry with this product, and its standard deviation. `squares` is that of [`Tables::deviation`].
+    pub(crate) fn refine(&self, refinement: &Refinement<'_>, product: f32, squares: f32) -> (f32, f32) {
+        let mut sum = 0;
+        for ([low, high], bytes) in self.values.iter().zip(refinement.signs.as_chunks::<4>().0) {
+            for (at, byte) in bytes.map(usize::from).into_iter().enumerate() {
+                sum += u32::from(low[16 * at + byte % 16]) + u32::from(high[16 * at + byte / 16]);
+            }
+        }
+        let second = (sum as f32 - self.zero_sum()) * self.step;
+        (refinement.offset(product, second), refinement.deviation(squares, self.rounding()))
+    }
+
+    /// The sum of values for a product of 0.
     #[inline(always)]
-    pub(crate) fn estimate<S: Simd>(&self, simd: S, block: &[u8]) -> (f32x16<S>, f32x16<S>) {
+    fn zero_sum(&self) -> f32 {
+        Tables::ZERO * (8 * self.values.len()) as f32
+    }
+
+    #[inline(always)]
+    pub(crate) fn estimate<S: Simd>(&self, simd: S, block: &[u8]) -> BlockEstimates<S> {
         let (head, bits) = block.as_chunks().0.split_at(HEAD_BYTES / COLUMN_BYTES);
         let bases: f32x16<S> = u8x64::load_array_ref(simd, &head[1]).bitcast();
         let factors: f32x16<S> = u8x64::load_array_ref(simd, &head[2]).bitcast();
         let sums: f32x16<S> = look_up(simd, &self.values, bits).cast_signed().to_float();
-        let products = (sums - Tables::ZERO * (8 * self.values.len()) as f32) * self.step;
-        (bases - factors * products, factors)
+        let products = (sums - self.zero_sum()) * self.step;
+        BlockEstimates { offsets: bases - factors * products, factors, products }
     }
 }
 

@@ -23,4 +23,18 @@ impl Metric {
             Metric::Cosine => "COSINE",
         }
     }
+
+    /// The two numbers of an estimate, for an offset from a centre that was rounded to a few bits. They follow from its squared length, and
+    /// from the products of the rounded offset with the true one and with the centre.
+    #[inline(always)]
+    pub(crate) fn base_and_factor(self, squares: f32, with_offset: f32, with_centre: f32) -> [f32; 2] {
+        let factor = squares / with_offset.max(f32::MIN_POSITIVE);
+        // With this term, the error grows with the query's distance from the centre, and not with its length.
+        let base = squares / 2.0 + factor * with_centre;
+        match self {
+            Metric::L2 => [2.0 * base, 2.0 * factor],
+            Metric::Cosine => [base, factor],
+            Metric::InnerProduct => [0.0, factor],
+        }
+    }
 }

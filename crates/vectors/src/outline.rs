@@ -68,7 +68,7 @@ impl<'a> Outlined<'a> {
             let distance = scan.measure(simd, Code::new(mean)).0;
             for (first, block) in (0..count).step_by(BLOCK_ENTRIES).zip(blocks) {
                 prefetch(simd, ahead.next().unwrap_or_default());
-                let ranks = (scan.tables.estimate(simd, block).0 + distance).to_array();
+                let ranks = (scan.tables.estimate(simd, block).offsets + distance).to_array();
                 let waiting = (1 << BLOCK_ENTRIES.min(count - first)) - 1;
                 self.sample.push(ranks[0]);
                 self.blocks.push(Estimates { ranks, first: ListId { source, number: first as u32 }, waiting });

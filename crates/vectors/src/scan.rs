@@ -4,15 +4,18 @@
 //! caller's effort decides. So it reads more by itself if the data is hard, if a filter rejects much, or if the lists have many sources.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::BinaryHeap;
+use std::ops::Deref;
 
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
+use crate::best::{Best, Ordered};
 use crate::codes::{Code, Estimator, code_bytes};
 use crate::kernels::prefetch;
-use crate::list::{Tables, block_bytes, id_at};
+use crate::list::{BLOCK_ENTRIES, BlockEstimates, Tables, block_bytes, id_at};
 use crate::metric::Metric;
+use crate::refinement::Refinement;
 
 /// A scan follows at least so many of the best entries. Fewer change too rarely to show whether it makes progress.
 const FOLLOWED_MIN: usize = 10;
@@ -72,30 +75,17 @@ pub struct Candidate {
     pub low: f32,
 }
 
-/// A float as an integer that sorts alike, and is faster to compare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Ordered(u32);
-
-impl Ordered {
-    const SIGN: u32 = 1 << 31;
-
-    #[inline(always)]
-    fn of(number: f32) -> Ordered {
-        Ordered(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | Ordered::SIGN })
-    }
-
-    /// With a place in the lower half, as one integer.
-    #[inline(always)]
-    fn with(self, place: usize) -> u64 {
-        u64::from(self.0) << 32 | place as u64
-    }
-
-    fn number(self) -> f32 {
-        f32::from_bits(if self.0 < Ordered::SIGN { !self.0 } else { self.0 ^ Ordered::SIGN })
-    }
+/// A candidate, with what its refinement needs.
+#[derive(Clone, Copy, Debug)]
+struct NearEntry {
+    candidate: Candidate,
+    /// The place of its centre in the scan, and its own in the list.
+    centre: u32,
+    place: u32,
+    product: f32,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Centre {
     list: ListId,
     distance: f32,
@@ -113,6 +103,11 @@ pub(crate) fn spread_of(centre: Code<'_>, metric: Metric) -> f64 {
         Metric::Cosine => spread / 2.0,
         Metric::InnerProduct => 0.0,
     }
+}
+
+/// By how many standard deviations the `low` of a candidate is below its estimate.
+fn deviations_for(effort: f32) -> f32 {
+    (0.6 + 0.2 * effort.sqrt()).min(6.0)
 }
 
 /// Decides when a scan has read enough.
@@ -145,18 +140,18 @@ pub struct Scan {
     centres: Vec<Centre>,
     /// For each unread list: its rank in the upper half, and its place in `centres` in the lower.
     unread: BinaryHeap<Reverse<u64>>,
-    current: Centre,
+    /// The place of the centre whose list is read.
+    current: u32,
     patience: Patience,
     /// An entry is a candidate if its estimate exceeds the bar by at most so many standard deviations.
     deviations: f32,
     /// The bar of [`Goal::Within`].
     radius: Option<f32>,
     /// The best estimates, each with its rounding and half a deviation added. The worst of them is the bar of [`Goal::Nearest`].
-    best: BinaryHeap<Ordered>,
-    best_max: usize,
-    /// The sources and ids that have entered `best`. An id with several vectors must count once.
-    counted: BTreeSet<(u32, u32)>,
-    candidates: Vec<Candidate>,
+    best: Best,
+    /// That of [`Goal::Nearest`].
+    count: usize,
+    near: Vec<NearEntry>,
 }
 
 impl Scan {
@@ -176,14 +171,13 @@ impl Scan {
             estimator,
             centres: Vec::new(),
             unread: BinaryHeap::new(),
-            current: Centre::default(),
+            current: 0,
             patience: Patience { effort, ..Patience::default() },
-            deviations: (0.6 + 0.2 * effort.sqrt()).min(6.0),
+            deviations: deviations_for(effort),
             radius,
-            best: BinaryHeap::new(),
-            best_max: count.max(FOLLOWED_MIN),
-            counted: BTreeSet::new(),
-            candidates: Vec::new(),
+            best: Best::new(count.max(FOLLOWED_MIN)),
+            count,
+            near: Vec::new(),
         }
     }
 
@@ -200,8 +194,8 @@ impl Scan {
     /// The memory that grows with the centres and the candidates.
     pub fn bytes_len(&self) -> usize {
         self.centres.capacity() * (size_of::<Centre>() + size_of::<u64>())
-            + self.candidates.capacity() * size_of::<Candidate>()
-            + 32 * self.counted.len()
+            + self.near.capacity() * size_of::<NearEntry>()
+            + self.best.bytes_len()
     }
 
     /// Adds the lists whose centres follow each other in these bytes. More may be added while the scan runs.
@@ -246,7 +240,7 @@ impl Scan {
 
     /// Whether it has enough entries, and has found no better one for long enough.
     pub fn is_satisfied(&self) -> bool {
-        (self.radius.is_some() || self.best.len() == self.best_max) && self.patience.is_over()
+        (self.radius.is_some() || self.best.is_full()) && self.patience.is_over()
     }
 
     /// The list to [read](Scan::read) next; none if the scan is satisfied, or has read all.
@@ -254,8 +248,8 @@ impl Scan {
         if self.is_satisfied() {
             return None;
         }
-        self.current = self.centres[self.unread.pop()?.0 as u32 as usize];
-        Some(self.current.list)
+        self.current = self.unread.pop()?.0 as u32;
+        Some(self.centres[self.current as usize].list)
     }
 
     /// The list that comes behind that one, unless the scan ends or gets a better centre.
@@ -276,7 +270,9 @@ impl Scan {
 
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        let ((deviation, rounding), distance) = (self.uncertainty(), self.current.distance);
+        let centre @ Centre { list: ListId { source, .. }, distance, .. } = self.centres[self.current as usize];
+        let (squares, rounding) = self.uncertainty(centre);
+        let deviation = self.tables.deviation(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
             let ahead = (at + BLOCKS_AHEAD) * bytes;
@@ -286,63 +282,52 @@ impl Scan {
             if self.patience.blocks.is_multiple_of(SAMPLED_BLOCKS) && id_at(block, 0).is_some_and(&mut *admits) {
                 self.patience.admitted_blocks += SAMPLED_BLOCKS;
             }
-            let (offsets, factors) = self.tables.estimate(simd, block);
+            let BlockEstimates { offsets, factors, products } = self.tables.estimate(simd, block);
             let (estimates, deviations) = (offsets + distance, factors * deviation);
             let (lows, highs) =
                 (estimates - deviations * self.deviations - rounding, estimates + deviations * 0.5 + rounding);
-            let mut near = lows.simd_le(self.worst().max(self.bar())).to_bitmask();
+            let mut near = lows.simd_le(self.best.worst().max(self.bar())).to_bitmask();
             while near != 0 {
                 let entry = near.trailing_zeros() as usize;
                 near &= near - 1;
                 if let Some(id) = id_at(block, entry).filter(|&id| admits(id)) {
-                    self.offer(
-                        Candidate { source: self.current.list.source, id, low: lows[entry] },
-                        highs[entry],
-                        rounding,
-                    );
+                    let (candidate, place) = (Candidate { source, id, low: lows[entry] }, at * BLOCK_ENTRIES + entry);
+                    self.near.push(NearEntry {
+                        candidate,
+                        centre: self.current,
+                        place: place as u32,
+                        product: products[entry],
+                    });
+                    self.note_progress(candidate, highs[entry], rounding);
                 }
             }
         }
     }
 
-    /// For the current list: the deviation of an estimate over its factor, and how far it is off because entries are made from 8-bit codes.
+    /// For a list: the `squares` of [`Tables::deviation`], and how far an estimate is off because entries are made from 8-bit codes.
     /// The second matters only in a dense list, whose members have about the step of its centre.
-    fn uncertainty(&self) -> (f32, f32) {
-        let (Estimator { metric, origin, .. }, Centre { distance, step, error: radius, .. }) =
-            (&self.estimator, self.current);
+    fn uncertainty(&self, Centre { distance, step, error: radius, .. }: Centre) -> (f32, f32) {
+        let Estimator { metric, origin, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
         // The length of a code's error, and the most of it that is likely to point in one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
         let scale = match metric {
             Metric::L2 => 1.0,
             Metric::Cosine => 0.5,
-            Metric::InnerProduct => {
-                return (self.tables.deviation(origin.norm.powi(2) as f32), origin.norm as f32 * directed);
-            }
+            Metric::InnerProduct => return (origin.norm.powi(2) as f32, origin.norm as f32 * directed),
         };
         let squares = distance.abs() / scale;
-        (self.tables.deviation(squares), scale * (2.0 * directed * (squares + radius * radius).sqrt() + error * error))
-    }
-
-    fn worst(&self) -> f32 {
-        self.best.peek().filter(|_| self.best.len() == self.best_max).map_or(f32::INFINITY, |worst| worst.number())
+        (squares, scale * (2.0 * directed * (squares + radius * radius).sqrt() + error * error))
     }
 
     fn bar(&self) -> f32 {
-        self.radius.unwrap_or_else(|| self.worst())
+        self.radius.unwrap_or_else(|| self.best.worst())
     }
 
-    fn offer(&mut self, candidate: Candidate, high: f32, rounding: f32) {
-        self.candidates.push(candidate);
-        let is_better = high < self.worst() && self.counted.insert((candidate.source, candidate.id));
-        if is_better {
-            self.best.push(Ordered::of(high));
-            if self.best.len() > self.best_max {
-                self.best.pop();
-            }
-        }
+    fn note_progress(&mut self, candidate: Candidate, high: f32, rounding: f32) {
+        let is_better = self.best.offer(candidate.source, candidate.id, high);
         // Where codes cannot tell vectors apart, any of them may be the best.
-        let is_tied = high - 2.0 * rounding <= self.worst();
+        let is_tied = high - 2.0 * rounding <= self.best.worst();
         if is_better || is_tied || self.radius.is_some_and(|radius| candidate.low.midpoint(high) - rounding <= radius) {
             self.patience.fruitful_blocks = self.patience.blocks;
             self.patience.admitted_blocks = 0;
@@ -352,11 +337,45 @@ impl Scan {
     /// The candidates, each id of a source once, with the least `low` first. For [`Goal::Nearest`] there are at least `count`, if the filter
     /// admits so many. The caller checks them in this order, until `low` exceeds the true distance of its last neighbour.
     pub fn into_candidates(self) -> Vec<Candidate> {
-        let (bar, mut candidates) = (self.bar(), self.candidates);
-        candidates.retain(|candidate| candidate.low <= bar);
-        candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered::of(candidate.low)));
-        candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
-        candidates.sort_by_key(|candidate| Ordered::of(candidate.low));
-        candidates
+        let bar = self.bar();
+        in_order(self.near.iter().map(|entry| entry.candidate).filter(|candidate| candidate.low <= bar).collect())
     }
+
+    /// The same with tighter bounds, so that the caller checks fewer. It is for [`Goal::Nearest`], and lists that were read in one piece.
+    /// [`Scan::widen`] decides which entries are refined, and does not loosen their new bounds. One without a refinement keeps its bound.
+    ///
+    /// # Errors
+    ///
+    /// Those of `refinements_of`, which returns what [`ListWriter::push_refined`](crate::ListWriter::push_refined) has written for a list.
+    pub fn into_refined<B: Deref<Target = [u8]>, E>(
+        mut self,
+        mut refinements_of: impl FnMut(ListId) -> Result<B, E>,
+    ) -> Result<Vec<Candidate>, E> {
+        let (bar, mut best, mut candidates) = (self.bar(), Best::new(self.count), Vec::new());
+        self.near.retain(|entry| entry.candidate.low <= bar);
+        self.near.sort_by_key(|entry| Ordered::of(entry.candidate.low));
+        for &NearEntry { mut candidate, centre, place, product } in &self.near {
+            if candidate.low > best.worst() {
+                break;
+            }
+            let centre = self.centres[centre as usize];
+            if let Some(refinement) = Refinement::at(&refinements_of(centre.list)?, self.dimensions(), place as usize) {
+                let (squares, rounding) = self.uncertainty(centre);
+                let (offset, deviation) = self.tables.refine(&refinement, product, squares);
+                let estimate = centre.distance + offset;
+                candidate.low = estimate - deviations_for(self.patience.effort) * deviation - rounding;
+                best.offer(candidate.source, candidate.id, estimate + rounding);
+            }
+            candidates.push(candidate);
+        }
+        Ok(in_order(candidates))
+    }
+}
+
+/// Keeps the least bound of each id, and sorts by that.
+fn in_order(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
+    candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered::of(candidate.low)));
+    candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));
+    candidates.sort_by_key(|candidate| Ordered::of(candidate.low));
+    candidates
 }

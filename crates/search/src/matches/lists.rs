@@ -3,7 +3,7 @@
 //! Either way the filter has become a bitmap before. *Filter first* compares the codes of all its rows, and is exact. *Lists first* reads
 //! the lists around the nearest centres, and tests their near entries against the bitmap.
 
-use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_bytes, code_bytes};
+use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_bytes, code_bytes, refinement_bytes};
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, Scope};
@@ -21,6 +21,10 @@ const USUAL_BLOCKS: usize = 7;
 /// If all lists together exceed this size, they miss the processor's cache, and their work counts `MEMORY_SLOWNESS` times.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const MEMORY_SLOWNESS: usize = 3;
+/// A cached refinement costs far less than a document, so entries that are so many standard deviations farther get a second look.
+const REFINED_DEVIATIONS: f32 = 0.8;
+/// The work for each byte of a refinement, which is read without vector instructions.
+const REFINEMENT_BYTE_WORK: usize = 2;
 
 /// If lists are the better plan, takes the rows that they have out of the bitmaps, and returns those that may meet the goal. The source of
 /// a candidate is the place of its segment. `scope` holds their memory.
@@ -90,6 +94,10 @@ fn scan(
     documents.spend(prepaid + slowness * Scan::work(lists * code_bytes(numbers.len()) / 3) + 10 * numbers.len())?;
     let (mut scan, scope, mut held_bytes) =
         (Scan::new(&numbers, clause.origin.metric(), goal), Scope::new(documents), 0);
+    let refines = matches!(goal, Goal::Nearest { .. }) && groups.iter().all(|(_, group)| group.has_refinements());
+    if refines {
+        scan.widen(REFINED_DEVIATIONS);
+    }
     let centres = groups.iter().map(|(_, group)| group.centres()).collect::<Result<Vec<_>, _>>()?;
     let mut outlined = Outlined::default();
     for (centres, outline) in &centres {
@@ -112,5 +120,11 @@ fn scan(
         work.lists += 1;
     }
     documents.note(work);
-    Ok(scan.into_candidates())
+    if !refines {
+        return Ok(scan.into_candidates());
+    }
+    scan.into_refined(|list| {
+        documents.spend(REFINEMENT_BYTE_WORK * refinement_bytes(numbers.len()))?;
+        groups[list.source as usize].1.refinements(list.number)
+    })
 }

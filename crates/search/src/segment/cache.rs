@@ -36,7 +36,7 @@ pub(super) enum Part {
 }
 
 /// Pages that follow each other.
-pub(super) type Bundle = Vec<Arc<Vec<u8>>>;
+pub(super) type Bundle = Vec<Vec<u8>>;
 
 /// With its size.
 type Item = (Arc<dyn Any + Send + Sync>, usize);
@@ -90,7 +90,8 @@ impl SegmentCache {
         }
         let keys = numbers.map(|number| (digest, Part::Page(number)));
         let bytes = keys.clone().map(|key| Some(items.peek(&key)?.1)).sum::<Option<usize>>()?;
-        let bundle = Arc::new(keys.map(|key| items.remove(&key)?.1.0.downcast().ok()).collect::<Option<Bundle>>()?);
+        let pages = keys.map(|key| items.remove(&key)?.1.0.downcast().ok().map(Arc::unwrap_or_clone));
+        let bundle = Arc::new(pages.collect::<Option<Bundle>>()?);
         items.insert(key, (bundle.clone(), bytes));
         Some(bundle)
     }
@@ -127,7 +128,7 @@ mod tests {
         let before = cache.bytes();
         assert_eq!(cache.bundle(digest, 0..5), None, "it is too large");
         for _ in 0..2 {
-            assert_eq!(*cache.bundle(digest, 2..5).unwrap(), [2, 3, 4].map(page).map(Arc::new));
+            assert_eq!(*cache.bundle(digest, 2..5).unwrap(), [2, 3, 4].map(page));
             assert!((5000..=before).contains(&cache.bytes()));
         }
     }

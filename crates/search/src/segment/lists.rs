@@ -5,7 +5,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids, outline};
+use dstore_vectors::{Cluster, ListWriter, Metric, cluster, code_bytes, error_of, list_ids, outline, refinement_bytes};
 use roaring::RoaringBitmap;
 
 use super::cache::Bundle;
@@ -67,6 +67,9 @@ pub(super) struct StoredGroup {
     strays: Option<Extent>,
     #[prost(message, optional, tag = 6)]
     outline: Option<Extent>,
+    /// Those of each list, or of none. They have small pages of their own, since a search needs few, and the lists must stay cached.
+    #[prost(message, repeated, tag = 7)]
+    refinements: Vec<Extent>,
 }
 
 /// Collects the codes of one group.
@@ -108,19 +111,23 @@ impl GroupWriter {
             }
         }
         let clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
-        let (mut centres, mut lists) = (Vec::new(), Vec::new());
+        let (mut centres, mut lists, mut refinements) = (Vec::new(), Vec::new(), Vec::new());
         for Cluster { centre, members } in clusters {
             let (mut writer, mut list) = (ListWriter::new(&centre, metric), Vec::new());
+            let mut own = Vec::with_capacity(members.len() * refinement_bytes(dimensions));
             for member in members {
-                writer.push(rows[member as usize], codes[member as usize], &mut list);
+                writer.push_refined(rows[member as usize], codes[member as usize], &mut list, &mut own);
             }
             lists.push(file.append_within(&list, LIST_PAGE_BYTES));
+            refinements.push(own);
             centres.extend(centre);
         }
+        drop(self.codes);
         let outline = (!centres.is_empty()).then(|| file.append(&outline(&centres, dimensions, metric)));
         let centres = (!centres.is_empty()).then(|| file.append(&centres));
         let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
-        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays, outline }
+        let refinements = refinements.into_iter().map(|own| file.append(&own)).collect();
+        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays, outline, refinements }
     }
 }
 
@@ -153,6 +160,14 @@ impl<'a> Group<'a> {
         Ok(Lists { file, extents, first_page: pages.start, bundle })
     }
 
+    pub(crate) fn has_refinements(self) -> bool {
+        self.stored.refinements.len() == self.lists()
+    }
+
+    pub(crate) fn refinements(self, list: u32) -> Result<Chunk, Error> {
+        self.file.read(*self.stored.refinements.get(list as usize).ok_or_else(damaged)?)
+    }
+
     pub(crate) fn strays(self) -> Result<RoaringBitmap, Error> {
         self.stored.strays.map_or_else(|| Ok(RoaringBitmap::new()), |strays| read_bitmap(self.file, strays))
     }
@@ -161,8 +176,12 @@ impl<'a> Group<'a> {
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
-        for number in 0..self.centres()?.0.len() / code_bytes(dimensions) {
-            rows.extend(list_ids(&lists.get(number as u32)?, dimensions));
+        for number in 0..(self.centres()?.0.len() / code_bytes(dimensions)) as u32 {
+            let ids = Vec::from_iter(list_ids(&lists.get(number)?, dimensions));
+            if self.has_refinements() && self.refinements(number)?.len() != ids.len() * refinement_bytes(dimensions) {
+                return Err(damaged());
+            }
+            rows.extend(ids);
         }
         Ok(rows)
     }
@@ -204,5 +223,41 @@ impl Deref for List<'_> {
             List::Bundled(list) => list,
             List::Single(chunk) => chunk,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use dstore_resp::ProtocolVersion;
+
+    use super::*;
+    use crate::{Documents, Index, MemoryDocuments, search};
+
+    fn words(text: &str) -> Vec<Bytes> {
+        text.split(' ').map(|word| word.to_owned().into()).collect()
+    }
+
+    #[test]
+    fn a_group_may_lack_refinements_but_must_not_have_short_ones() {
+        let index = Index::create(b"i", &words("SCHEMA v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2")).unwrap();
+        let mut documents = MemoryDocuments::default();
+        for [low, high] in (0..3_000).map(u16::to_le_bytes) {
+            documents.set_hash(&[low, high], vec![("v".into(), vec![low, 20 * high].into())]);
+        }
+        let nearest = |documents: &MemoryDocuments| {
+            let args = [vec!["*=>[KNN 5 @v $v]".into()], words("NOCONTENT DIALECT 2 PARAMS 2 v ab")].concat();
+            format!("{:?}", search(&index, &args, ProtocolVersion::Resp2, &documents.of(&index)).unwrap())
+        };
+        let rows = |documents: &MemoryDocuments| {
+            let view = documents.of(&index);
+            view.segments().unwrap()[0].groups(0, &view).next().unwrap().rows().ok().map(|rows| rows.len())
+        };
+        let exact = nearest(&documents);
+        documents = documents.with_segment(&index, |key| key[0] % 2 == 0).with_segment(&index, |_| true);
+        Arc::make_mut(&mut documents.segments[0].root).groups[0].refinements[0].len -= 1;
+        assert_eq!(rows(&documents), None);
+        Arc::make_mut(&mut documents.segments[0].root).groups[0].refinements.clear();
+        assert_eq!((rows(&documents), nearest(&documents)), (Some(1_500), exact));
     }
 }

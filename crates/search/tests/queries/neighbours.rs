@@ -116,6 +116,17 @@ fn more_effort_reads_more_lists_and_finds_more() {
 }
 
 #[test]
+fn a_search_reads_few_documents_besides_its_results() {
+    let space = Space::usual();
+    let loaded = QUERIES.map(|number| {
+        let profile = space.ask(true, "*=>[KNN 10 @v $v]", &point(number));
+        profile.split_once("Loader Counter=").unwrap().1.split(' ').next().unwrap().parse::<usize>().unwrap()
+    });
+    let mean = loaded.sum::<usize>() / QUERIES.count();
+    assert!((10..=16).contains(&mean), "{mean}");
+}
+
+#[test]
 fn a_hybrid_search_reads_the_lists_that_its_options_ask_for() {
     let space = Space::usual();
     for (clauses, query) in [

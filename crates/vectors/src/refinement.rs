@@ -1,0 +1,145 @@
+//! A *refinement* has a second bit for each element of an entry. With it, the entry's estimate has half the deviation.
+//!
+//! ```text
+//!  refinement = base:f32 | factor:f32 | bits      little-endian; those of a list follow each other in the order of its entries
+//!
+//!  distance ≈ distance to the centre + base - factor × (<query, signs> + <query, second signs> / 2)
+//! ```
+//!
+//! So an element of the rotated offset is rounded to -1.5, -0.5, 0.5 or 1.5 times the root of the elements' mean square. A scan reads thousands
+//! of entries, but only the refinements of its few dozen candidates. See Gao and others, "Practical and asymptotically optimal quantization
+//! of high-dimensional vectors in Euclidean space for approximate nearest neighbor search", SIGMOD 2025.
+
+use fearless_simd::f32x16;
+use fearless_simd::prelude::*;
+
+use crate::kernels::{STRIDE, sum};
+use crate::metric::Metric;
+
+const HEAD_BYTES: usize = 8;
+const SECOND_WEIGHT: f32 = 0.5;
+/// The variance of the sum of both products, for a query of length 1.
+const VARIANCE: f32 = 0.106;
+
+/// The size of a refinement.
+pub const fn refinement_bytes(dimensions: usize) -> usize {
+    HEAD_BYTES + dimensions.next_multiple_of(STRIDE) / 8
+}
+
+/// A refinement as it is stored.
+pub(crate) struct Refinement<'a> {
+    base: f32,
+    factor: f32,
+    pub(crate) signs: &'a [u8],
+}
+
+impl Refinement<'_> {
+    /// Appends that of an offset from a centre. Both are rotated. `rounded` is spare room.
+    #[inline(always)]
+    pub(crate) fn write<S: Simd>(
+        simd: S,
+        (offset, centre): (&[f32], &[f32]),
+        metric: Metric,
+        rounded: &mut [f32],
+        out: &mut Vec<u8>,
+    ) {
+        let (squares, start) = (sum(offset, offset, |a, b| a * b), out.len());
+        let (step, one) = ((squares / offset.len() as f32).sqrt(), f32x16::splat(simd, 1.0));
+        out.extend([0; HEAD_BYTES]);
+        for (numbers, rounded) in offset.as_chunks().0.iter().zip(rounded.chunks_exact_mut(16)) {
+            let numbers = f32x16::load_array_ref(simd, numbers);
+            let signs = numbers.simd_gt(0.0).select(one, -one);
+            let are_above = numbers.simd_gt(signs * step);
+            (signs + are_above.select(one, -one) * SECOND_WEIGHT).store_slice(rounded);
+            out.extend((are_above.to_bitmask() as u16).to_le_bytes());
+        }
+        let head =
+            metric.base_and_factor(squares, sum(rounded, offset, |a, b| a * b), sum(rounded, centre, |a, b| a * b));
+        out[start..][..HEAD_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
+    }
+
+    /// That of an entry, among those of its list.
+    pub(crate) fn at(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
+        let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEAD_BYTES);
+        let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));
+        Some(Refinement { base, factor, signs })
+    }
+
+    /// How much farther than the centre the vector seems to be, from the query's products with both kinds of signs.
+    pub(crate) fn offset(&self, first: f32, second: f32) -> f32 {
+        self.base - self.factor * (first + SECOND_WEIGHT * second)
+    }
+
+    /// The standard deviation of that. `squares` is as for an entry, and `rounding` is the variance that tables add to a product.
+    pub(crate) fn deviation(&self, squares: f32, rounding: f32) -> f32 {
+        self.factor * (VARIANCE * squares + (1.0 + SECOND_WEIGHT * SECOND_WEIGHT) * rounding).sqrt()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Candidate, Estimator, Goal, ListWriter, Scan, encode};
+
+    const DIMENSIONS: u64 = 150;
+    const VECTORS: u32 = 1_000;
+
+    fn point(number: u32) -> Vec<f64> {
+        let noise =
+            |seed: u64| (0..3).fold(seed + 1, |bits, _| (bits ^ bits >> 29).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+        (0..DIMENSIONS).map(|at| (noise(u64::from(number) * DIMENSIONS + at) >> 54) as f64 - 400.0).collect()
+    }
+
+    fn code(numbers: &[f64], metric: Metric) -> Vec<u8> {
+        let mut code = Vec::new();
+        encode(numbers, metric, &mut code);
+        code
+    }
+
+    /// A centre, its list, and their refinements.
+    fn write(metric: Metric) -> [Vec<u8>; 3] {
+        let codes = Vec::from_iter((0..VECTORS).map(|id| code(&point(id), metric)));
+        let centre = crate::cluster(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centre;
+        let (mut writer, mut list, mut refinements) = (ListWriter::new(&centre, metric), Vec::new(), Vec::new());
+        for (id, code) in (0..).zip(&codes) {
+            writer.push_refined(id, code, &mut list, &mut refinements);
+        }
+        [centre, list, refinements]
+    }
+
+    #[test]
+    fn refined_bounds_are_twice_as_tight_and_fail_as_rarely() {
+        for metric in [Metric::L2, Metric::Cosine, Metric::InnerProduct] {
+            let ([centre, list, refinements], query) = (write(metric), point(VECTORS));
+            // With this effort, a bound is one standard deviation below its estimate, and fails for about a sixth.
+            let [coarse, fine] = [(); 2].map(|()| {
+                let mut scan = Scan::new(&query, metric, Goal::Nearest { count: VECTORS as usize, effort: 4 });
+                scan.add_centres(0, &centre);
+                scan.next_list();
+                scan.read(&list, &mut |_| true);
+                scan
+            });
+            let gap = |Candidate { id, low, .. }| {
+                let bounds = Estimator::new(&query, metric).bounds(&code(&point(id), metric)).unwrap();
+                bounds.low.midpoint(bounds.high) - f64::from(low)
+            };
+            let both = [coarse.into_candidates(), fine.into_refined(|_| Ok::<_, ()>(&refinements[..])).unwrap()];
+            let [coarse, fine] = both.map(|candidates| {
+                let gaps = Vec::from_iter(candidates.into_iter().map(gap));
+                let failures = gaps.iter().filter(|gap| **gap < 0.0).count();
+                assert!(gaps.len() == VECTORS as usize && (120..200).contains(&failures), "{metric:?}: {failures}");
+                gaps.iter().map(|gap| gap.abs()).sum::<f64>()
+            });
+            assert!(fine < 0.55 * coarse, "{metric:?}: {fine} and {coarse}");
+        }
+    }
+
+    #[test]
+    fn the_stored_bytes_stay_the_same() {
+        let [.., refinements] = write(Metric::L2);
+        assert_eq!(
+            refinements.iter().fold(0u64, |hash, &byte| hash.wrapping_mul(257).wrapping_add(byte.into())),
+            8_791_631_768_524_019_178
+        );
+    }
+}
