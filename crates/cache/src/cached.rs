@@ -427,4 +427,8 @@ impl<E: Engine> Engine for Cached<E> {
     fn stats(&self) -> EngineStats {
         self.shared.engine.stats()
     }
+
+    fn lend_memory(&self, bytes: usize) -> usize {
+        self.shared.engine.lend_memory(bytes)
+    }
 }

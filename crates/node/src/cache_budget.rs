@@ -1,6 +1,7 @@
 //! [`CacheBudget`]: divides one budget between the cache of records and the cache of segments.
 //!
 //! Segments get what they use, up to three quarters, and records get the rest. Other threads load segments, so the records give way a little later.
+//! Segments that need more borrow it from the engine, whose cache would hold the same pages in a slower form.
 
 use dstore_storage::Engine;
 
@@ -9,6 +10,7 @@ use crate::ranges::Ranges;
 
 /// The caches change their sizes in so many steps. Each step may evict records.
 const STEPS: usize = 64;
+const SEGMENT_STEPS_MAX: usize = STEPS * 3 / 4;
 /// Segments may grow by so many steps before the records have given way.
 const HEADROOM_STEPS: usize = 8;
 
@@ -25,6 +27,8 @@ pub(crate) struct CacheBudget {
 struct CacheSizes {
     records: usize,
     segments: usize,
+    /// What the segments would take beyond that.
+    lacking: usize,
 }
 
 impl CacheBudget {
@@ -42,6 +46,8 @@ impl CacheBudget {
     pub(crate) fn tick(&mut self, ranges: &Ranges<impl Engine>) {
         let reported: u64 = ranges.reports().iter().map(|reported| reported.report.index_bytes).sum();
         self.index_bytes = reported.max(ranges.user_ranges().map(dstore_range::Range::index_bytes).sum()) as usize;
+        // A loan must be renewed.
+        self.sizes.take_if(|sizes| sizes.lacking > 0);
         self.divide(ranges);
     }
 
@@ -54,17 +60,40 @@ impl CacheBudget {
 
     fn divide(&mut self, ranges: &Ranges<impl Engine>) {
         let segments = &ranges.resources().pool.segments;
-        let step = (self.bytes_max / STEPS).max(1);
-        // Decoded parts of a segment are cached beside its pages.
-        let useful = self.index_bytes.saturating_mul(2).div_ceil(step).clamp(1, STEPS * 3 / 4);
-        let used = (segments.bytes().saturating_sub(1) / step).min(useful);
-        let sizes = CacheSizes {
-            records: self.bytes_max.saturating_sub(used * step),
-            segments: useful.min(used + HEADROOM_STEPS) * step,
-        };
+        let sizes = self.sizes_for(segments.bytes());
         if self.sizes.replace(sizes) != Some(sizes) {
-            segments.resize(sizes.segments);
+            segments.resize(sizes.segments + ranges.engine().lend_memory(sizes.lacking));
             ranges.engine().set_cache_bytes(sizes.records);
         }
+    }
+
+    /// While the cache of segments uses so much.
+    fn sizes_for(&self, segment_bytes: usize) -> CacheSizes {
+        let step = (self.bytes_max / STEPS).max(1);
+        // Decoded parts of a segment are cached beside its pages.
+        let useful = self.index_bytes.saturating_mul(2).div_ceil(step).max(1);
+        let used = (segment_bytes.saturating_sub(1) / step).min(useful);
+        let wanted = useful.min(used + HEADROOM_STEPS);
+        CacheSizes {
+            records: self.bytes_max.saturating_sub(used.min(SEGMENT_STEPS_MAX) * step),
+            segments: wanted.min(SEGMENT_STEPS_MAX) * step,
+            lacking: wanted.saturating_sub(SEGMENT_STEPS_MAX) * step,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_borrow_only_what_they_need_beyond_their_share() {
+        let sizes = |index_bytes, used| {
+            let sizes = CacheBudget { index_bytes, ..CacheBudget::new(6_400) }.sizes_for(used);
+            [sizes.records, sizes.segments, sizes.lacking]
+        };
+        assert_eq!(sizes(9_000, 1_001), [5_400, 1_800, 0]);
+        assert_eq!(sizes(9_000, 6_001), [1_600, 4_800, 2_000]);
+        assert_eq!(sizes(0, 6_001), [6_300, 100, 0]);
     }
 }

@@ -32,6 +32,8 @@ pub(crate) const BLOB_GARBAGE: &CStr = c"rocksdb.live-blob-file-garbage-size";
 pub(crate) struct Database {
     pub(crate) db: DB,
     pub(crate) cache: Cache,
+    /// Its size while nothing is lent.
+    pub(crate) cache_bytes: usize,
     pub(crate) trash: Trash,
     pub(crate) path: PathBuf,
     /// The options the database was opened with. Table files built for ingestion use the same.
@@ -107,6 +109,7 @@ impl Database {
         Ok(Database {
             db,
             cache,
+            cache_bytes: options.cache_bytes(),
             trash,
             path: path.to_owned(),
             options: db_options,

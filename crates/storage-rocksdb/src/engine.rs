@@ -180,6 +180,15 @@ impl Engine for RocksEngine {
             free_bytes: self.database.free_bytes(),
         }
     }
+
+    /// Half of what the memtables leave stays, for the blocks of indexes and filters. Other blocks are in the kernel's cache too.
+    fn lend_memory(&self, bytes: usize) -> usize {
+        let (whole, memtables) =
+            (self.database.cache_bytes, self.database.property(properties::CUR_SIZE_ALL_MEM_TABLES));
+        let lent = bytes.min(whole / 3).min(whole.saturating_sub(memtables as usize) / 2);
+        self.database.cache.clone().set_capacity(whole - lent);
+        lent
+    }
 }
 
 struct RocksSnapshot<'a> {
@@ -276,5 +285,25 @@ mod tests {
             cursor.advance().expect("in the cache");
         }
         assert_eq!(seen, 100);
+    }
+
+    #[test]
+    fn lent_memory_leaves_the_cache_until_it_is_returned() {
+        const MIB: usize = 1 << 20;
+        let (scratch, options) = (
+            tempfile::tempdir().expect("a directory"),
+            RocksOptions { memory_bytes: 12 * MIB, ..RocksOptions::default() },
+        );
+        let engine = RocksEngine::open(&scratch.path().join("data"), &options).expect("a new engine");
+        let keys = Vec::from_iter((0..8_000u32).map(|number| Bytes::from(number.to_be_bytes().to_vec())));
+        let put = |key: &Bytes| WriteOp::Put { key: key.clone(), value: vec![1; 2_000].into() };
+        engine.write(&Vec::from_iter(keys.iter().map(put))).expect("write");
+        assert_eq!(engine.lend_memory(MIB), 0, "the memtable takes all");
+        engine.flush().expect("flush");
+        for (asked, lent) in [(0, 0), (2, 2), (100, 4), (0, 0)] {
+            assert_eq!(engine.lend_memory(asked * MIB), lent * MIB);
+            assert!(keys.iter().all(|key| engine.get(key).expect("get").is_some()));
+            assert_eq!(engine.database.cache.get_usage().div_ceil(MIB), 12 - lent);
+        }
     }
 }

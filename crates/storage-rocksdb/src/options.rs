@@ -46,6 +46,11 @@ impl RocksOptions {
         (self.memory_bytes / 3 * 2 / MEMTABLES_MAX).clamp(1 << 20, usual)
     }
 
+    /// Size of the block cache, to which the memtables are charged too.
+    pub(crate) fn cache_bytes(&self) -> usize {
+        self.memory_bytes.max(CACHE_BYTES_MIN)
+    }
+
     /// Size of the table and blob files that compactions write.
     pub(crate) fn file_bytes(&self) -> u64 {
         self.memtable_bytes().clamp(8 << 20, 32 << 20) as u64
@@ -79,7 +84,7 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
         memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.1";
     let mut db = Options::default().get_options_from_string(text).map_err(|error| classify(&error))?;
 
-    let cache = Cache::new_lru_cache(options.memory_bytes.max(CACHE_BYTES_MIN));
+    let cache = Cache::new_lru_cache(options.cache_bytes());
     let memtable_bytes = options.memtable_bytes();
     // Memtables are charged to the cache, so that there is one budget. The cache never stalls a writer; the limit on
     // memtables does, by refusing writes.

@@ -159,6 +159,12 @@ pub trait Engine: Reader + Send + Sync + 'static {
 
     /// Figures for INFO and metrics. Cheap enough to call every second.
     fn stats(&self) -> EngineStats;
+
+    /// Leaves up to so many bytes of its memory budget to the caller, in place of any earlier loan, and returns how many. What it can spare
+    /// changes, so a borrower asks again every second. The default implementation has nothing to lend.
+    fn lend_memory(&self, _bytes: usize) -> usize {
+        0
+    }
 }
 
 /// Records that an engine stores separately from its data until they are committed. Created by [`Engine::stage`], used by [`Install`](crate::snapshot::Install).

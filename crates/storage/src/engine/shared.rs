@@ -56,4 +56,8 @@ impl<T: Engine + ?Sized> Engine for Arc<T> {
     fn stats(&self) -> EngineStats {
         (**self).stats()
     }
+
+    fn lend_memory(&self, bytes: usize) -> usize {
+        (**self).lend_memory(bytes)
+    }
 }
