@@ -17,7 +17,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::allocator;
 
-/// A command that takes less processor time has not freed much memory. A needless purge costs page faults, and breaks up huge pages.
+/// A job that takes less processor time has not freed much memory. A needless purge costs page faults, and breaks up huge pages.
 const PURGE_AFTER: Duration = Duration::from_millis(5);
 
 /// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
@@ -67,6 +67,8 @@ impl Workers {
     pub fn new(memory_bytes_max: usize) -> Workers {
         // The caches take up to three quarters.
         let of_readers = || Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 3), ..Shared::default() };
+        // Steps of indexers follow each other closely and reuse their memory, so they return it only near the bound of the process.
+        let of_indexers = Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 5), ..Shared::default() };
         let yielding = |lane| Lane { shared: Arc::new(of_readers()), niceness: YIELDING, ..lane };
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Workers {
@@ -75,7 +77,7 @@ impl Workers {
             readers: Lane { shared: Arc::new(of_readers()), ..Lane::new("reader", READERS_MAX) },
             searchers: yielding(Lane::new("searcher", cores.clamp(SEARCHERS_MIN, SEARCHERS_MAX))),
             scanners: yielding(Lane::new("scanner", READERS_MAX)),
-            indexers: Lane::new("indexer", INDEXERS_MAX),
+            indexers: Lane { shared: Arc::new(of_indexers), ..Lane::new("indexer", INDEXERS_MAX) },
             snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
             installs: Lane::new("install", 1),
             backups: Lane { niceness: YIELDING, ..Lane::new("backup", BACKUPS_MAX) },
@@ -149,7 +151,7 @@ struct Shared {
     state: Mutex<State>,
     /// Signals new work or the end.
     came: Condvar,
-    /// After a long command, freed memory is returned if the process is larger than this.
+    /// After a long command or step of an indexer, freed memory is returned if the process is larger than this.
     purge_above: Option<u64>,
 }
 
@@ -188,9 +190,12 @@ impl Shared {
     /// Runs a job to its end, unless the node stops first.
     fn finish(&self, mut job: Work) -> Option<Mail> {
         let purges_at = processor_time() + PURGE_AFTER;
+        let is_indexing = matches!(&job, Job::Read(reading) if matches!(reading.purpose(), JobPurpose::Indexing));
         loop {
             match job.step(STEP_BYTES) {
-                Step::Done(Mail::Read(done)) if done.is_of_long_command() && processor_time() >= purges_at => {
+                Step::Done(Mail::Read(done))
+                    if (is_indexing || done.is_of_long_command()) && processor_time() >= purges_at =>
+                {
                     self.purge_above.into_iter().for_each(allocator::purge_above);
                     return Some(Mail::Read(done));
                 }
