@@ -7,7 +7,7 @@ use super::contender::Contender;
 use super::data::{Data, UNFILTERED};
 use super::rates::restart_seconds;
 use super::resp::{Kind, Store};
-use super::sweep::{Curve, Searchers, Speed};
+use super::sweep::{Curve, Searchers};
 use super::{Settings, attempt};
 use crate::search::Results;
 
@@ -17,7 +17,7 @@ const RECALL: f64 = 0.95;
 /// A query among all vectors should cost at most so many among a tenth.
 const GROWTH_TARGET: f64 = 4.0;
 const MEMORY_MIB_MIN: usize = 64;
-const SWEEPS: usize = 3;
+const SWEEPS: usize = 5;
 /// The name of a ratio, and its most connections. A small search runs on the loop if it is alone, and on a thread beside others.
 const LOADS: [(&str, usize); 2] = [("cost", usize::MAX), ("cost-alone", 1)];
 
@@ -32,41 +32,57 @@ fn measure(name: &str, kind: Kind, results: &mut Results) -> anyhow::Result<()> 
     let keys = options::number("KEYS", 1_000_000)?;
     let (tenth, all) = (Data::load("derived", keys / 10)?, Data::load("derived", keys)?);
     let memory_mib = MEMORY_MIB_MIN.max((all.len() * all.vector_bytes() / 4) >> 20);
-    println!("\n{ROW}, {name}: one node with {memory_mib} MiB");
-    let mut store = Store::dstore(kind, &all, &["--memory-bytes-max", &format!("{memory_mib}MiB")])?;
-    let mut costs_us = LOADS.map(|_| Vec::new());
-    for (data, stored) in [(&tenth, None), (&all, Some(&tenth))] {
-        store.load(data, stored)?;
-        println!("  peak resident memory so far: {:.0} MiB", store.peak_memory_mib());
-        for ((load, connections), costs_us) in LOADS.into_iter().zip(&mut costs_us) {
-            let Speed { rate, cpu_us } = steady_speed(&mut store, data, connections)?;
-            println!("  {load} at recall {RECALL} among {}: {rate:.0} req/s, {cpu_us:.0} CPU us", data.len());
-            costs_us.push(cpu_us);
-        }
-    }
-    // `docs/reference/configuration.md` promises this bound.
-    let (peak_mib, bound_mib) = (store.peak_memory_mib(), memory_mib as f64 * 1.25 + 128.0);
-    println!("  peak resident memory: {peak_mib:.0} MiB; the bound is {bound_mib:.0} MiB");
-    results.ratios.push((format!("vectors-million-memory-{name}"), bound_mib / peak_mib));
-    for ((load, _), costs_us) in LOADS.into_iter().zip(costs_us) {
-        let growth = costs_us[1] / costs_us[0];
+    println!("\n{ROW}, {name}: a node with {memory_mib} MiB for each size");
+    let (mut small, mut large) = (Loaded::new(kind, &tenth, memory_mib)?, Loaded::new(kind, &tenth, memory_mib)?);
+    // Its searches have taken memory before it grows.
+    large.cost_us(usize::MAX)?;
+    large.grow(&all)?;
+    for (load, connections) in LOADS {
+        // The sizes take turns, since the machine's speed drifts. The first turn only fills the caches.
+        let turns = (0..=SWEEPS).map(|_| Ok([small.cost_us(connections)?, large.cost_us(connections)?]));
+        let turns = turns.collect::<anyhow::Result<Vec<_>>>()?.split_off(1);
+        let [small_us, large_us] = [0, 1].map(|size| median(turns.iter().map(|turn| turn[size]).collect()));
+        let (growth, each) = (large_us / small_us, Vec::from_iter(turns.iter().map(|[small, large]| large / small)));
+        println!("  {load} at recall {RECALL}: {small_us:.0} and {large_us:.0} CPU us; the turns have {each:.2?}");
         println!("  {load}: {growth:.2} times as much; the target is at most {GROWTH_TARGET}");
         results.ratios.push((format!("vectors-million-{load}-{name}"), GROWTH_TARGET / growth));
     }
-    restart_seconds(&mut store, &all)?;
+    // `docs/reference/configuration.md` promises this bound.
+    let (peak_mib, bound_mib) = (large.store.peak_memory_mib(), memory_mib as f64 * 1.25 + 128.0);
+    println!("  peak resident memory: {peak_mib:.0} MiB; the bound is {bound_mib:.0} MiB");
+    results.ratios.push((format!("vectors-million-memory-{name}"), bound_mib / peak_mib));
+    restart_seconds(&mut large.store, &all)?;
     ensure!(peak_mib <= bound_mib, "the node has exceeded its bound on memory");
     Ok(())
 }
 
-/// The median of several sweeps. The first one does not count: it fills the caches, and the last compactions of the load run beside it.
-fn steady_speed(store: &mut Store, data: &Data, connections: usize) -> anyhow::Result<Speed> {
-    let mut speeds = Vec::new();
-    for sweep in 0..=SWEEPS {
-        let mut curve = Curve::default();
-        Searchers::of(store, data)?.at_most(connections).with_patience().sweep(&mut curve, UNFILTERED, RECALL)?;
-        speeds.extend(curve.at(RECALL).filter(|_| sweep > 0));
-        store.rest()?;
+fn median(mut numbers: Vec<f64>) -> f64 {
+    numbers.sort_by(f64::total_cmp);
+    numbers[numbers.len() / 2]
+}
+
+/// A node with its vectors.
+struct Loaded<'a> {
+    store: Store,
+    data: &'a Data,
+}
+
+impl<'a> Loaded<'a> {
+    fn new(kind: Kind, data: &'a Data, memory_mib: usize) -> anyhow::Result<Loaded<'a>> {
+        let mut store = Store::dstore(kind, data, &["--memory-bytes-max", &format!("{memory_mib}MiB")])?;
+        store.load(data, None)?;
+        Ok(Loaded { store, data })
     }
-    speeds.sort_by(|one, other| one.cpu_us.total_cmp(&other.cpu_us));
-    speeds.get(SWEEPS / 2).copied().with_context(|| format!("recall stays below {RECALL}"))
+
+    fn grow(&mut self, data: &'a Data) -> anyhow::Result<()> {
+        self.store.load(data, Some(std::mem::replace(&mut self.data, data))).map(drop)
+    }
+
+    /// The processor time of a query at [`RECALL`], from one sweep.
+    fn cost_us(&mut self, connections: usize) -> anyhow::Result<f64> {
+        println!("  among {}; {}", self.data.len(), self.store.describe_index()?);
+        let (mut curve, searchers) = (Curve::default(), Searchers::of(&mut self.store, self.data)?);
+        searchers.at_most(connections).with_patience().sweep(&mut curve, UNFILTERED, RECALL)?;
+        Ok(curve.at(RECALL).with_context(|| format!("recall stays below {RECALL}"))?.cpu_us)
+    }
 }

@@ -153,6 +153,12 @@ impl Store {
         Ok(Store { vectors, server, flags: Vec::new(), shared: Some(shared), scratch })
     }
 
+    /// What INFO says about the index of dstore, such as its size and its segments.
+    pub(super) fn describe_index(&self) -> anyhow::Result<String> {
+        let info = text(&self.vectors.side.call("INFO search")?);
+        Ok(info.lines().find_map(|line| line.strip_prefix("dstore_index0:")).unwrap_or("no index").to_owned())
+    }
+
     pub(super) fn peak_memory_mib(&self) -> f64 {
         usage::peak_memory_mib(self.server.pid())
     }
