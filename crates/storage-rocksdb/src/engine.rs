@@ -295,6 +295,10 @@ mod tests {
             RocksOptions { memory_bytes: 12 * MIB, ..RocksOptions::default() },
         );
         let engine = RocksEngine::open(&scratch.path().join("data"), &options).expect("a new engine");
+        // One large memtable stands for several that wait for their flush. The size applies from the next one on.
+        engine.database.db.set_options_cf(engine.database.data(), &[("write_buffer_size", "32M")]).expect("an option");
+        engine.write(&[put(0)]).expect("write");
+        engine.flush().expect("flush");
         let keys = Vec::from_iter((0..8_000u32).map(|number| Bytes::from(number.to_be_bytes().to_vec())));
         let put = |key: &Bytes| WriteOp::Put { key: key.clone(), value: vec![1; 2_000].into() };
         engine.write(&Vec::from_iter(keys.iter().map(put))).expect("write");

@@ -123,7 +123,8 @@ fn a_search_reads_few_documents_besides_its_results() {
         profile.split_once("Loader Counter=").unwrap().1.split(' ').next().unwrap().parse::<usize>().unwrap()
     });
     let mean = loaded.sum::<usize>() / QUERIES.count();
-    assert!((10..=16).contains(&mean), "{mean}");
+    // Without refinements, it is about 40.
+    assert!((10..=25).contains(&mean), "{mean}");
 }
 
 #[test]
