@@ -1,7 +1,7 @@
 //! A million vectors with memory for a quarter of them: what stays resident, and how the cost of a query grows.
 
 use anyhow::{Context, ensure};
-use dstore_bench::options;
+use dstore_bench::{middle, options};
 
 use super::contender::Contender;
 use super::data::{Data, UNFILTERED};
@@ -34,14 +34,14 @@ fn measure(name: &str, kind: Kind, results: &mut Results) -> anyhow::Result<()> 
     let memory_mib = MEMORY_MIB_MIN.max((all.len() * all.vector_bytes() / 4) >> 20);
     println!("\n{ROW}, {name}: a node with {memory_mib} MiB for each size");
     let (mut small, mut large) = (Loaded::new(kind, &tenth, memory_mib)?, Loaded::new(kind, &tenth, memory_mib)?);
-    // Its searches have taken memory before it grows.
+    // The large node searches before it grows, so that its peak of memory includes cached segments.
     large.cost_us(usize::MAX)?;
     large.grow(&all)?;
     for (load, connections) in LOADS {
         // The sizes take turns, since the machine's speed drifts. The first turn only fills the caches.
         let turns = (0..=SWEEPS).map(|_| Ok([small.cost_us(connections)?, large.cost_us(connections)?]));
         let turns = turns.collect::<anyhow::Result<Vec<_>>>()?.split_off(1);
-        let [small_us, large_us] = [0, 1].map(|size| median(turns.iter().map(|turn| turn[size]).collect()));
+        let [small_us, large_us] = [0, 1].map(|size| middle(&Vec::from_iter(turns.iter().map(|turn| turn[size]))));
         let (growth, each) = (large_us / small_us, Vec::from_iter(turns.iter().map(|[small, large]| large / small)));
         println!("  {load} at recall {RECALL}: {small_us:.0} and {large_us:.0} CPU us; the turns have {each:.2?}");
         println!("  {load}: {growth:.2} times as much; the target is at most {GROWTH_TARGET}");
@@ -54,11 +54,6 @@ fn measure(name: &str, kind: Kind, results: &mut Results) -> anyhow::Result<()> 
     restart_seconds(&mut large.store, &all)?;
     ensure!(peak_mib <= bound_mib, "the node has exceeded its bound on memory");
     Ok(())
-}
-
-fn median(mut numbers: Vec<f64>) -> f64 {
-    numbers.sort_by(f64::total_cmp);
-    numbers[numbers.len() / 2]
 }
 
 /// A node with its vectors.
