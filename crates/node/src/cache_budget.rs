@@ -46,7 +46,7 @@ impl CacheBudget {
     pub(crate) fn tick(&mut self, ranges: &Ranges<impl Engine>) {
         let reported: u64 = ranges.reports().iter().map(|reported| reported.report.index_bytes).sum();
         self.index_bytes = reported.max(ranges.user_ranges().map(dstore_range::Range::index_bytes).sum()) as usize;
-        // A loan must be renewed.
+        // What the engine can lend changes. Forgetting the sizes makes `divide` ask it again.
         self.sizes.take_if(|sizes| sizes.lacking > 0);
         self.divide(ranges);
     }
@@ -67,7 +67,7 @@ impl CacheBudget {
         }
     }
 
-    /// While the cache of segments uses so much.
+    /// The sizes of the caches, given how much the cache of segments uses now.
     fn sizes_for(&self, segment_bytes: usize) -> CacheSizes {
         let step = (self.bytes_max / STEPS).max(1);
         // Decoded parts of a segment are cached beside its pages.

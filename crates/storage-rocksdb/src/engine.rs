@@ -181,7 +181,7 @@ impl Engine for RocksEngine {
         }
     }
 
-    /// Half of what the memtables leave stays, for the blocks of indexes and filters. Other blocks are in the kernel's cache too.
+    /// Lends at most a third of the cache, and at most half of the room beside the memtables. Index and filter blocks need the rest.
     fn lend_memory(&self, bytes: usize) -> usize {
         let (whole, memtables) =
             (self.database.cache_bytes, self.database.property(properties::CUR_SIZE_ALL_MEM_TABLES));

@@ -34,7 +34,7 @@ pub(crate) struct Refinement<'a> {
 }
 
 impl Refinement<'_> {
-    /// Appends that of an offset from a centre. Both are rotated. `rounded` is spare room.
+    /// Appends the refinement for a vector's offset from its centre. Both are rotated. `rounded` is spare room.
     #[inline(always)]
     pub(crate) fn write<S: Simd>(
         simd: S,
@@ -58,7 +58,7 @@ impl Refinement<'_> {
         out[start..][..HEAD_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
-    /// That of an entry, among those of its list.
+    /// Finds an entry's refinement among those of its list.
     pub(crate) fn at(refinements: &[u8], dimensions: usize, entry: usize) -> Option<Refinement<'_>> {
         let (head, signs) = refinements.chunks_exact(refinement_bytes(dimensions)).nth(entry)?.split_at(HEAD_BYTES);
         let [base, factor] = [0, 1].map(|at| f32::from_le_bytes(head.as_chunks().0[at]));

@@ -149,7 +149,7 @@ pub struct Scan {
     radius: Option<f32>,
     /// The best estimates, each with its rounding and half a deviation added. The worst of them is the bar of [`Goal::Nearest`].
     best: Best,
-    /// That of [`Goal::Nearest`].
+    /// How many neighbours [`Goal::Nearest`] asks for.
     count: usize,
     near: Vec<NearEntry>,
 }

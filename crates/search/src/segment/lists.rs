@@ -67,7 +67,7 @@ pub(super) struct StoredGroup {
     strays: Option<Extent>,
     #[prost(message, optional, tag = 6)]
     outline: Option<Extent>,
-    /// Those of each list, or of none. They have small pages of their own, since a search needs few, and the lists must stay cached.
+    /// A chunk for each list; empty in a group that was written without refinements. A search needs few, so their pages are small.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
 }

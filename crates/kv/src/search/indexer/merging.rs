@@ -14,7 +14,7 @@ const LISTED_EIGHTHS: u64 = 9;
 const LISTED_BYTES_MIN: u64 = 8 << 20;
 /// A smaller segment counts with this size, since it costs a search as much.
 const BYTES_MIN: u64 = 8 << 10;
-/// The limits of a merge's result. They bound its time and its memory. Rows with a vector of 384 dimensions reach both at about the same size.
+/// The limits of a merge's result. They bound its time and its memory. The bytes suffice for `ROWS_MAX` vectors of 384 dimensions.
 const BYTES_MAX: u64 = 640 << 20;
 const ROWS_MAX: u32 = 1 << 20;
 const INPUTS_MAX: usize = 16;
