@@ -109,6 +109,27 @@ fn flushall_frees_space_above_the_floor_while_compactions_are_held() {
 }
 
 #[test]
+fn a_few_long_values_free_their_space_on_all_nodes_and_after_a_restart() {
+    let mut cluster = Plan::new("space-few").flags(&SMALL).start();
+    let leader = cluster.leader();
+    let mut client = Client::connect(cluster.address(leader), PATIENCE).unwrap();
+    let mut random = Random(seed());
+    let value = Vec::from_iter((0..7_500).flat_map(|_| random.next().to_le_bytes()));
+    for key in (0..100).map(name) {
+        call(&mut client, &[&b"RPUSH"[..], b"list", &value]);
+        call(&mut client, &[&b"SET"[..], key.as_bytes(), &value]);
+    }
+    let sizes = |cluster: &Cluster| Vec::from_iter(cluster.nodes().map(|node| data_bytes(cluster.data(node))));
+    cluster.wait("the values are on disk", |cluster| sizes(cluster).iter().all(|bytes| *bytes > 8 * MIB).then_some(()));
+    ok(&mut client, &["DEL", "list"]);
+    (0..100).for_each(|number| ok(&mut client, &["SET", &name(number), "done"]));
+    let follower = cluster.others(leader)[0];
+    assert_eq!(cluster.stop(follower), Some(0));
+    cluster.restart(follower);
+    cluster.wait("the space returns", |cluster| sizes(cluster).iter().all(|bytes| *bytes < 5 * MIB).then_some(()));
+}
+
+#[test]
 fn a_restart_begins_no_compaction_that_does_not_fit() {
     let Some(node) = Single::new("space-restart", "1MiB") else { return };
     let dataset = node.load(14);

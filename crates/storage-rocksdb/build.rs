@@ -1,6 +1,6 @@
 //! Compiles the C++ files in `src` against the headers of the RocksDB that is linked.
 
-const SOURCES: [&str; 3] = ["src/files.cc", "src/guard.cc", "src/trash.cc"];
+const SOURCES: [&str; 4] = ["src/files.cc", "src/guard.cc", "src/samples.cc", "src/trash.cc"];
 
 fn main() {
     let rocksdb = std::env::var("DEP_ROCKSDB_CARGO_MANIFEST_DIR").expect("librocksdb-sys tells where its sources are");

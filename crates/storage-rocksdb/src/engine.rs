@@ -126,6 +126,7 @@ impl Engine for RocksEngine {
         for span in removed {
             self.database.removals.add(span, self.database.db.latest_sequence_number());
         }
+        self.database.removals.survey.note_written(bytes);
         let mut deletions = self.database.removals.deletions();
         for op in ops {
             if let WriteOp::Delete { key } = op {

@@ -24,7 +24,7 @@ pub(crate) struct DataFile {
     pub(crate) tombstones: u64,
     pub(crate) range_tombstones: u64,
     pub(crate) level: i32,
-    is_blob: bool,
+    pub(crate) is_blob: bool,
 }
 
 impl DataFile {

@@ -9,6 +9,7 @@ use rocksdb::{
 };
 
 use crate::error::classify;
+use crate::samples;
 
 /// Settings of the engine that the server chooses.
 #[derive(Clone, Debug)]
@@ -140,6 +141,7 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     db.set_stats_dump_period_sec(0);
 
     db.set_block_based_table_factory(&table_options(&cache));
+    samples::attach(&mut db);
     Ok((db, cache))
 }
 

@@ -7,6 +7,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use crate::deletions::Deletions;
+use crate::garbage::GarbageSurvey;
 
 /// Further spans are left to RocksDB.
 const SPANS_MAX: usize = 4096;
@@ -16,6 +17,7 @@ const SPANS_MAX: usize = 4096;
 pub(crate) struct Removals {
     work: Mutex<Work>,
     deletions: Mutex<Deletions>,
+    pub(crate) survey: GarbageSurvey,
     is_cancelled: AtomicBool,
 }
 
@@ -23,7 +25,7 @@ pub(crate) struct Removals {
 struct Work {
     /// Each with the sequence number of its removal, oldest first.
     spans: Vec<(Range<Bytes>, u64)>,
-    /// The spans in which many keys were deleted, and a sequence number after all of those deletions.
+    /// The spans in which many keys or bytes were deleted, and a sequence number after all of those deletions.
     dense: Option<(Vec<Range<Bytes>>, u64)>,
     /// Bytes of the blob files that may have values of compacted spans.
     blob_bytes: u64,
@@ -62,11 +64,12 @@ impl Removals {
         }
     }
 
-    /// Whether blob files or deletions wait, or spans that were removed up to a sequence number.
+    /// Whether blob files, deletions or a survey wait, or spans that were removed up to a sequence number.
     pub(crate) fn has_work(&self, sequence_max: u64) -> bool {
-        let (are_deletions_due, work) = (self.deletions().is_due(), self.work());
+        let is_search_due = self.survey.is_due() || self.deletions().is_due();
+        let work = self.work();
         work.blob_bytes > 0
-            || work.dense.as_ref().map_or(are_deletions_due, |(_, sequence)| *sequence <= sequence_max)
+            || work.dense.as_ref().map_or(is_search_due, |(_, sequence)| *sequence <= sequence_max)
             || work.spans.first().is_some_and(|(_, sequence)| *sequence <= sequence_max)
     }
 

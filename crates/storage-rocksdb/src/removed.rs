@@ -6,7 +6,8 @@
 //!
 //! The same is done for spans in which many keys were deleted one by one (`deletions`). That also makes scans fast again.
 //!
-//! The notes are in memory. After a restart, the space returns with RocksDB's own compactions, or when the disk fills up (`reclaim`).
+//! These notes are in memory, and count no bytes. A survey (`garbage`) finds the spans that they miss: a few long values that were
+//! deleted or overwritten, and all that was removed before a restart.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,7 @@ use crate::database::{BLOB_FILES, BLOB_GARBAGE, Database};
 use crate::deletions::{self, DELETED_MIN};
 use crate::engine::RocksEngine;
 use crate::files;
+use crate::samples::RecordSample;
 
 /// Less is not worth a compaction, which also rewrites the tables at both ends of the span.
 const WORTH_BYTES: u64 = 1 << 20;
@@ -41,10 +43,20 @@ const TABLE_BYTES_PER_DELETED: u64 = 64 << 10;
 /// but never more than this.
 const DELETED_ENOUGH: u64 = 8_192;
 
+/// The garbage that a survey finds must be one in so many of the bytes that its compaction reads.
+const READ_PER_GARBAGE: u64 = 4;
+/// A compaction of any span may read about so much of the upper levels, whose tables cover all keys.
+const UPPER_LEVELS_BYTES: u64 = 256 << 20;
+
 impl RocksEngine {
-    /// Call it about once a second. When many keys were deleted and that has calmed down, their spans count as removed.
+    /// Call it about once a second. When many keys or bytes were deleted and that has calmed down, their spans count as removed.
     pub fn watch_deletions(&self, now: Instant) {
-        self.database().removals.deletions().tick(now);
+        let database = self.database();
+        database.removals.deletions().tick(now);
+        database.removals.survey.tick(now, || {
+            let (tables, blobs) = database.disk_bytes();
+            (database.db.latest_sequence_number(), tables + blobs)
+        });
     }
 
     /// Whether [`RocksEngine::compact_removed`] has something to do.
@@ -76,6 +88,9 @@ impl RocksEngine {
         if !database.removals.has_dense() {
             database.find_dense_spans()?;
         }
+        if !database.removals.has_dense() {
+            database.find_garbage()?;
+        }
         if let Some(span) = database.removals.take_dense(self.oldest_view().unwrap_or(u64::MAX)) {
             database.compact_away(&span)?;
         }
@@ -89,8 +104,45 @@ impl Database {
         let mut samples = self.removals.deletions().take_due();
         let sequence = self.db.latest_sequence_number();
         let deleted_min = (self.disk_bytes().0 / TABLE_BYTES_PER_DELETED).clamp(DELETED_MIN, DELETED_ENOUGH);
-        let mut spans = deletions::take_dense(&mut samples, deleted_min, |span, deleted| self.is_dense(span, deleted))?;
+        let spans = deletions::take_dense(&mut samples, deleted_min, |span, deleted| self.is_dense(span, deleted))?;
         self.removals.deletions().add(samples);
+        self.queue_dense(spans, sequence);
+        Ok(())
+    }
+
+    /// Runs a survey if one is due, and queues the spans and blob files that have enough garbage.
+    fn find_garbage(&self) -> Result<(), EngineError> {
+        let Some(garbage) = self.removals.survey.run(&self.db, self.data(), self.removals.cancellation())? else {
+            return Ok(());
+        };
+        let (tables, blobs) = self.disk_bytes();
+        let (spans, bytes) = self.garbage_spans(&garbage.samples, tables);
+        if bytes >= garbage.bytes_min.max(tables.min(UPPER_LEVELS_BYTES) / READ_PER_GARBAGE) {
+            self.queue_dense(spans, self.db.latest_sequence_number());
+        } else if self.property(BLOB_GARBAGE) >= garbage.bytes_min.max((tables + blobs) / READ_PER_GARBAGE) {
+            // Earlier compactions have dropped the references to these values, so no sample shows them.
+            self.removals.replace_blob_bytes(blobs);
+        }
+        Ok(())
+    }
+
+    /// Groups ordered samples of garbage into spans of up to a table's size. Returns those worth a compaction, and their garbage.
+    fn garbage_spans(&self, mut samples: &[RecordSample], tables_bytes: u64) -> (Vec<Range<Bytes>>, u64) {
+        let (mut spans, mut total) = (Vec::new(), 0);
+        while let [first, others @ ..] = samples {
+            let near = others.partition_point(|other| self.table_bytes(&first.key, &other.key) <= self.file_bytes);
+            let bytes: u64 = samples[..=near].iter().map(|sample| sample.disk_bytes).sum();
+            if bytes * READ_PER_GARBAGE >= self.file_bytes.min(tables_bytes) {
+                spans.push(first.key.clone()..Bytes::from([&samples[near].key[..], &[0]].concat()));
+                total += bytes;
+            }
+            samples = &others[near..];
+        }
+        (spans, total)
+    }
+
+    /// Queues ordered spans. They are compacted once no frozen view is older than `sequence`.
+    fn queue_dense(&self, mut spans: Vec<Range<Bytes>>, sequence: u64) {
         // Spans that are close would rewrite the same table.
         spans.dedup_by(|next, joined| {
             let is_close = next.start <= joined.end || self.table_bytes(&joined.end, &next.start) < self.file_bytes;
@@ -100,7 +152,6 @@ impl Database {
             is_close
         });
         self.removals.set_dense(spans, sequence);
-        Ok(())
     }
 
     fn is_dense(&self, span: &Range<Bytes>, deleted: u64) -> Result<bool, EngineError> {
