@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Command, Stdio};
 
+use dstore_testkit::cluster::write_secret;
 use dstore_testkit::process::{SMALL, run, until};
 
 use super::{Import, Pair, assert_has};
@@ -166,4 +167,24 @@ fn a_dump_of_a_valkey_that_was_getting_slots_is_loaded_with_a_warning() {
     fs::write(pair.file("file"), rdb.concat()).unwrap();
     assert_has(&import(&pair, "file", 0), "slots were moving to this node");
     assert_eq!(pair.node("GET k"), "v");
+}
+
+#[test]
+fn only_the_keys_and_changes_that_the_cluster_gets_are_counted() {
+    let pair = Pair::new("counts", &["--enable-debug-command", "yes"], &SMALL);
+    pair.source("DEBUG SET-ACTIVE-EXPIRE 0; SET a 1; SET b 1; SETRANGE huge 2000000 x; SET dstore:import 1");
+    pair.source("SET a-old 1 PX 1; SETRANGE a-old-large 700000 x; PEXPIRE a-old-large 1; SAVE");
+    pair.node("ACL SETUSER some on >secret +@all ~a* ~huge ~dstore:*");
+    let password = write_secret(&pair.scratch, "password", "secret");
+    for existing in ["refuse", "prefer"] {
+        let user = ["--user", "some", "--password-file", password.to_str().unwrap()];
+        let output =
+            pair.import(&[&[&*pair.file("dump.rdb"), "--existing", existing][..], &user].concat()).ends_with(Some(1));
+        assert_has(&output, "\n1 keys loaded, 0 changes applied\n2 keys were not loaded, because they had expired");
+        assert_eq!(pair.node("KEYS *; FLUSHALL"), "a OK");
+    }
+    let mut commands = redis::pipe();
+    commands.set("a", "x").incr("a", 1).cmd("MULTI").incr("a", 1).cmd("SHUTDOWN").cmd("EXEC");
+    fs::write(pair.file("refused.aof"), commands.get_packed_pipeline()).unwrap();
+    assert_has(&import(&pair, "refused.aof", 1), "0 keys loaded, 1 changes applied\n3 commands were refused");
 }

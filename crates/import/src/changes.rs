@@ -143,7 +143,7 @@ impl Changes {
             }
             b"EXEC" => self.transaction.take().filter(|commands| !commands.is_empty()),
             _ => {
-                let command = Command { database: self.database, args };
+                let command = Command { database: self.database, args, change: None };
                 match &mut self.transaction {
                     Some(commands) => {
                         self.transaction_bytes += command.bytes();

@@ -14,6 +14,8 @@ pub(crate) struct Command {
     pub(crate) database: u64,
     /// Never empty.
     pub(crate) args: Vec<Bytes>,
+    /// The number of the source's change that it belongs to, if any.
+    pub(crate) change: Option<u64>,
 }
 
 /// A key in one of the databases.
@@ -25,7 +27,7 @@ pub(crate) struct Key {
 
 impl Command {
     pub(crate) fn new(database: u64, args: &[&[u8]]) -> Command {
-        Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect() }
+        Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(), change: None }
     }
 
     /// Whether it has one of these names.

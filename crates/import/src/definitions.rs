@@ -29,6 +29,7 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     let with = |verb: &'static str, args: &[Bytes]| Command {
         database: 0,
         args: [&[verb.into(), name.clone()], args].concat(),
+        change: command.change,
     };
     Some(match (ours, args) {
         // Without the first command, the second would follow an alias, and drop another index.

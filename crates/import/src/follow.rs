@@ -133,8 +133,9 @@ impl<'a> Follower<'a> {
     fn apply_received(&mut self) -> anyhow::Result<()> {
         let (mut batch, mut bytes) = (Vec::new(), 0);
         for at in 0..self.upstreams.len() {
-            while let Some(change) = self.upstreams[at].next()? {
+            while let Some(mut change) = self.upstreams[at].next()? {
                 self.applied += 1;
+                self.applier.report().count_change(&mut change.commands);
                 for command in change.commands {
                     let commands = self.adapt(at, command)?;
                     bytes += commands.iter().map(Command::bytes).sum::<usize>();

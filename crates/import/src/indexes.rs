@@ -51,7 +51,9 @@ pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier)
 }
 
 fn define(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()> {
-    for definition in commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args })) {
+    for definition in
+        commands.into_iter().filter_map(|args| definitions::translate(&Command { database: 0, args, change: None }))
+    {
         let definition =
             if applier.only_adds() { Vec::from_iter(crate::missing::define(definition, applier)) } else { definition };
         applier.report().define(&definition);

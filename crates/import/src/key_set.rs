@@ -48,7 +48,9 @@ impl KeySet {
     fn spill(&mut self) -> io::Result<()> {
         self.recent_bytes = 0;
         let mut keys = std::mem::take(&mut self.recent).into_iter();
-        keys.try_for_each(|key| self.earlier.push(&Command { database: key.database, args: vec![key.name] }))
+        keys.try_for_each(|key| {
+            self.earlier.push(&Command { database: key.database, args: vec![key.name], change: None })
+        })
     }
 
     /// Empties the set. Returns its keys in batches, each of one database.
@@ -56,7 +58,7 @@ impl KeySet {
         self.spill()?;
         let mut records = std::mem::replace(&mut self.earlier, Records::new(&self.directory)?).read()?.peekable();
         Ok(std::iter::from_fn(move || {
-            Some(records.next()?.map(|Command { database, args: mut names }| {
+            Some(records.next()?.map(|Command { database, args: mut names, .. }| {
                 while names.len() < BATCH_KEYS
                     && let Some(Ok(next)) =
                         records.next_if(|next| next.as_ref().is_ok_and(|next| next.database == database))

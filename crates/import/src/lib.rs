@@ -21,6 +21,7 @@
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
+//! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
 //! | `guarded`, `staging` | conditional writes; build a large value under a temporary name |
 //! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
@@ -35,6 +36,7 @@ mod client;
 mod command;
 mod compare;
 mod connection;
+mod counts;
 mod deadlines;
 mod definitions;
 mod digest;
@@ -113,9 +115,9 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
         Source::Server(server) => live::import(options, server, &mut applier, &deadlines, operator),
     };
     if result.is_ok() {
-        return applier.finish().and(result).map(|summary| report.with_conflicts(summary));
+        return applier.finish().and(result).map(|summary| report.complete(summary));
     }
-    if let count @ 1.. = report.with_conflicts(Summary::default()).overwritten.count {
+    if let count @ 1.. = report.complete(Summary::default()).overwritten.count {
         report.tell(&format!("{count} keys of the cluster were overwritten so far"));
     }
     if deadlines.postponed() != Postponed::Nothing {

@@ -356,7 +356,7 @@ impl Live<'_> {
             let mut refused = if is_repaired { self.report.lost() } else { self.report.refused() };
             refused.append(missing_indexes.unwrap_or_default());
             let keeps_keys = self.follower.applier().keeps_keys();
-            return Ok(Summary { changes, refused, different, keeps_keys, missing_users, ..Summary::default() });
+            return Ok(Summary { refused, different, keeps_keys, missing_users, ..Summary::default() });
         }
         bail!("the source accepts writes although it was told to hold them back")
     }

@@ -12,9 +12,11 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use crate::client::Client;
-use crate::command::{Command, Key};
+use crate::command::{Command, Key, number};
 use crate::connection::Connection;
+use crate::counts::Unloaded;
 use crate::report::Report;
+use crate::survey::cluster_time_ms;
 use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 /// Maximum number and size of the commands that a connection sends at once.
@@ -43,6 +45,14 @@ struct Shared {
     report: Report,
     /// When a connection was last lost with commands on their way.
     lost_at: Mutex<Option<Instant>>,
+    /// The cluster's date in milliseconds, and when it told that; none if the user may not ask.
+    date: Option<(i64, Instant)>,
+}
+
+impl Shared {
+    fn has_passed(&self, deadline_ms: i64) -> bool {
+        self.date.is_some_and(|(ms, at)| deadline_ms.saturating_sub(ms) <= at.elapsed().as_millis() as i64)
+    }
 }
 
 struct Worker {
@@ -58,7 +68,8 @@ impl Loader {
     pub(crate) fn new(target: &Target, connections: usize, report: &Report) -> anyhow::Result<Loader> {
         let (queue, commands) = sync_channel(QUEUE);
         let commands = Arc::new(Mutex::new(commands));
-        let shared = Arc::new(Shared { report: report.clone(), lost_at: Mutex::default() });
+        let date = cluster_time_ms(&mut target.connect()?).ok().map(|ms| (ms, Instant::now()));
+        let shared = Arc::new(Shared { report: report.clone(), lost_at: Mutex::default(), date });
         let mut workers = Vec::new();
         for _ in 0..connections {
             let worker =
@@ -70,7 +81,12 @@ impl Loader {
         Ok(Loader { target: target.clone(), databases: Databases::default(), queue: Some(queue), workers, shared })
     }
 
-    /// Hands over a command that may be executed more than once.
+    /// Whether the cluster drops a key with this deadline at once.
+    pub(crate) fn has_passed(&self, deadline_ms: i64) -> bool {
+        self.shared.has_passed(deadline_ms)
+    }
+
+    /// Hands over the RESTORE of a key, with ABSTTL. It may be executed more than once.
     pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
         self.databases.check(&self.target, &command)?;
         if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
@@ -141,12 +157,17 @@ impl Worker {
             };
             for (command, error) in batch.iter().zip(errors) {
                 match error {
-                    None => self.shared.report.note_executed(command, &first_writes)?,
+                    None => {
+                        if number(&command.args[2]).is_some_and(|ms| ms != 0 && self.shared.has_passed(ms)) {
+                            self.shared.report.leave_out(Unloaded::Expired);
+                        }
+                        self.shared.report.note_executed(command, &first_writes)?;
+                    }
                     Some(text) if text.starts_with(KEY_EXISTS) => {
                         let key = Key { database: command.database, name: command.args[1].clone() };
                         self.shared.report.keep(&key, is_repeated);
                     }
-                    Some(text) => self.shared.report.refuse(command, &String::from_utf8_lossy(&text)),
+                    Some(text) => self.shared.report.refuse_key(command, &String::from_utf8_lossy(&text)),
                 }
             }
         }

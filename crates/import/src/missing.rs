@@ -12,6 +12,7 @@ use dstore_rdb::FileReader;
 use crate::applier::Applier;
 use crate::command::{Command, Key, shown};
 use crate::connection::{Connection, integer};
+use crate::counts::Unloaded;
 use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
 use crate::pieces::Sink;
@@ -99,11 +100,16 @@ fn add_large(to: Destination<'_>, mut commands: Records, applier: &mut Applier, 
         if let Some(deadline_ms) = to.deadline_ms
             && deadline_ms <= cluster.run(to.key.database, cluster_time_ms)?
         {
+            report.leave_out(Unloaded::Expired);
             return Ok(());
         }
         let staging = Staging::new(&mut cluster, STAGING_PREFIX, to, &check_interrupt);
         match staging.write(&mut pieces, applier.value_bytes_max())? {
-            None | Some(Attempt::Executed) => return Ok(()),
+            Some(Attempt::Executed) => return Ok(()),
+            None => {
+                report.leave_out(Unloaded::Expired);
+                return Ok(());
+            }
             Some(Attempt::Refused(why)) => {
                 applier.refuse(to.key, &why);
                 return Ok(());

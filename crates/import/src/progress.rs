@@ -94,7 +94,9 @@ pub struct Following {
 pub struct Summary {
     /// Keys that were loaded.
     pub keys: u64,
-    /// Changes that were applied afterwards.
+    /// Keys that were left out, because they had expired or were empty.
+    pub expired: u64,
+    /// Changes that were applied afterwards, with all their commands.
     pub changes: u64,
     /// Commands that the cluster refused, unless their keys were repaired.
     pub refused: Listing,

@@ -48,7 +48,7 @@ impl Records {
         let mut file = BufReader::new(self.file.into_inner()?);
         file.rewind()?;
         Ok((0..self.count).map(move |_| {
-            let mut command = Command { database: read_number(&mut file)?, args: Vec::new() };
+            let mut command = Command { database: read_number(&mut file)?, args: Vec::new(), change: None };
             for _ in 0..read_number(&mut file)? {
                 let mut arg = vec![0; read_number(&mut file)? as usize];
                 file.read_exact(&mut arg)?;

@@ -51,20 +51,20 @@ pub(crate) fn import(
     // A later command may extend a deadline that has passed by now.
     deadlines.set_postpones(has_commands && !applier.only_adds());
     let bytes_total = parts.iter().map(|part| part.bytes).sum::<Option<u64>>().unwrap_or(0);
-    let (mut progress, mut changes) = (Snapshot { bytes_total, ..Snapshot::default() }, 0);
+    let mut progress = Snapshot { bytes_total, ..Snapshot::default() };
     for mut part in parts {
         if part.path != path {
             report.tell(&format!("reading {}", part.path.display()));
         }
         let replayed = replay(&mut part, &mut progress, options, applier, deadlines, operator);
         applier.flush()?;
-        changes += replayed.with_context(|| part.path.display().to_string())?;
+        replayed.with_context(|| part.path.display().to_string())?;
     }
     restore_all(&options.target, deadlines.postponed(), applier, operator)?;
-    Ok(Summary { keys: progress.keys, changes, refused: report.refused(), ..Summary::default() })
+    Ok(Summary { keys: progress.keys, refused: report.refused(), ..Summary::default() })
 }
 
-/// Imports one file. Returns the number of its changes.
+/// Imports one file.
 fn replay(
     part: &mut Part,
     progress: &mut Snapshot,
@@ -72,7 +72,7 @@ fn replay(
     applier: &mut Applier,
     deadlines: &Deadlines,
     operator: &mut dyn Operator,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<()> {
     let (start, mut rest) = (progress.bytes, Vec::new());
     if part.has_rdb {
         let loaded = load(&mut part.content, progress, options, applier, deadlines, operator, &mut |_| Ok(()))?;
@@ -85,16 +85,16 @@ fn replay(
             progress.bytes += rest.len() as u64;
         }
         if rest.first() == Some(&0) {
-            return skip_padding(rest.as_slice().chain(&mut part.content), applier).map(|()| 0);
+            return skip_padding(rest.as_slice().chain(&mut part.content), applier);
         }
     }
     let mut changes = Changes::new(progress.bytes - start - rest.len() as u64, 0, applier.string_bytes_max());
     changes.feed(&rest);
-    let (mut chunk, mut count, lost_replies) = (vec![0; READ_BYTES], 0, applier.report().lost_replies());
+    let (mut chunk, lost_replies) = (vec![0; READ_BYTES], applier.report().lost_replies());
     loop {
-        while let Some(change) = changes.next()? {
+        while let Some(mut change) = changes.next()? {
             ensure!(!applier.only_adds(), "the keys before its first command are loaded, but {NO_COMMANDS}");
-            count += 1;
+            applier.report().count_change(&mut change.commands);
             for command in change.commands {
                 translate(command, deadlines, applier).into_iter().try_for_each(|command| applier.put(command))?;
             }
@@ -111,13 +111,14 @@ fn replay(
     applier.flush()?;
     ensure!(
         !changes.is_cut(),
-        "it is cut off within a command or a transaction. The {count} changes before that are applied; redis-check-aof --fix removes the rest"
+        "it is cut off within a command or a transaction. The {} changes before that are applied; redis-check-aof --fix removes the rest",
+        applier.report().applied_changes()
     );
     ensure!(
         applier.report().lost_replies() == lost_replies,
         "replies were lost when a node failed, so commands may have been refused unnoticed: import it again"
     );
-    Ok(count)
+    Ok(())
 }
 
 /// Reads the zeros with which some stores fill a dump's last block.

@@ -8,6 +8,7 @@ use bytes::Bytes;
 
 use crate::command::{Command, Key, shown};
 use crate::connection::Connection;
+use crate::counts::{Counts, Unloaded};
 use crate::overwrites::{FirstWrites, Overwrites};
 use crate::progress::{Listing, Observer, Summary};
 
@@ -40,6 +41,9 @@ struct State {
     overwritten: Listing,
     kept: Listing,
     loaded_or_kept: u64,
+    counts: Counts,
+    /// The calls of [`Report::refuse`].
+    refusals: u64,
     overwrite_lines: Quota,
     refusal_lines: Quota,
     repair_lines: Quota,
@@ -98,8 +102,45 @@ impl Report {
 
     /// Notes a command that was not executed.
     pub(crate) fn refuse(&self, command: &Command, why: &str) {
+        self.state().refusals += 1;
+        self.list_refusal(command, why);
+    }
+
+    /// The number of refused commands, without those of [`Report::refuse_key`], which other threads add at any time.
+    pub(crate) fn refusals(&self) -> u64 {
+        self.state().refusals
+    }
+
+    /// Notes that the only command for a key of an RDB was not executed.
+    pub(crate) fn refuse_key(&self, command: &Command, why: &str) {
+        self.leave_out(Unloaded::Refused);
+        self.list_refusal(command, why);
+    }
+
+    /// Notes a key of an RDB that is not loaded.
+    pub(crate) fn leave_out(&self, why: Unloaded) {
+        self.state().counts.leave_out(why);
+    }
+
+    /// Counts a change of the source, and marks its commands so that a refusal takes that back.
+    pub(crate) fn count_change(&self, commands: &mut [Command]) {
+        let number = self.state().counts.next_change();
+        for command in commands {
+            command.change = Some(number);
+        }
+    }
+
+    /// The changes so far without a refused command.
+    pub(crate) fn applied_changes(&self) -> u64 {
+        self.state().counts.applied_changes()
+    }
+
+    fn list_refusal(&self, command: &Command, why: &str) {
         let (line, mut state) = (format!("{command}: {why}"), self.state());
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
+        if let Some(number) = command.change {
+            state.counts.refuse_change(number);
+        }
         // Commands of modules have a dot in their names, and may create more than keys, such as an index.
         let name = command.args[0].to_ascii_uppercase();
         let is_about_keys = (name.starts_with(b"JSON.")
@@ -194,9 +235,10 @@ impl Report {
         }
     }
 
-    /// Adds the keys that both sides had to a summary.
-    pub(crate) fn with_conflicts(&self, summary: Summary) -> Summary {
-        let State { overwritten, kept, loaded_or_kept, .. } = &*self.state();
+    /// Completes a summary that counts all keys that were read.
+    pub(crate) fn complete(&self, summary: Summary) -> Summary {
+        let State { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
+        let summary = counts.correct(summary);
         let keys = summary.keys.saturating_sub(kept.count + loaded_or_kept);
         Summary {
             keys,

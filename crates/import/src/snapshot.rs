@@ -10,13 +10,14 @@ use dstore_rdb::{Entry, Event, FileReader};
 
 use crate::applier::Applier;
 use crate::command::{Command, Key};
+use crate::counts::Unloaded;
 use crate::deadlines::Deadlines;
 use crate::indexes::{self, Unread};
 use crate::load::{COMMAND_BYTES_MAX, Loader};
 use crate::missing;
 use crate::options::{Options, Source};
 use crate::progress::{Operator, Progress, Snapshot};
-use crate::value::Value;
+use crate::value::{Feed, Value};
 
 pub(crate) const READ_BYTES: usize = 256 << 10;
 /// Time between two checks that no other import has taken over.
@@ -75,17 +76,7 @@ pub(crate) fn load(
             Some(Event::Key { key, kind, deadline_ms }) => {
                 let key = &Key { database, name: Bytes::copy_from_slice(&key.text()) };
                 let value = Value { key, deadline_ms, version, kind, deadlines, directory: &options.directory };
-                let copied = match applier.only_adds() {
-                    true => missing::copy(&value, &mut reader, &mut feed, applier, &options.target),
-                    false => applier.write_whole(key, |applier| value.copy(&mut reader, &mut feed, applier)),
-                };
-                match copied.with_context(|| format!("the key {key}"))? {
-                    Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
-                        loader.put(command)?
-                    }
-                    Some(command) => applier.put(command)?,
-                    None => {}
-                }
+                load_key(&value, &mut reader, &mut feed, (applier, &mut loader), options)?;
                 note(key)?;
                 keys.set(keys.get() + 1);
             }
@@ -101,6 +92,34 @@ pub(crate) fn load(
     operator.show(&Progress::Loading(*progress));
     loader.finish()?;
     Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
+}
+
+/// Copies one key, and notes if the cluster does not get it. The loader does that for the small values that it takes.
+fn load_key(
+    value @ Value { key, deadline_ms, deadlines, .. }: &Value<'_>,
+    reader: &mut FileReader,
+    feed: &mut Feed<'_>,
+    (applier, loader): (&mut Applier, &mut Loader),
+    options: &Options,
+) -> anyhow::Result<()> {
+    let refusals = applier.report().refusals();
+    let copied = match applier.only_adds() {
+        true => missing::copy(value, reader, feed, applier, &options.target),
+        false => applier.write_whole(key, |applier| value.copy(reader, feed, applier)),
+    };
+    match copied.with_context(|| format!("the key {key}"))? {
+        Some(command) if command.bytes() <= COMMAND_BYTES_MAX.min(applier.value_bytes_max()) => {
+            return loader.put(command);
+        }
+        Some(command) => applier.apply(vec![command], None)?,
+        None => {}
+    }
+    if applier.report().refusals() > refusals {
+        applier.report().leave_out(Unloaded::Refused);
+    } else if !applier.only_adds() && deadline_ms.is_some_and(|ms| loader.has_passed(deadlines.of_key(ms))) {
+        applier.report().leave_out(Unloaded::Expired);
+    }
+    Ok(())
 }
 
 fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {

@@ -7,6 +7,7 @@ use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamP
 
 use crate::applier::{Applier, MARK};
 use crate::command::{Command, Key};
+use crate::counts::Unloaded;
 use crate::deadlines::Deadlines;
 use crate::module_value::ModuleValue;
 use crate::pieces::Pieces;
@@ -98,6 +99,9 @@ impl Value<'_> {
         } else if !is_set {
             let command = self.restore(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
+            if bytes == 0 {
+                output.applier().report().leave_out(Unloaded::Expired);
+            }
             return Ok((bytes > 0).then_some(command));
         }
         self.set_deadline(output).map(|()| None)

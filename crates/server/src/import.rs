@@ -318,6 +318,9 @@ fn report(summary: &Summary) -> ExitCode {
     if summary.loaded_or_kept > 0 {
         say(&format!("{} more keys were loaded or kept: a node failed before it said which\n", summary.loaded_or_kept));
     }
+    if summary.expired > 0 {
+        say(&format!("{} keys were not loaded, because they had expired or were empty\n", summary.expired));
+    }
     list("commands were refused by the cluster", &summary.refused);
     list("keys differ", &summary.different);
     let is_complete = summary.refused.count + summary.different.count == 0;

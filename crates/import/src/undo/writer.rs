@@ -260,7 +260,8 @@ impl<'a> Writer<'a> {
         commands: &[Vec<Bytes>],
         is_wanted: bool,
     ) -> anyhow::Result<Option<Fate>> {
-        let commands = Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone() }));
+        let commands =
+            Vec::from_iter(commands.iter().map(|args| Command { database: 0, args: args.clone(), change: None }));
         let (began, mut if_found) = (Instant::now(), Fate::Same);
         loop {
             let found = self.cluster.run(0, |client| {

@@ -167,6 +167,9 @@ fn report(written: &Written) -> ExitCode {
         if listing.count > 0 {
             say(&format!("{} {what}\n  {}\n", listing.count, listing.lines.join("\n  ")));
         }
+        if listing.count > listing.lines.len() as u64 {
+            say(&format!("  and {} more\n", listing.count - listing.lines.len() as u64));
+        }
     }
     if !written.search_commands.is_empty() {
         say(&format!(

@@ -266,7 +266,10 @@ impl Undo {
         let apply = Apply { target, state, scope, rules, connections: self.connections.into(), tally: &tally };
         let result = later.around(&rules.is_stopped, || apply.run(self.remove_newer));
         tally.into_inner().unwrap_or_else(PoisonError::into_inner).print(match result {
-            _ if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
+            Err(_) if self.dry_run => {
+                "Nothing was changed, and the dry run is NOT complete. So far, these keys would be:"
+            }
+            Ok(()) if self.dry_run => "Nothing was changed. Without --dry-run, these keys would be:",
             Ok(()) => "Done:",
             Err(_) => "NOT complete; the same command goes on. Confirmed so far:",
         });

@@ -1,0 +1,64 @@
+//! [`Counts`]: the keys and changes that an import has read, but that the cluster does not get.
+
+use std::collections::BTreeSet;
+
+use crate::progress::Summary;
+
+/// Refused changes that are remembered, so that each counts once. A transaction of the import has fewer changes.
+const RECENT_CHANGES_MAX: usize = 1 << 16;
+
+/// Why a key of an RDB is not loaded, although the cluster does not have it.
+#[derive(Clone, Copy)]
+pub(crate) enum Unloaded {
+    /// The value, or a part of it, was refused.
+    Refused,
+    /// Its deadline has passed, or it is a collection without elements. Redis does not load such a key either.
+    Expired,
+}
+
+/// See the [module](self).
+#[derive(Default)]
+pub(crate) struct Counts {
+    refused_keys: u64,
+    expired_keys: u64,
+    last_change: u64,
+    refused_changes: u64,
+    recent_changes: BTreeSet<u64>,
+}
+
+impl Counts {
+    pub(crate) fn leave_out(&mut self, why: Unloaded) {
+        match why {
+            Unloaded::Refused => self.refused_keys += 1,
+            Unloaded::Expired => self.expired_keys += 1,
+        }
+    }
+
+    /// A number for the source's next change.
+    pub(crate) fn next_change(&mut self) -> u64 {
+        self.last_change += 1;
+        self.last_change
+    }
+
+    /// Notes that one of a change's commands was refused.
+    pub(crate) fn refuse_change(&mut self, number: u64) {
+        self.refused_changes += u64::from(self.recent_changes.insert(number));
+        if self.recent_changes.len() > RECENT_CHANGES_MAX {
+            self.recent_changes.pop_first();
+        }
+    }
+
+    pub(crate) fn applied_changes(&self) -> u64 {
+        self.last_change.saturating_sub(self.refused_changes)
+    }
+
+    /// Corrects a summary that counts all keys that were read.
+    pub(crate) fn correct(&self, summary: Summary) -> Summary {
+        Summary {
+            keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys),
+            expired: self.expired_keys,
+            changes: self.applied_changes(),
+            ..summary
+        }
+    }
+}
