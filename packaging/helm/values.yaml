@@ -53,7 +53,9 @@ service:
 backup:
   # In cron's form, such as "17 3 * * *". No backups if empty.
   schedule: ""
+  # A backup stays if it is among so many of the newest, or if it is needed to go back by this time. The time may be empty.
   keep: 14
+  keepFor: 14d
   # Either s3://BUCKET/PREFIX, or the name of a PersistentVolumeClaim.
   bucket: ""
   existingClaim: ""

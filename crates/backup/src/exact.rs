@@ -148,7 +148,7 @@ impl Store {
     }
 
     /// The route to a complete point soon after a time. Without such a point, it is the whole route.
-    fn route_beyond(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
+    pub(crate) fn route_beyond(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
         let whole = self.route_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.complete_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = LOOK_AHEAD_MS;

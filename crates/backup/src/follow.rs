@@ -7,6 +7,7 @@
 //!
 //! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
 
+mod only_range;
 mod points;
 mod resumption;
 
@@ -14,22 +15,23 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 use dstore_import::Client;
 use dstore_resp::Reply;
-use dstore_storage::snapshot::Records;
 
+use self::only_range::Log;
 use self::points::Points;
 pub use self::resumption::Resumption;
 use crate::archive::{Archive, Sequence};
 use crate::dialogue::{RETRY_INTERVAL, has_code, number};
 use crate::files::lock;
 use crate::follow_ranges::Logs;
-use crate::log_source::{DIVERGED, GONE, LogEnd, check_not_recovered, entries, is_answer};
+use crate::gaps::Gaps;
+use crate::log_source::{DIVERGED, GONE, is_answer};
 use crate::manifest::Manifest;
 use crate::place::Place;
 use crate::reporter::Reporter;
-use crate::take::{CATCH_UP_WITHIN, Cluster, Progress, SHARDED, Taker};
+use crate::take::{Cluster, Progress, SHARDED, Taker};
 
 /// Pause between two looks at the log. So much may be lost if the whole cluster is.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
@@ -62,14 +64,7 @@ pub enum Followed {
     Diverged,
     /// The cluster's only range was split: another backup is needed.
     Sharded,
-    /// A [`Resumption`] has caught up with all ranges: the backup that had to wait can be taken.
-    OutageOver,
 }
-
-/// A [`Resumption`] has archived a complete point.
-#[derive(Debug, thiserror::Error)]
-#[error("all ranges serve again")]
-struct OutageOver;
 
 /// The program is stopped while the backlog is full and the bucket fails.
 #[derive(Debug, thiserror::Error)]
@@ -81,7 +76,7 @@ struct Stuck;
 #[error("it belongs to another cluster")]
 struct Stranger;
 
-/// Archives what is written after a backup, until `is_over` is set.
+/// Archives what is written after a backup, until `is_over` is set. The cluster is told of the earlier gaps.
 ///
 /// While no node answers or the bucket fails, it waits.
 ///
@@ -91,7 +86,7 @@ struct Stranger;
 pub fn follow(
     place: &Place,
     cluster: &Cluster<'_>,
-    backup: &Manifest,
+    (backup, gaps): (&Manifest, Option<&Gaps>),
     is_over: &AtomicBool,
     show: &mut dyn FnMut(&Progress<'_>),
 ) -> anyhow::Result<Followed> {
@@ -99,26 +94,26 @@ pub fn follow(
     let tail = if backup.has_points() {
         Tail::Ranges(Box::new(Points::new(Logs::new(Sequence::begin(files, backup)?, backup.point()))))
     } else {
-        let range = backup.ranges.first().context("the backup has no range")?;
-        let archive = Archive::new(files, &backup.cluster, range.range, range.index);
-        Tail::Range(Log { range: range.range, term: range.term, stamp: range.stamp, archive })
+        Tail::Range(Log::begin(files, backup)?)
     };
-    follow_from(Taker::new(cluster, show), tail, backup, is_over)
+    let reporter = Reporter::new(cluster, backup, gaps);
+    let watch = Watch { is_over, shown_failure: None, reporter, catch_up: CatchUp::Done };
+    follow_from(Taker::new(cluster, show), tail, backup, watch)
 }
 
 fn follow_from(
     mut taker: Taker<'_>,
     mut tail: Tail,
     backup: &Manifest,
-    is_over: &AtomicBool,
+    mut watch: Watch<'_>,
 ) -> anyhow::Result<Followed> {
-    let mut watch = Watch { is_over, shown_failure: None, reporter: Reporter::new(taker.cluster, backup) };
     // The nodes that lack the entries behind this end of the archive.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = taker.persist(Duration::MAX, |taker| {
         // After a failure, which may be the end of the cluster.
         tail.archive().flush();
-        if is_over.load(Ordering::Relaxed) && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
+        if watch.is_over.load(Ordering::Relaxed)
+            && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
         {
             return Ok(None);
         }
@@ -128,12 +123,15 @@ fn follow_from(
         match followed {
             Ok(covered_ms) => Ok(Some(Followed::Stopped { covered_ms })),
             Err(error) if error.is::<Stuck>() => Ok(None),
-            Err(error) if error.is::<OutageOver>() => Ok(Some(Followed::OutageOver)),
             Err(error) if has_code(&error, SHARDED) => Ok(Some(Followed::Sharded)),
             Err(error) if error.is::<Stranger>() => Ok(Some(Followed::Lost)),
             Err(error) if has_code(&error, DIVERGED) => Ok(Some(Followed::Diverged)),
             // A node that got a snapshot lacks entries that the others have.
-            Err(error) if has_code(&error, GONE) && !lacking.insert((node.clone(), end)) => Ok(Some(Followed::Lost)),
+            Err(error) if has_code(&error, GONE) => {
+                taker.try_last(&node);
+                let is_new = lacking.insert((node.clone(), end));
+                if is_new { taker.blame(&node, Err(error)) } else { Ok(Some(Followed::Lost)) }
+            }
             Err(error) => taker.blame(&node, Err(error)),
         }
     });
@@ -160,14 +158,13 @@ impl Tail {
     }
 }
 
-/// The archived log of a cluster's only range.
-struct Log {
-    range: u64,
-    /// The term of the backup.
-    term: u64,
-    /// The last stamp of the last archived entry with effects.
-    stamp: u64,
-    archive: Archive,
+/// How far a [`Resumption`] has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum CatchUp {
+    Reading,
+    /// The log is read until this time, and waits for the bucket.
+    Storing(u64),
+    Done,
 }
 
 /// What the program and its user know of each other.
@@ -176,6 +173,17 @@ struct Watch<'a> {
     /// The failure of the bucket that was shown last.
     shown_failure: Option<String>,
     reporter: Reporter<'a>,
+    catch_up: CatchUp,
+}
+
+impl Watch<'_> {
+    /// The archive has all writes until its last time. The first such round of a resumption is uploaded at once.
+    fn end_round(&mut self, archive: &mut Archive) {
+        if self.catch_up == CatchUp::Reading {
+            archive.flush();
+            self.catch_up = CatchUp::Storing(archive.covered_ms());
+        }
+    }
 }
 
 impl Taker<'_> {
@@ -206,48 +214,6 @@ impl Taker<'_> {
         Ok((node, followed))
     }
 
-    /// Archives the log from one node, until the program is stopped. Returns the time that is covered.
-    fn follow_at(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
-        loop {
-            // What was acknowledged before the program was stopped is still archived.
-            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
-            // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
-            let now_ms = time(client)?;
-            let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
-            if log.stamp >= stamp {
-                // A log that a recovery has shortened looks idle.
-                check_not_recovered(client, log.range, log.term)?;
-            }
-            loop {
-                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
-                if log.stamp >= stamp {
-                    break;
-                }
-                let end = LogEnd { range: log.range, index: log.archive.last(), term: log.term };
-                let piece = match self.cluster.spool.entries(end).filter(|(last, _)| last.term == log.term) {
-                    Some((_, saved)) => check_not_recovered(client, log.range, log.term).map(|()| saved)?,
-                    None => entries(client, "LOG", end, CATCH_UP_WITHIN)?.1,
-                };
-                log.add(&piece, (stamp, now_ms))?;
-            }
-            self.cluster.spool.end_round(asked.elapsed());
-            let archive = &mut log.archive;
-            let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
-            // A frame without entries says that this time can be restored.
-            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
-                archive.append(archive.last(), now_ms, &[])?;
-            }
-            if is_due {
-                archive.flush();
-            }
-            self.progressed = Instant::now();
-            if ends {
-                return Ok(now_ms);
-            }
-            std::thread::sleep(FOLLOW_INTERVAL);
-        }
-    }
-
     /// Shows how far the log is stored, and waits until the backlog is at most `bytes_max`.
     fn wait_for_uploads(&mut self, archive: &Archive, bytes_max: usize, watch: &mut Watch<'_>) -> Result<(), Stuck> {
         // Backlog, failures and time at the request to stop, or at the last upload since.
@@ -258,7 +224,11 @@ impl Taker<'_> {
                 (self.show)(&Progress::Failed(why));
             }
             watch.shown_failure = stored.failure;
-            if stored.covered_ms > 0 {
+            if matches!(watch.catch_up, CatchUp::Storing(ms) if ms <= stored.covered_ms) {
+                watch.catch_up = CatchUp::Done;
+                (self.show)(&Progress::Resumed);
+            }
+            if stored.covered_ms > 0 && watch.catch_up == CatchUp::Done {
                 watch.reporter.note_archived(stored.covered_ms);
                 (self.show)(&Progress::Following(stored.covered_ms));
             }
@@ -272,28 +242,6 @@ impl Taker<'_> {
             }
             std::thread::sleep(RETRY_INTERVAL);
         }
-    }
-}
-
-impl Log {
-    /// Archives the next entries. They cover the time `now_ms` if they reach the stamp `newest`.
-    fn add(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
-        let (mut last, mut stamp) = (self.archive.last(), self.stamp);
-        for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
-            let index = index.try_into().map(u64::from_be_bytes)?;
-            if index != last + 1 {
-                bail!("it sent entry {index} behind entry {last}");
-            }
-            last = index;
-            // A payload is a version (u8), and the entry's first and last stamp (u64, little-endian).
-            if let Some(last_stamp) = payload.get(9..17) {
-                stamp = u64::from_le_bytes(last_stamp.try_into()?);
-            }
-        }
-        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
-        self.archive.append(last, covered_ms, entries)?;
-        self.stamp = stamp;
-        Ok(())
     }
 }
 

@@ -49,6 +49,11 @@ impl Lag {
         self.leaderless.is_empty()
     }
 
+    /// Whether a range serves, but its log does not continue the archive.
+    pub(crate) fn is_broken(&self) -> bool {
+        !self.broken.is_empty()
+    }
+
     fn has(&self, range: u64) -> bool {
         self.leaderless.contains(&range) || self.broken.contains(&range)
     }
@@ -85,6 +90,11 @@ impl Logs {
         logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
         (logs.written_ms, logs.pointed) = (end.at_ms, end.clone());
         Ok(logs)
+    }
+
+    /// The last point of the sequence.
+    pub(crate) fn last_point(&self) -> &Point {
+        &self.pointed
     }
 
     fn end_of(&self, range: u64) -> Option<LogEnd> {

@@ -65,15 +65,18 @@ fn first_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     keys.take(flushes + 1)
 }
 
+/// The transaction whose record an operation writes or deletes.
+pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
+    let [node, incarnation, number] = local::decode_transaction(op.key()?)?;
+    Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
+}
+
 impl Ledger {
     /// Takes in the next entry of a range. The error says what is wrong with it.
     pub(crate) fn note(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
         let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.writer_of(range, op)));
         for op in &entry.ops {
-            let Some([node, incarnation, number]) = op.key().and_then(|key| local::decode_transaction(key)) else {
-                continue;
-            };
-            let id = Id { node: NodeId(node), incarnation: Incarnation(incarnation), number };
+            let Some(id) = transaction_of(op) else { continue };
             self.unprepare(range, id);
             if let WriteOp::Put { value, .. } = op {
                 // A slice would keep the whole frame in memory.
@@ -83,14 +86,20 @@ impl Ledger {
             self.close_if_done(id);
         }
         for id in written {
-            if self.open.get(&id).is_some_and(|parts| parts.prepared.contains_key(&range)) {
+            if self.prepared(range, id).is_some() {
                 self.commit(id);
             }
         }
         Ok(())
     }
 
-    fn writer_of(&self, range: u64, op: &WriteOp) -> Option<Id> {
+    /// A part that is neither finished nor aborted.
+    pub(crate) fn prepared(&self, range: u64, id: Id) -> Option<&Part> {
+        self.open.get(&id)?.prepared.get(&range)
+    }
+
+    /// The prepared transaction whose Finish begins with this operation.
+    pub(crate) fn writer_of(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
             WriteOp::Put { key, .. } | WriteOp::Delete { key } => locked.get(key).copied(),
@@ -123,7 +132,8 @@ impl Ledger {
         }
     }
 
-    fn commit(&mut self, id: Id) {
+    /// Notes that a transaction is known to be committed.
+    pub(crate) fn commit(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
         // Parts that only read cannot tear it. They may outlast a complete point that has all its writes.

@@ -29,9 +29,11 @@
 //! | `standby` | spare connections to all nodes |
 //! | `ledger` | the transactions that are open where the archived logs end, and their [`Settlement`] |
 //! | `archive` | the files of the archived log |
+//! | `gaps` | [`Gaps`]: the times between backups that are not archived |
 //! | `read` | reads the records of a backup, and checks them |
 //! | `spans` | reads only the chunks of some keys |
 //! | `exact` | replays the archive up to a stamp between two points |
+//! | `prefixes` | [`Prefixes`]: where a restore ends each log, for a time between two points |
 //! | `remove` | removes backups, and what only they need |
 //! | `reporter` | [`Reporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
@@ -53,6 +55,7 @@ mod exact;
 mod files;
 mod follow;
 mod follow_ranges;
+mod gaps;
 mod hash;
 mod ledger;
 mod log_source;
@@ -60,6 +63,7 @@ mod manifest;
 mod parallel;
 mod place;
 mod point;
+mod prefixes;
 mod read;
 mod remove;
 mod reporter;
@@ -76,12 +80,14 @@ pub use self::error::StoreError;
 pub use self::exact::{Effects, Replayed};
 pub use self::files::Use;
 pub use self::follow::{Followed, Resumption, follow};
+pub use self::gaps::{Gap, Gaps};
 pub use self::hash::hash;
 pub use self::ledger::{OpenTransaction, Settlement};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
 pub use self::place::Place;
 pub use self::point::Point;
+pub use self::prefixes::Prefixes;
 pub use self::read::Verified;
 pub use self::reporter::Reporter;
 pub use self::spool::Spool;

@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_import::Client;
+use dstore_range::Entry;
 use dstore_resp::Reply;
+use dstore_storage::snapshot::Records;
 
 use crate::archive::Archive;
 use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
@@ -79,7 +81,8 @@ pub(crate) fn tip(client: &mut Client, LogEnd { range, index, term }: LogEnd) ->
     }
 }
 
-fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Result<Reply> {
+/// Sends `KV.BACKUP` with a subcommand and numbers.
+pub(crate) fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> anyhow::Result<Reply> {
     let words = ["KV.BACKUP", subcommand].map(str::to_owned);
     client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
 }
@@ -108,6 +111,27 @@ pub(crate) fn entries(
             other => bail!("log entries are described by {other:?}"),
         }
     }
+}
+
+/// Fails with [`DIVERGED`] if the node's entry at the end of an archive was written after `written_ms`, and so is not the archived one.
+/// Terms do not show that if all disks were set back to older copies. Fails with [`NotYet`] if the log is shorter.
+pub(crate) fn check_not_rewritten(
+    client: &mut Client,
+    subcommand: &str,
+    (end, written_ms): (LogEnd, u64),
+    patience: Duration,
+) -> anyhow::Result<()> {
+    let piece = match entries(client, subcommand, LogEnd { index: end.index.saturating_sub(1), ..end }, patience) {
+        // The log may begin just behind that entry.
+        Err(error) if has_code(&error, GONE) => return Ok(()),
+        read => read?.1,
+    };
+    if let Some((_, payload @ [_, ..])) = Records::parse(&piece).map_err(anyhow::Error::msg)?.next()
+        && Entry::decode(&piece.slice_ref(payload))?.last_stamp.ms() > written_ms
+    {
+        bail!("{DIVERGED} range {} has another entry {}", end.range, end.index);
+    }
+    Ok(())
 }
 
 /// Fails with [`DIVERGED`] if a cluster's only range was recovered since a term. A cluster with an older node cannot have been.

@@ -23,7 +23,7 @@ const NUMBER_MAX: u64 = 1 << 62;
 const EPOCH: &str = "epoch";
 
 /// A backup.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Manifest {
     /// The format of this file and of the chunks.
     pub format: u32,
@@ -33,6 +33,9 @@ pub struct Manifest {
     pub cluster: String,
     /// The ranges, by their first keys.
     pub ranges: Vec<RangeBackup>,
+    /// Whether `--follow` took it, to begin an archive or to go on after a gap. Older releases neither write nor read it.
+    #[serde(default)]
+    pub begins_archive: bool,
 }
 
 /// The records of one range at one moment.
@@ -239,7 +242,7 @@ mod tests {
             chunks: vec![ChunkId::of(b"records")],
             starts: vec![start_text(b"key")],
         };
-        Manifest { format: FORMAT, began_ms: 5, cluster: "c".to_owned(), ranges: vec![range] }
+        Manifest { format: FORMAT, began_ms: 5, cluster: "c".to_owned(), ranges: vec![range], begins_archive: true }
     }
 
     #[test]

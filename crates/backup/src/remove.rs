@@ -50,7 +50,7 @@ mod tests {
 
     fn manifest(chunks: &[ChunkId]) -> Manifest {
         let range = RangeBackup { range: 1, index: 1, chunks: chunks.to_vec(), ..RangeBackup::default() };
-        Manifest { format: 1, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range] }
+        Manifest { format: 1, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range], ..Manifest::default() }
     }
 
     fn open(path: &Path, purpose: Use) -> Result<Store, StoreError> {

@@ -10,6 +10,8 @@ use dstore_import::Target;
 use dstore_resp::Reply;
 
 use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final};
+use crate::gaps::Gaps;
+use crate::log_source::call;
 use crate::manifest::Manifest;
 use crate::take::Cluster;
 
@@ -17,19 +19,23 @@ use crate::take::Cluster;
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A report is tried for so long. That is enough for an election.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
+/// A report names so many of the newest gaps, and only counts the others. Nodes accept no more.
+const GAPS_NAMED_MAX: usize = 100;
 
 /// Tells the cluster which backup and how much of the archive are durably stored.
 pub struct Reporter<'a> {
     cluster: &'a Cluster<'a>,
     backup: &'a Manifest,
+    /// None if they are unknown. The cluster then keeps those that it has.
+    gaps: Option<&'a Gaps>,
     /// When the last report began, and its result.
     last: Option<(Instant, Receiver<anyhow::Result<()>>)>,
 }
 
 impl<'a> Reporter<'a> {
     /// Prepares the reports for a backup whose manifest is stored.
-    pub fn new(cluster: &'a Cluster<'a>, backup: &'a Manifest) -> Reporter<'a> {
-        Reporter { cluster, backup, last: None }
+    pub fn new(cluster: &'a Cluster<'a>, backup: &'a Manifest, gaps: Option<&'a Gaps>) -> Reporter<'a> {
+        Reporter { cluster, backup, gaps, last: None }
     }
 
     /// Reports the backup alone. Waits for a few seconds at most.
@@ -55,19 +61,24 @@ impl<'a> Reporter<'a> {
         let (mut target, id) = (self.cluster.target.clone(), self.backup.cluster_id().to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
         let backup_ms = self.backup.state_ms();
-        let times = [backup_ms, archive_ms.map_or(0, |ms| ms.max(backup_ms))].map(|ms| ms.to_string());
+        let mut numbers = vec![backup_ms, archive_ms.map_or(0, |ms| ms.max(backup_ms))];
+        if let Some(Gaps { checked_ms, permanent, .. }) = self.gaps {
+            numbers.extend([*checked_ms, permanent.len() as u64]);
+            let named = &permanent[permanent.len().saturating_sub(GAPS_NAMED_MAX)..];
+            numbers.extend(named.iter().flat_map(|gap| [gap.period.from_ms, gap.period.to_ms]));
+        }
         let (sender, result) = channel();
-        std::thread::spawn(move || sender.send(send(&target, &id, &times)));
+        std::thread::spawn(move || sender.send(send(&target, &id, &numbers)));
         result
     }
 }
 
 /// Tries each node at least once, until one confirms the report.
-fn send(target: &Target, cluster_id: &str, times: &[String; 2]) -> anyhow::Result<()> {
+fn send(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let (began, mut result) = (Instant::now(), Ok(()));
     while began.elapsed() < REPORT_WITHIN {
         for address in &target.addresses {
-            result = send_to(target, address, cluster_id, times);
+            result = send_to(target, address, cluster_id, numbers);
             if result.as_ref().err().is_none_or(is_final) {
                 return result;
             }
@@ -77,19 +88,17 @@ fn send(target: &Target, cluster_id: &str, times: &[String; 2]) -> anyhow::Resul
     result
 }
 
-fn send_to(
-    target: &Target,
-    address: &str,
-    cluster_id: &str,
-    [backup_ms, archive_ms]: &[String; 2],
-) -> anyhow::Result<()> {
+fn send_to(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let mut client = dial(target, address)?;
     ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "{address} belongs to another cluster");
     // The first reply only says that the record is proposed.
     for _ in 0..3 {
-        match client.call(&["KV.BACKUP", "STORED", backup_ms, archive_ms]) {
+        match call(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // An older release does not know the word.
+            // An older release takes only the two times, or does not know the word.
+            Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
+                return send_to(target, address, cluster_id, &numbers[..2]);
+            }
             Err(error) if has_code(&error, "ERR") => return Ok(()),
             reply => return reply.map(drop),
         }

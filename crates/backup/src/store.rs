@@ -109,6 +109,18 @@ impl Store {
         Manifest::decode(&text).map_err(|why| self.damaged(&file, why))
     }
 
+    /// The backups of one cluster with their names, oldest first, except those with a damaged manifest. Each is read when it is asked for.
+    pub(crate) fn backups_of(
+        &self,
+        cluster_id: &str,
+    ) -> Result<impl DoubleEndedIterator<Item = Result<(String, Manifest), StoreError>>, StoreError> {
+        Ok(self.names()?.into_iter().filter_map(move |name| match self.manifest(&name) {
+            Ok(backup) => (backup.cluster_id() == cluster_id).then_some(Ok((name, backup))),
+            Err(StoreError::Damaged { .. } | StoreError::NoBackup { .. }) => None,
+            Err(error) => Some(Err(error)),
+        }))
+    }
+
     /// Reads a large manifest only as far as the listing gives its size.
     fn read_manifest(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         match self.files.read(name, AHEAD_BYTES_MAX) {

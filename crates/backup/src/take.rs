@@ -29,7 +29,7 @@ use crate::spool::{Ends, Spool};
 use crate::store::Store;
 
 /// Time without any progress after which the backup fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Time for a node to apply what the leader has.
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// Interval at which the node is asked to keep several frozen ranges.
@@ -82,6 +82,8 @@ pub enum Progress<'a> {
     Behind(&'a BTreeMap<u64, u64>),
     /// All ranges are archived again.
     CaughtUp,
+    /// A [`Resumption`](crate::Resumption) has stored all that was written while no program archived.
+    Resumed,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
     /// For this reason, the logs are not saved while the backup is taken.
@@ -120,7 +122,7 @@ pub fn take(
         };
         taker.written_bytes += download.sum(|cut| cut.written_bytes);
         let manifest = taken.and_then(|ranges| {
-            let manifest = Manifest { format, began_ms, cluster, ranges }.with_epoch();
+            let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
             Ok(manifest)
         });
@@ -308,6 +310,12 @@ impl<'a> Taker<'a> {
             *self.failures.entry(node.to_owned()).or_default() += 1;
         }
         result.with_context(|| format!("the node {node}"))
+    }
+
+    /// Has the next attempts try all other nodes before this one, however often they have failed.
+    pub(crate) fn try_last(&mut self, node: &str) {
+        let most = self.failures.values().max().copied().unwrap_or(0);
+        self.failures.insert(node.to_owned(), most + 1);
     }
 
     fn tell(&mut self, node: &str, download: &Download) {

@@ -116,7 +116,7 @@ enum Command {
             takes only the space of what has changed since the others. Any node will do: followers are read from if possible, and \
             another node is used if one fails.",
         after_help = "Examples:\n  dstore backup /backup --connect 10.0.0.1:6379,10.0.0.2:6379\n  \
-            dstore backup s3://company-backups/orders --keep 14 --rate 20MiB\n  dstore backup list /backup\n  dstore backup verify /backup\n\n\
+            dstore backup s3://company-backups/orders --keep-for 14d --rate 20MiB\n  dstore backup list /backup\n  dstore backup verify /backup\n\n\
             `dstore restore` brings the data back: rehearse it. docs/manual/backup.md says how, and which rights a user for backups needs."
     )]
     Backup(Backup),

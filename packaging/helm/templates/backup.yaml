@@ -33,6 +33,9 @@ spec:
               args:
                 - {{ $backup.bucket | default (printf "/backup/%s" (include "dstore.name" .)) | quote }}
                 - --keep={{ int $backup.keep }}
+                {{- with $backup.keepFor }}
+                - --keep-for={{ . }}
+                {{- end }}
               env:
                 - { name: DSTORE_CONNECT, value: "{{ include "dstore.name" . }}.{{ include "dstore.domain" . }}:6379" }
                 {{- include "dstore.credentials" . | nindent 16 }}

@@ -56,7 +56,7 @@ mod tests {
 
     fn backup(index: u64) -> Manifest {
         let range = RangeBackup { range: 1, index, ..RangeBackup::default() };
-        Manifest { format: FORMAT, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range] }
+        Manifest { format: FORMAT, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range], ..Manifest::default() }
     }
 
     /// Until when the log behind an entry is there, and the numbers of entries.

@@ -33,7 +33,7 @@ use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::Files;
 use crate::ledger::{Ledger, Settlement};
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, RangeBackup};
 use crate::point::{Indexes, Point, advance};
 use crate::store::Store;
 
@@ -144,6 +144,20 @@ impl Route {
         self.legs.iter().map(|leg| &leg.end).rfind(|end| end.is_complete())
     }
 
+    /// Moves the positions of a backup to the last complete point, so that a later route begins there. It then has no data.
+    pub(crate) fn advance(&self, position: &mut Manifest) {
+        let Some(point) = self.last_complete() else { return };
+        let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
+        let range = |(&range, &index)| RangeBackup {
+            range,
+            index,
+            stamp,
+            term: point.terms.get(&range).map_or(0, |last| last.term),
+            ..RangeBackup::default()
+        };
+        position.ranges = point.indexes.iter().map(range).collect();
+    }
+
     /// The point at which it ends.
     pub fn end(&self) -> Option<&Point> {
         self.legs.last().map(|leg| &leg.end)
@@ -189,12 +203,14 @@ impl Store {
         loop {
             let (mut legs, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
             route.gap = None;
-            for (at, run) in runs.iter().enumerate() {
-                match self.leg(run, (&reached, now_ms), until_ms, &mut partial_ends)? {
-                    Adds::Nothing => {}
-                    Adds::Leg(leg) => legs.push((at, leg)),
+            // Each restart adds a run. One that adds nothing to this state adds nothing to a later one, so it is not read again.
+            for run in std::mem::take(&mut runs) {
+                match self.leg(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
+                    Adds::Nothing => continue,
+                    Adds::Leg(leg) => legs.push((runs.len(), leg)),
                     Adds::BehindGap => route.gap = Some(run[0].listed.name.clone()),
                 }
+                runs.push(run);
             }
             let Some((at, leg)) = legs.into_iter().max_by_key(|(_, leg)| leg.end.at_ms) else { break };
             runs.swap_remove(at);
@@ -286,10 +302,17 @@ impl Store {
         (backup, route): (&Manifest, &Route),
         mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_legs(&backup.point(), &route.legs, |(range, _), _, entry| {
-            entry.map_or(Ok(()), |entry| take(RangeId(range), entry))
-        })
-        .map(drop)
+        self.replay_indexed((backup, route), |(range, _), entry| take(RangeId(range), entry))
+    }
+
+    /// As [`Store::replay`], with the range and the index of each entry.
+    pub(crate) fn replay_indexed<E: From<StoreError>>(
+        &self,
+        (backup, route): (&Manifest, &Route),
+        mut take: impl FnMut((u64, u64), Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.replay_legs(&backup.point(), &route.legs, |at, _, entry| entry.map_or(Ok(()), |entry| take(at, entry)))
+            .map(drop)
     }
 
     /// What a restore must do and say behind [`Store::replay`]; none unless the route ends at a partial point.

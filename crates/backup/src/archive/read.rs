@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
+use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
 use super::file::{End, LOG, LogFile, directory};
@@ -12,6 +14,7 @@ use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::manifest::{Manifest, RangeBackup};
+use crate::point::Point;
 use crate::store::Store;
 
 /// A process that archives writes at least every few seconds. If it did not for so long, it has ended.
@@ -65,8 +68,7 @@ impl Store {
         until_ms: u64,
         mut take: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
     ) -> Result<u64, E> {
-        let mut files = LogFile::list(self.files(), &directory(&manifest.cluster, range.range))?;
-        files.retain(|file| !file.is_spare(range.index));
+        let files = self.files_behind((manifest, range))?;
         let mut end = End { last: range.index, covered_ms: 0 };
         self.each_file(&files, |file, content| {
             if file.after > end.last {
@@ -113,6 +115,51 @@ impl Store {
             Ok(backup.ranges.iter().map(found).min().unwrap_or(0))
         };
         backups.iter().map(of).collect()
+    }
+
+    /// The last state of all ranges that the archive behind a backup reaches without a gap; none if nothing is archived.
+    pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<Point>, StoreError> {
+        let Some(range) = backup.ranges.first().filter(|_| !backup.has_points()) else {
+            return Ok(self.route_until_gap(backup, u64::MAX)?.last_complete().cloned());
+        };
+        let files = self.files_behind((backup, range))?;
+        let End { last, covered_ms } = reach(&files, &self.ends_of(&files)?, range.index).end;
+        Ok((covered_ms > 0).then(|| Point {
+            at_ms: covered_ms,
+            indexes: [(range.range, last)].into(),
+            ..Point::default()
+        }))
+    }
+
+    /// The last index and the last stamp that the archive of a cluster's only range reaches without a gap.
+    pub(crate) fn last_entry(&self, backup @ (_, range): (&Manifest, &RangeBackup)) -> Result<(u64, u64), StoreError> {
+        let files = self.files_behind(backup)?;
+        let ends = self.ends_of(&files)?;
+        let last = reach(&files, &ends, range.index).end.last;
+        let (mut stamped, mut stamp) = (range.index, range.stamp);
+        for (file, end) in files.iter().zip(&ends).rev() {
+            if file.after >= last || end.last <= stamped.max(file.after) {
+                continue;
+            }
+            _ = self.each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |_, entries| {
+                let later =
+                    entries.filter(|(index, payload)| (stamped + 1..=last).contains(index) && !payload.is_empty());
+                if let Some((index, payload)) = later.last() {
+                    let entry = Entry::decode(&Bytes::copy_from_slice(payload));
+                    stamp = entry.map_err(|why| self.damaged(&file.listed.name, why.to_string()))?.last_stamp.as_u64();
+                    stamped = index;
+                }
+                Ok::<_, StoreError>(ControlFlow::Continue(()))
+            })?;
+        }
+        Ok((last, stamp))
+    }
+
+    /// The files that the backup of a cluster's only range may need.
+    fn files_behind(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
+        let mut files = LogFile::list(self.files(), &directory(&backup.cluster, range.range))?;
+        files.retain(|file| !file.is_spare(range.index));
+        Ok(files)
     }
 
     /// Where files end; by their names, if these tell.

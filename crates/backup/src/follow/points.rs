@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use dstore_import::Client;
 
-use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, OutageOver, Stranger, Watch, time};
+use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Stranger, Watch, time};
 use crate::archive::Archive;
 use crate::dialogue::is_final;
 use crate::follow_ranges::Logs;
-use crate::log_source::{NodeLogs, is_answer};
+use crate::log_source::{DIVERGED, GONE, LogEnd, NodeLogs, NotYet, check_not_rewritten, is_answer, tip};
 use crate::point::Point;
 use crate::standby::Standby;
 use crate::take::{CATCH_UP_WITHIN, Progress, Taker, point};
@@ -26,6 +26,8 @@ const POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the program looks for new nodes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+/// A point may have entries from a leader whose clock is ahead by so much.
+const CLOCK_SKEW_MS: u64 = 100;
 
 /// See the [module](self). It outlasts the connections.
 pub(super) struct Points {
@@ -35,13 +37,38 @@ pub(super) struct Points {
     failing_since: Option<Instant>,
     /// No complete point is asked for until then.
     retry_at: Instant,
-    /// Whether the first complete point ends the work.
-    pub(super) owes_backup: bool,
+    /// Where an earlier run has ended, until the cluster is known to have had these entries.
+    unconfirmed: Option<Point>,
+    /// Whether the archive can go on from a later backup instead. It ends with the first complete point.
+    has_fallback: bool,
 }
 
 impl Points {
     pub(super) fn new(logs: Logs) -> Points {
-        Points { logs, standby: Standby::default(), failing_since: None, retry_at: Instant::now(), owes_backup: false }
+        let (standby, retry_at) = (Standby::default(), Instant::now());
+        Points { logs, standby, failing_since: None, retry_at, unconfirmed: None, has_fallback: false }
+    }
+
+    /// Goes on with the logs of an earlier run.
+    pub(super) fn resume(logs: Logs, has_fallback: bool) -> Points {
+        Points { unconfirmed: Some(logs.last_point().clone()), has_fallback, ..Points::new(logs) }
+    }
+
+    /// Checks once that the cluster's logs lead through the end of an earlier run.
+    fn confirm(&mut self, client: &mut Client) -> anyhow::Result<()> {
+        let Some(Point { at_ms, indexes, .. }) = &self.unconfirmed else { return Ok(()) };
+        for (&range, &index) in indexes {
+            let end = LogEnd { range, index, term: 0 };
+            match check_not_rewritten(client, "ENTRIES", (end, at_ms.saturating_add(CLOCK_SKEW_MS)), Duration::ZERO) {
+                Err(error) if error.is::<NotYet>() => {
+                    let tip = tip(client, end)?;
+                    ensure!(!tip.is_led || tip.index >= index, "{DIVERGED} range {range} is shorter than its archive");
+                }
+                checked => checked?,
+            }
+        }
+        self.unconfirmed = None;
+        Ok(())
     }
 
     /// A complete point has failed. True if partial ones take its place.
@@ -97,12 +124,14 @@ impl Taker<'_> {
             points.failing_since = None;
             let pause = (asked.elapsed() * POINT_PAUSE_FACTOR).clamp(FOLLOW_INTERVAL, POINT_PAUSE_MAX);
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RECOVERY_TIME_MIN);
+            points.confirm(client)?;
             self.archive_point(client, (&point, after_pause || ends), points, watch)?;
+            points.has_fallback = false;
+            watch.end_round(&mut points.logs.sequence.archive);
             self.cluster.spool.end_round(asked.elapsed());
             if ends {
                 return Ok(points.logs.sequence.archive.covered_ms());
             }
-            ensure!(!points.owes_backup, OutageOver);
             std::thread::sleep(pause);
         }
     }
@@ -145,6 +174,7 @@ impl Taker<'_> {
             points.retry_at = Instant::now();
         }
         let Some(lag) = lag else { return Ok(false) };
+        ensure!(!points.has_fallback || !lag.is_broken(), "{GONE} the log of a range does not continue the archive");
         let (is_news, is_first) = (points.logs.is_news(&lag), points.logs.behind().is_none());
         if is_news || points.is_due(now_ms) {
             points.logs.add_partial_point(now_ms, &lag)?;

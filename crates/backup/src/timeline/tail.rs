@@ -9,9 +9,8 @@ use dstore_storage::{RangeId, WriteOp};
 
 use super::effects::{Cause, Effect, EffectReader};
 use super::walk::Period;
-use crate::archive::Route;
 use crate::error::StoreError;
-use crate::manifest::{Manifest, RangeBackup};
+use crate::manifest::Manifest;
 use crate::store::Store;
 
 /// What a client has done. Keys are data keys.
@@ -40,20 +39,6 @@ pub struct Tail {
     pub end_ms: u64,
     /// The times behind the stamp that are not archived.
     pub gaps: Vec<Period>,
-}
-
-/// Moves a position to the last complete point of a route.
-fn advance(position: &mut Manifest, route: &Route) {
-    let Some(point) = route.last_complete() else { return };
-    let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
-    let range = |(&range, &index)| RangeBackup {
-        range,
-        index,
-        stamp,
-        term: point.terms.get(&range).map_or(0, |last| last.term),
-        ..RangeBackup::default()
-    };
-    position.ranges = point.indexes.iter().map(range).collect();
 }
 
 impl Tail {
@@ -104,11 +89,11 @@ impl Tail {
         let mut take = |range, entry: Entry| changes(&effects.of(range, &entry)?, &entry, start, take);
         if position.has_points() {
             if position.state_ms() < start.ms() {
-                advance(position, &store.route_until_gap(position, start.ms() - 1)?);
+                store.route_until_gap(position, start.ms() - 1)?.advance(position);
             }
             let route = store.route_until_gap(position, u64::MAX)?;
             store.replay((position, &route), take)?;
-            advance(position, &route);
+            route.advance(position);
             self.end_ms = self.end_ms.max(position.state_ms());
         } else if let [range] = &position.ranges[..] {
             let mut entries = 0;

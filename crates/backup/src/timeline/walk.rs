@@ -12,7 +12,7 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The walk goes on for so long behind its period: points are rare in an idle cluster, and a transaction finishes after its stamp.
+/// The walk goes on for so long behind its period: a transaction finishes after its stamp.
 const OVERRUN_MS: u64 = 60_000;
 
 /// A span of time in milliseconds since the Unix epoch, with both ends.
@@ -83,7 +83,7 @@ fn replay(
     take: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     if backup.has_points() {
-        let route = store.route_until_gap(backup, until_ms)?;
+        let route = store.route_beyond(backup, until_ms)?;
         store.replay((backup, &route), |range, entry| take(Step::Entry(range, entry)))?;
         return Ok(route.complete_ms().unwrap_or(0));
     }

@@ -1,8 +1,9 @@
 //! `dstore backup`: the command line of [`dstore_backup`], and its progress.
 
+mod inspect;
+mod retention;
 mod timeline;
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use dstore_backup::{
-    Cluster, Followed, Look, Manifest, Place, Point, Progress, Reporter, Resumption, Spool, Store, StoreError, Taken,
+    Cluster, Followed, Gaps, Look, Manifest, Place, Progress, Reporter, Resumption, Spool, Store, StoreError, Taken,
     Use, follow, take,
 };
 use dstore_import::Target;
@@ -21,6 +22,8 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
+use self::inspect::{lag, list, verify};
+use self::retention::Retention;
 use self::timeline::{ListEvents, ListHistory};
 use crate::clock;
 use crate::cluster::access::ConnectArgs;
@@ -36,6 +39,8 @@ const NICENESS: i32 = 10;
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// The log that is saved during a backup takes at most this, and a quarter of the free space.
 const SPOOL_BYTES_MAX: u64 = 16 << 30;
+
+const ARCHIVING: &str = "archiving what is written from now on, until this program is stopped";
 
 #[derive(Args)]
 pub struct Backup {
@@ -60,13 +65,12 @@ struct Taking {
     #[arg(long, value_name = "SIZE", default_value = "64MiB")]
     rate: ByteSize,
 
-    /// Afterwards, archive everything that is written, until this program is stopped. Then the cluster can be restored as it was at any time
+    /// Afterwards, archive everything that is written, until this program is stopped. Then the cluster can be restored as it was at any time. If the nodes still have the log since the last run or backup, continue from there without a new backup
     #[arg(long)]
     follow: bool,
 
-    /// Afterwards, remove all backups but this many of the newest
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    keep: Option<u32>,
+    #[command(flatten)]
+    retention: Retention,
 }
 
 /// What can be done with backups.
@@ -81,7 +85,7 @@ enum Keep {
     Events(ListEvents),
     /// List the changes of one key in the archive
     History(ListHistory),
-    /// Read all backups in a directory or bucket, and check every byte
+    /// Read all backups in a directory or bucket, check every byte, and name the gaps in the archive
     Verify {
         /// Directory or s3://BUCKET/PREFIX with backups
         place: Place,
@@ -117,70 +121,6 @@ impl Backup {
     }
 }
 
-fn list(store: &Store) -> anyhow::Result<()> {
-    let names = store.names()?;
-    if names.is_empty() {
-        say("there are no backups yet\n");
-    }
-    let mut manifests = Vec::new();
-    // The backups before a damaged one are still shown.
-    let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
-    let archived = store.archived_until(&manifests);
-    for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
-        let from_ms = manifest.state_ms();
-        // Backups whose archives end at the same point share one note.
-        let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
-        let partial = (is_last && manifest.has_points()).then(|| partial_end(store, manifest)).flatten();
-        let times = match archived.as_ref().map(|until| until[at]) {
-            Ok(until_ms) if until_ms >= from_ms => {
-                format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
-            }
-            Ok(_) if partial.is_some() => "only some ranges are archived after it".to_owned(),
-            Ok(_) => "no log is archived after it".to_owned(),
-            Err(error) => format!("the log is unreadable: {error}"),
-        };
-        say(&format!("{name}  {} keys, {}; {times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
-        if let Some(end) = partial {
-            complain(&format!("note: after {name}, {end}"));
-        }
-    }
-    Ok(read?)
-}
-
-/// Describes the end of a backup's archive, if that is a partial point.
-fn partial_end(store: &Store, backup: &Manifest) -> Option<String> {
-    let route = store.route_until_gap(backup, u64::MAX).ok()?;
-    let Point { at_ms, behind, .. } = route.end()?;
-    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind.as_ref()?)))
-}
-
-/// What a partial point lacks.
-fn lag(behind: &BTreeMap<u64, u64>) -> String {
-    let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
-    match behind.values().min() {
-        None => "the cluster confirms no common moment of its ranges".to_owned(),
-        Some(ms) if behind.len() == 1 => format!("range {ranges} is behind since {} UTC", time(*ms)),
-        Some(ms) => format!("ranges {ranges} are behind since {} UTC", time(*ms)),
-    }
-}
-
-fn verify(store: &Store) -> anyhow::Result<()> {
-    let manifests: Vec<Manifest> = store.names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
-    let mut line = Line::new();
-    let verified =
-        store.verify(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
-    drop(line);
-    say(&format!(
-        "complete and undamaged: {} in {} chunks, for {} backup{}; and {} files of the log\n",
-        HumanBytes(verified.bytes),
-        HumanCount(verified.chunks as u64),
-        manifests.len(),
-        if manifests.len() == 1 { "" } else { "s" },
-        HumanCount(verified.log_files as u64)
-    ));
-    Ok(())
-}
-
 impl Taking {
     fn run(self) -> anyhow::Result<()> {
         let place = self.place.context("a place for the backup is needed")?;
@@ -194,22 +134,18 @@ impl Taking {
             flag::register_conditional_default(signal, is_taken.clone())?;
             flag::register(signal, is_over.clone())?;
         }
+        let mut is_first = true;
         if self.follow
-            && let Some(resumption) = find_resumption(&place, &cluster)
+            && let Some(followed) = resume(&place, &cluster, &is_over, &is_taken)?
         {
-            is_taken.store(false, Ordering::Relaxed);
-            say("a range has no quorum, so the new backup must wait: continuing the archive of the last one\n");
-            let mut line = Line::new();
-            let followed = resumption.follow(&cluster, &is_over, &mut |progress| show(&mut line, progress))?;
-            drop(line);
             if report_end(followed)?.is_break() {
                 return Ok(());
             }
-            is_taken.store(true, Ordering::Relaxed);
+            is_first = false;
         }
-        let (mut is_first, mut unconfirmed) = (true, None);
+        let mut unconfirmed = None;
         loop {
-            let (name, taken) = match resume_or_back_up(&place, &cluster, &mut unconfirmed) {
+            let (name, taken) = match complete_or_back_up(&place, &cluster, self.follow, &mut unconfirmed) {
                 Err(error) if self.follow && !is_over.load(Ordering::Relaxed) && may_pass(&error, &place, is_first) => {
                     say(&format!("{error:#}: trying again\n"));
                     std::thread::sleep(RETRY_INTERVAL);
@@ -219,25 +155,22 @@ impl Taking {
             };
             report(&name, &taken);
             is_first = false;
-            // The reports of the archive name their backup too.
-            if !self.follow
-                && let Err(error) = Reporter::new(&cluster, &taken.manifest).report_backup()
-            {
-                complain(&format!("note: the cluster's metrics may not show this backup: {error:#}"));
-            }
-            match self.keep.map_or(Ok(()), |keep| thin(&place, keep as usize)) {
-                // The log goes on, and the next backup tries again.
-                Err(error) if self.follow => say(&format!("old backups were not removed: {error:#}\n")),
-                removed => removed.context("the new backup is complete, but old ones were not removed")?,
-            }
+            let removed = self.retention.apply(&place, taken.manifest.state_ms(), self.follow);
+            let gaps = find_gaps(&place, &taken.manifest);
             if !self.follow {
-                return Ok(());
+                if let Err(error) = Reporter::new(&cluster, &taken.manifest, gaps.as_ref()).report_backup() {
+                    complain(&format!("note: the cluster's metrics may not show this backup: {error:#}"));
+                }
+                return removed.context("the new backup is complete, but old ones were not removed");
+            } else if let Err(error) = removed {
+                // The log goes on, and the next backup tries again.
+                say(&format!("old backups were not removed: {error:#}\n"));
             }
             is_taken.store(false, Ordering::Relaxed);
-            say("archiving what is written from now on, until this program is stopped\n");
+            say(&format!("{ARCHIVING}\n"));
+            let backup = (&taken.manifest, gaps.as_ref());
             let mut line = Line::new();
-            let followed =
-                follow(&place, &cluster, &taken.manifest, &is_over, &mut |progress| show(&mut line, progress))?;
+            let followed = follow(&place, &cluster, backup, &is_over, &mut |progress| show(&mut line, progress))?;
             drop(line);
             if report_end(followed)?.is_break() {
                 return Ok(());
@@ -254,11 +187,62 @@ fn spool_file() -> std::io::Result<(std::fs::File, u64)> {
     Ok((file, SPOOL_BYTES_MAX.min(space.f_bavail.saturating_mul(space.f_frsize) / 4)))
 }
 
-/// The archive to continue, if a range without a quorum prevents a new backup.
-fn find_resumption(place: &Place, cluster: &Cluster<'_>) -> Option<Resumption> {
-    Resumption::prepare(place, cluster)
-        .inspect_err(|error| say(&format!("the archive cannot be continued: {error:#}\n")))
-        .ok()?
+/// Continues the archive from the first backup that the nodes still have the log for. Returns how that has ended; none without any backup.
+fn resume(
+    place: &Place,
+    cluster: &Cluster<'_>,
+    is_over: &AtomicBool,
+    ends_at_once: &AtomicBool,
+) -> anyhow::Result<Option<Followed>> {
+    let (mut line, mut followed) = (Line::new(), None);
+    let names = read_patiently(place, |store| Resumption::candidates(store, cluster, &mut |it| show(&mut line, it)))?;
+    let names = names.unwrap_or_default();
+    for name in &names {
+        let is_last = names.last() == Some(name);
+        let Some(resumption) = read_patiently(place, |store| Resumption::prepare(store, name, is_last))? else {
+            continue;
+        };
+        ends_at_once.store(false, Ordering::Relaxed);
+        line.note(&format!("continuing the archive of the backup {name}"));
+        let mut has_resumed = false;
+        followed = Some(resumption.follow(cluster, is_over, &mut |progress| {
+            has_resumed |= *progress == Progress::Resumed;
+            show(&mut line, progress);
+        })?);
+        ends_at_once.store(true, Ordering::Relaxed);
+        if has_resumed || matches!(followed, Some(Followed::Stopped { .. } | Followed::Incomplete { .. })) {
+            break;
+        }
+    }
+    Ok(followed)
+}
+
+/// Repeats a step of a resumption while its failure may pass, since a new backup would leave a gap. None if the archive is damaged.
+fn read_patiently<T>(place: &Place, mut step: impl FnMut(&Store) -> anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    loop {
+        let opened = Store::open(place, Use::Adds);
+        let is_open = opened.is_ok();
+        let error = match opened.map_err(anyhow::Error::from).and_then(|store| step(&store)) {
+            Ok(done) => return Ok(Some(done)),
+            Err(error) => error,
+        };
+        if may_pass(&error, place, true) || matches!(error.downcast_ref(), Some(StoreError::InUse { .. })) {
+            say(&format!("{error:#}: trying again\n"));
+            std::thread::sleep(RETRY_INTERVAL);
+        } else if is_open && error.is::<StoreError>() {
+            say(&format!("the archive cannot be continued: {error:#}\n"));
+            return Ok(None);
+        } else {
+            return Err(error);
+        }
+    }
+}
+
+/// The gaps to report with a new backup. A place without an archive says nothing about that of another place.
+fn find_gaps(place: &Place, backup: &Manifest) -> Option<Gaps> {
+    let gaps = Store::open(place, Use::Reads).and_then(|store| store.gaps(backup.cluster_id()));
+    let gaps = gaps.inspect_err(|error| complain(&format!("note: the archive was not checked for gaps: {error}")));
+    gaps.ok().filter(|gaps| gaps.has_archive)
 }
 
 /// Says why archiving has ended. Continues if a new backup is due.
@@ -272,9 +256,8 @@ fn report_end(followed: Followed) -> anyhow::Result<ControlFlow<()>> {
             bail!("stopped without the last writes: those after {} UTC may not be archived", time(covered_ms))
         }
         Followed::Lost => "the cluster does not have the next part of its log any more",
-        Followed::Diverged => "a range was recovered, and its log may not continue the archive",
+        Followed::Diverged => "a range was recovered or set back, and its log may not continue the archive",
         Followed::Sharded => "the cluster has several ranges now",
-        Followed::OutageOver => "all ranges serve again",
     };
     say(&format!("{why}: a new backup follows\n"));
     Ok(ControlFlow::Continue(()))
@@ -302,13 +285,14 @@ pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
 ///
 /// The place cannot be written, or the cluster refuses or does not answer.
 pub fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
-    resume_or_back_up(place, cluster, &mut None)
+    complete_or_back_up(place, cluster, false, &mut None)
 }
 
 /// `unconfirmed` is the backup of an attempt that failed at its last step. Its manifest may be stored, so it is completed if that is possible.
-fn resume_or_back_up(
+fn complete_or_back_up(
     place: &Place,
     cluster: &Cluster<'_>,
+    begins_archive: bool,
     unconfirmed: &mut Option<(String, Taken)>,
 ) -> anyhow::Result<(String, Taken)> {
     let store = Arc::new(Store::open(place, Use::Adds)?);
@@ -325,7 +309,8 @@ fn resume_or_back_up(
     let began_ms = clock::now().wall_ms();
     let name = name(began_ms);
     let mut line = Line::new();
-    let taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
+    let mut taken = take(&store, cluster, began_ms, &mut |progress| show(&mut line, progress))?;
+    taken.manifest.begins_archive = begins_archive;
     let added = store.add(&name, &taken.manifest);
     *unconfirmed = added.is_err().then(|| (name.clone(), taken.clone()));
     added?;
@@ -365,6 +350,7 @@ fn show(line: &mut Line, progress: &Progress<'_>) {
         }
         Progress::Behind(behind) => line.note(&format!("the archive goes on, but {}", lag(behind))),
         Progress::CaughtUp => line.note("all ranges have caught up"),
+        Progress::Resumed => line.note(ARCHIVING),
         Progress::Failed(why) => line.note(&format!("{why}: trying again")),
         Progress::NoSpool(why) => {
             line.note(&format!("cannot save the log in TMPDIR, so a gap may follow this backup: {why}"))
@@ -380,17 +366,6 @@ fn report(name: &str, taken: &Taken) {
         HumanBytes(manifest.bytes()),
         HumanBytes(*written_bytes)
     ));
-}
-
-/// Removes all but the newest backups.
-fn thin(place: &Place, keep: usize) -> anyhow::Result<()> {
-    let mut names = Store::open(place, Use::Reads)?.names()?;
-    names.truncate(names.len().saturating_sub(keep));
-    if !names.is_empty() {
-        Store::open(place, Use::Removes)?.remove(&names)?;
-        say(&format!("removed: {}\n", names.join(", ")));
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -93,7 +93,13 @@ impl Model {
             ..Default::default()
         };
         let ranges = self.ranges.values().map(of).collect();
-        Manifest { format: FORMAT_WITH_POINTS, began_ms: self.now_ms, cluster: "c".to_owned(), ranges }
+        Manifest {
+            format: FORMAT_WITH_POINTS,
+            began_ms: self.now_ms,
+            cluster: "c".to_owned(),
+            ranges,
+            ..Manifest::default()
+        }
     }
 
     /// Archives up to now, three entries at a time. The node fails after so many answers.

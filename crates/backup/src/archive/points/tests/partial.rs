@@ -46,6 +46,7 @@ impl Cluster {
             began_ms: self.now_ms,
             cluster: "c".to_owned(),
             ranges: ranges.collect(),
+            ..Manifest::default()
         }
     }
 
@@ -259,4 +260,26 @@ fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
         }
         kept.store.verify_logs(&[backup]).unwrap();
     }
+}
+
+#[test]
+fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier() {
+    let kept = Kept::new();
+    let (mut cluster, backup, mut logs) = Cluster::start(&kept);
+    let [early, late] = [(1, [1, 2]), (2, [1, 3])];
+    cluster.record(&[1, 2], early, false);
+    cluster.record(&[1], late, false);
+    cluster.write(1, 7);
+    // The clock of range 3 is ahead, so this Finish and the write behind it have lower stamps than a Prepare that they follow.
+    cluster.record(&[1], late, true);
+    cluster.write(1, 8);
+    let at_ms = cluster.now_ms;
+    cluster.record(&[3], late, false);
+    cluster.record(&[3], late, true);
+    cluster.record(&[2], early, false);
+    cluster.record(&[1, 2], early, true);
+    cluster.complete(&mut logs).unwrap();
+    let prefixes = kept.store.prefixes((&backup, &Route::default()), at_ms).unwrap().unwrap();
+    assert_eq!(prefixes.end.indexes, Indexes::from([(1, 4), (2, 2), (3, 1)]));
+    assert_eq!(unfinished(&prefixes.settlement), [(1, early.0), (2, early.0)]);
 }

@@ -1,0 +1,169 @@
+//! [`Log`]: archives the log of a cluster's only range, up to its first split.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use anyhow::{Context, bail, ensure};
+use dstore_import::Client;
+use dstore_range::{Entry, RECOVERY_TERM_LEAP};
+use dstore_storage::layout::Stamp;
+use dstore_storage::snapshot::Records;
+
+use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Watch, time};
+use crate::archive::Archive;
+use crate::dialogue::has_code;
+use crate::files::Files;
+use crate::log_source::{DIVERGED, GONE, LogEnd, NotYet, check_not_recovered, check_not_rewritten, entries, is_answer};
+use crate::manifest::Manifest;
+use crate::point::created_by;
+use crate::store::Store;
+use crate::take::{CATCH_UP_WITHIN, SHARDED, Taker};
+
+/// The archived log of a cluster's only range.
+pub(super) struct Log {
+    range: u64,
+    /// The term of the backup.
+    term: u64,
+    /// The last stamp of the last archived entry with effects.
+    stamp: u64,
+    /// Whether the cluster is known to have had the last archived entry.
+    is_confirmed: bool,
+    pub(super) archive: Archive,
+}
+
+impl Log {
+    /// Begins behind a new backup.
+    pub(super) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> anyhow::Result<Log> {
+        let range = backup.ranges.first().context("the backup has no range")?;
+        let archive = Archive::new(files, &backup.cluster, range.range, range.index);
+        Ok(Log { range: range.range, term: range.term, stamp: range.stamp, is_confirmed: true, archive })
+    }
+
+    /// Goes on where the archive of a backup ends.
+    pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<Log> {
+        let range = backup.ranges.first().context("the backup has no range")?;
+        let (index, stamp) = store.last_entry((backup, range))?;
+        let archive = Archive::new(store.place().open(false)?, &backup.cluster, range.range, index);
+        Ok(Log { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
+    }
+
+    fn end(&self) -> LogEnd {
+        LogEnd { range: self.range, index: self.archive.last(), term: self.term }
+    }
+
+    /// Checks once that a node's log leads through the end of an earlier run.
+    fn confirm(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
+        if !self.is_confirmed {
+            match check_not_rewritten(client, subcommand, (end, Stamp::from_u64(self.stamp).ms()), CATCH_UP_WITHIN) {
+                Err(error) if error.is::<NotYet>() => bail!("{GONE} its log is shorter than the archive"),
+                checked => checked?,
+            }
+            self.is_confirmed = true;
+        }
+        Ok(())
+    }
+
+    /// Archives the next entries. They cover the time `now_ms` if they reach the stamp `newest`.
+    fn add(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
+        let (mut last, mut stamp) = (self.archive.last(), self.stamp);
+        for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
+            let index = index.try_into().map(u64::from_be_bytes)?;
+            if index != last + 1 {
+                bail!("it sent entry {index} behind entry {last}");
+            }
+            last = index;
+            // A payload is a version (u8), and the entry's first and last stamp (u64, little-endian).
+            if let Some(last_stamp) = payload.get(9..17) {
+                stamp = u64::from_le_bytes(last_stamp.try_into()?);
+            }
+        }
+        let covered_ms = if stamp >= newest { now_ms } else { self.archive.covered_ms() };
+        self.archive.append(last, covered_ms, entries)?;
+        self.stamp = stamp;
+        Ok(())
+    }
+}
+
+impl Taker<'_> {
+    /// Archives the log from one node, until the program is stopped. Returns the time that is covered.
+    pub(super) fn follow_at(
+        &mut self,
+        client: &mut Client,
+        log: &mut Log,
+        watch: &mut Watch<'_>,
+    ) -> anyhow::Result<u64> {
+        let followed = self.follow_whole_range(client, log, watch);
+        if followed.as_ref().is_err_and(|error| has_code(error, SHARDED))
+            && let Err(error) = self.reach_first_split(client, log, watch)
+            && !is_answer(&error)
+        {
+            return Err(error);
+        }
+        followed
+    }
+
+    fn follow_whole_range(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
+        loop {
+            // What was acknowledged before the program was stopped is still archived.
+            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
+            // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
+            let now_ms = time(client)?;
+            let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
+            log.confirm(client, "LOG", log.end())?;
+            if log.stamp >= stamp {
+                // A log that a recovery has shortened looks idle.
+                check_not_recovered(client, log.range, log.term)?;
+            }
+            loop {
+                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
+                if log.stamp >= stamp {
+                    break;
+                }
+                let end = log.end();
+                let piece = match self.cluster.spool.entries(end).filter(|(last, _)| last.term == log.term) {
+                    Some((_, saved)) => check_not_recovered(client, log.range, log.term).map(|()| saved)?,
+                    None => entries(client, "LOG", end, CATCH_UP_WITHIN)?.1,
+                };
+                log.add(&piece, (stamp, now_ms))?;
+            }
+            self.cluster.spool.end_round(asked.elapsed());
+            let archive = &mut log.archive;
+            let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
+            // A frame without entries says that this time can be restored.
+            if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
+                archive.append(archive.last(), now_ms, &[])?;
+            }
+            if is_due {
+                archive.flush();
+            }
+            watch.end_round(archive);
+            self.progressed = Instant::now();
+            if ends {
+                return Ok(now_ms);
+            }
+            std::thread::sleep(FOLLOW_INTERVAL);
+        }
+    }
+
+    /// Archives the entries before the first split. The cluster hands them out only as those of one of several ranges.
+    fn reach_first_split(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<()> {
+        loop {
+            self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
+            let end = LogEnd { term: 0, ..log.end() };
+            log.confirm(client, "ENTRIES", end)?;
+            let (term, piece) = entries(client, "ENTRIES", end, CATCH_UP_WITHIN)?;
+            ensure!(!piece.is_empty(), "it sent no entry");
+            ensure!(term / RECOVERY_TERM_LEAP == log.term / RECOVERY_TERM_LEAP, "{DIVERGED} the range was recovered");
+            let mut earlier = Vec::new();
+            for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
+                let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
+                if let Some(split) = entry.filter(|entry| created_by(entry).is_some()) {
+                    return log.add(&earlier, (0, split.stamp.ms().saturating_sub(1)));
+                }
+                Records::push(&mut earlier, index, payload);
+            }
+            log.add(&earlier, (u64::MAX, 0))?;
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! [`Gaps`]: the times between a cluster's backups that its archive lacks.
+//!
+//! No file records a gap. It shows as a backup that the archive of the earlier ones does not reach, so archives of older releases show theirs too.
+
+use crate::error::StoreError;
+use crate::files::now_ms;
+use crate::manifest::Manifest;
+use crate::point::Point;
+use crate::store::Store;
+use crate::timeline::Period;
+
+/// A time that can be neither restored nor undone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// From the last restorable time before it to the first one after it.
+    pub period: Period,
+    /// The name of the backup that ends it.
+    pub backup: String,
+}
+
+/// What a place's archive of one cluster lacks.
+#[derive(Clone, Debug, Default)]
+pub struct Gaps {
+    /// When the place was read, in milliseconds since the Unix epoch.
+    pub checked_ms: u64,
+    /// Whether the place has an archive of the cluster at all. The times before its beginning are no gaps.
+    pub has_archive: bool,
+    /// The gaps after which the archive goes on, oldest first.
+    pub permanent: Vec<Gap>,
+    /// The gaps after the end of the archive. `--follow` fills them if the nodes still have the log.
+    pub trailing: Vec<Gap>,
+}
+
+/// Whether the archive of the backup `first`, which ends at `end`, has all writes of a later backup.
+fn reaches((first, end): &(Manifest, Point), later: &Manifest) -> bool {
+    let state = later.point();
+    (&first.cluster, first.format) == (&later.cluster, later.format)
+        && !state.contradicts(end)
+        && (later.state_ms() <= end.at_ms || state.is_within(&end.indexes))
+}
+
+impl Store {
+    /// Finds the gaps in the archive of the cluster with this id.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read.
+    pub fn gaps(&self, cluster_id: &str) -> Result<Gaps, StoreError> {
+        let mut gaps = Gaps { checked_ms: now_ms(), ..Gaps::default() };
+        let (mut archive, mut restorable_ms) = (None, 0);
+        for found in self.backups_of(cluster_id)? {
+            let (name, backup) = found?;
+            let (state_ms, mut is_archived) = (backup.state_ms(), backup.begins_archive);
+            if archive.as_ref().is_none_or(|archive| !reaches(archive, &backup)) {
+                if gaps.has_archive && restorable_ms < state_ms {
+                    gaps.trailing
+                        .push(Gap { period: Period { from_ms: restorable_ms, to_ms: state_ms }, backup: name });
+                }
+                let end = self.archive_end(&backup)?;
+                is_archived |= end.is_some();
+                let end = end.unwrap_or_else(|| backup.point());
+                restorable_ms = restorable_ms.max(end.at_ms);
+                archive = Some((backup, end));
+            }
+            restorable_ms = restorable_ms.max(state_ms);
+            if is_archived {
+                gaps.has_archive = true;
+                gaps.permanent.append(&mut gaps.trailing);
+            }
+        }
+        Ok(gaps)
+    }
+}

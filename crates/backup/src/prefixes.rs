@@ -1,0 +1,170 @@
+//! [`Prefixes`]: where a restore ends each log, for a time between two points. Entries that were archived after a pause have no points at all.
+//!
+//! An entry is *late*, and left out, if its last stamp is after the time, or if it depends on something late:
+//!
+//! - on its predecessor, on the split that created its range, or on the range that it absorbs;
+//! - on a transaction that it finishes, or whose prepared changes it has read. A transaction is late if any of its Prepares is.
+//!
+//! The other transactions are restored as a whole if they commit, however late their Finish is. So the state has all that any of its writes
+//! has seen, even if the leaders' clocks differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dstore_range::Entry;
+use dstore_storage::layout::Stamp;
+use dstore_storage::{RangeId, WriteOp};
+use dstore_transaction::messages::{Id, Part, Record};
+use prost::Message as _;
+
+use crate::archive::Route;
+use crate::error::StoreError;
+use crate::ledger::{Ledger, Settlement, transaction_of};
+use crate::manifest::Manifest;
+use crate::point::{FOUNDING_INDEX, Indexes, Point, absorbed_by, created_by};
+use crate::store::Store;
+
+/// The beginnings of all logs that make up the state of one time.
+#[derive(Debug)]
+pub struct Prefixes {
+    /// The time, and the last restored entry of each range.
+    pub end: Point,
+    /// The transactions that the restore must finish, and the ranges whose archives end before the time.
+    pub settlement: Settlement,
+    /// Leads from the backup to a point after the time.
+    route: Route,
+    first_late: Indexes,
+}
+
+/// One reading of the entries around the time.
+#[derive(Default)]
+struct Pass {
+    end: Point,
+    first_late: Indexes,
+    /// The late transactions that were evaluated until the time. All others have only late Prepares, so they need no memory.
+    late_transactions: BTreeSet<Id>,
+    /// The transactions of the entries that are not late.
+    ledger: Ledger,
+    /// The ledger's transactions that a late entry finishes.
+    committed: BTreeSet<Id>,
+}
+
+/// The records of transactions that an entry writes.
+fn records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
+    let mut records = Vec::new();
+    for op in &entry.ops {
+        if let (Some(id), WriteOp::Put { value, .. }) = (transaction_of(op), op) {
+            let record =
+                Record::decode(value.clone()).map_err(|error| format!("transaction {id} is malformed: {error}"))?;
+            records.push((id, record));
+        }
+    }
+    Ok(records)
+}
+
+impl Pass {
+    fn note(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
+        let records = records(entry)?;
+        if !self.is_late(range, entry, &records) {
+            self.end.indexes.insert(range, index);
+            return self.ledger.note(range, entry);
+        }
+        self.first_late.entry(range).or_insert(index);
+        self.first_late.extend(created_by(entry).map(|child| (child, FOUNDING_INDEX)));
+        for (id, Record { part, is_committed, .. }) in records {
+            // A recovery writes the record of a prepared part again. That is no Prepare.
+            let is_prepared = self.ledger.prepared(range, id).is_some();
+            if is_committed && is_prepared {
+                self.committed.insert(id);
+            } else if !is_committed && !is_prepared && Stamp::from_u64(part.assumptions.stamp).ms() <= self.end.at_ms {
+                self.late_transactions.insert(id);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_late(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
+        let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
+        // Other work may write the keys of a part in the entry that aborts it.
+        let is_aborted =
+            |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
+        let mut begun = entry.ops.iter().filter_map(|op| self.ledger.writer_of(range, op));
+        let finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
+        let read = records.iter().flat_map(|(_, record)| &record.part.after);
+        entry.last_stamp.ms() > self.end.at_ms
+            || self.first_late.contains_key(&range)
+            || absorbed_by(entry).is_some_and(lacks_seal)
+            || finished.chain(read).any(|id| self.late_transactions.contains(id))
+            || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
+    }
+
+    /// The prepared parts that belong to the state, oldest first: a part may overwrite the changes that it has read.
+    fn take_unfinished(&mut self) -> Vec<(RangeId, Part)> {
+        for id in self.committed.difference(&self.late_transactions) {
+            self.ledger.commit(*id);
+        }
+        let mut parts = std::mem::take(&mut self.ledger).settle(0, BTreeMap::new()).unfinished;
+        parts.sort_by_key(|(_, part)| part.assumptions.stamp);
+        parts
+    }
+}
+
+impl Store {
+    /// The state of a time, given the route to the last point until then.
+    ///
+    /// None if that point must do: it has this very time, no point follows, or only a partial one with torn transactions.
+    ///
+    /// # Errors
+    ///
+    /// The archive cannot be read, or is damaged.
+    pub fn prefixes(&self, (backup, before): (&Manifest, &Route), at_ms: u64) -> Result<Option<Prefixes>, StoreError> {
+        if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.state_ms()) >= at_ms {
+            return Ok(None);
+        }
+        let route = self.route_beyond(backup, at_ms)?;
+        let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
+        let mut settlement = self.settlement((backup, &route))?.unwrap_or_default();
+        if !settlement.torn.is_empty() {
+            return Ok(None);
+        }
+        let mut start = backup.clone();
+        if before.complete_ms() > Some(backup.state_ms()) {
+            before.advance(&mut start);
+        }
+        let mut pass = self.last_pass((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
+        settlement.behind.retain(|_, end_ms| *end_ms < at_ms);
+        settlement.unfinished = pass.take_unfinished();
+        Ok(Some(Prefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
+    }
+
+    /// Reads a route until that shows no further late transaction. The archive may have a Finish before another range's Prepare.
+    fn last_pass(&self, (start, route): (&Manifest, &Route), at_ms: u64) -> Result<Pass, StoreError> {
+        let mut late_transactions = BTreeSet::new();
+        loop {
+            let known = late_transactions.len();
+            let mut pass = Pass { end: Point { at_ms, ..start.point() }, late_transactions, ..Pass::default() };
+            self.replay_indexed((start, route), |at, entry| {
+                pass.note(at, &entry).map_err(|why| self.damaged("", why))
+            })?;
+            if pass.late_transactions.len() == known {
+                return Ok(pass);
+            }
+            late_transactions = pass.late_transactions;
+        }
+    }
+
+    /// Passes the entries with effects to `take` that lead from a backup to the ends of the prefixes.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read, entries are missing, or `take` has failed.
+    pub fn replay_prefixes<E: From<StoreError>>(
+        &self,
+        (backup, prefixes): (&Manifest, &Prefixes),
+        mut take: impl FnMut(RangeId, Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        self.replay_indexed((backup, &prefixes.route), |(range, index), entry| {
+            let is_late = prefixes.first_late.get(&range).is_some_and(|first| *first <= index);
+            if is_late { Ok(()) } else { take(RangeId(range), entry) }
+        })
+    }
+}

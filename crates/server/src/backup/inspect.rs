@@ -1,0 +1,111 @@
+//! `dstore backup list` and `dstore backup verify`: what a place can restore, and what it lacks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use dstore_backup::{Gap, Gaps, Manifest, Point, Store, StoreError};
+use dstore_storage::date::time;
+use indicatif::{HumanBytes, HumanCount};
+
+use crate::console::say;
+use crate::exit::complain;
+use crate::progress::Line;
+
+/// A running archive may be behind a new backup. It counts as stopped when its end is older than this.
+const ARCHIVE_LAG_MS_MAX: u64 = 30_000;
+
+/// The gaps in the archives of these backups' clusters.
+fn gaps(store: &Store, backups: &[Manifest]) -> Result<Vec<Gap>, StoreError> {
+    let mut all = Vec::new();
+    for cluster in BTreeSet::from_iter(backups.iter().map(Manifest::cluster_id)) {
+        let Gaps { checked_ms, permanent, trailing, .. } = store.gaps(cluster)?;
+        all.extend(permanent);
+        if trailing.first().is_some_and(|gap| checked_ms.saturating_sub(gap.period.from_ms) > ARCHIVE_LAG_MS_MAX) {
+            all.extend(trailing);
+        }
+    }
+    Ok(all)
+}
+
+fn describe(gap: &Gap) -> String {
+    format!("gap from {} until {} UTC", time(gap.period.from_ms), time(gap.period.to_ms))
+}
+
+/// Prints one line for each backup.
+pub(super) fn list(store: &Store) -> anyhow::Result<()> {
+    let names = store.names()?;
+    if names.is_empty() {
+        say("there are no backups yet\n");
+    }
+    let mut manifests = Vec::new();
+    // The backups before a damaged one are still shown.
+    let read = names.iter().try_for_each(|name| store.manifest(name).map(|manifest| manifests.push(manifest)));
+    let (archived, gaps) = match gaps(store, &manifests) {
+        Ok(gaps) => (store.archived_until(&manifests), gaps),
+        Err(error) => (Err(error), Vec::new()),
+    };
+    for (at, (name, manifest)) in names.iter().zip(&manifests).enumerate() {
+        let from_ms = manifest.state_ms();
+        // Backups whose archives end at the same point share one note.
+        let is_last = archived.as_ref().is_ok_and(|until| until[at] == 0 || until.get(at + 1) != Some(&until[at]));
+        let partial = (is_last && manifest.has_points()).then(|| partial_end(store, manifest)).flatten();
+        let times = match archived.as_ref().map(|until| until[at]) {
+            Ok(until_ms) if until_ms >= from_ms => {
+                format!("restorable from {} to {} UTC", time(from_ms), time(until_ms))
+            }
+            Ok(_) if partial.is_some() => "only some ranges are archived after it".to_owned(),
+            Ok(_) => "no log is archived after it".to_owned(),
+            Err(error) => format!("the log is unreadable: {error}"),
+        };
+        let gap = gaps.iter().find(|gap| gap.backup == *name);
+        let gap = gap.map(|gap| format!("after a {}; ", describe(gap))).unwrap_or_default();
+        say(&format!("{name}  {} keys, {}; {gap}{times}\n", HumanCount(manifest.keys()), HumanBytes(manifest.bytes())));
+        if let Some(end) = partial {
+            complain(&format!("note: after {name}, {end}"));
+        }
+    }
+    Ok(read?)
+}
+
+/// Describes the end of a backup's archive, if that is a partial point.
+fn partial_end(store: &Store, backup: &Manifest) -> Option<String> {
+    let route = store.route_until_gap(backup, u64::MAX).ok()?;
+    let Point { at_ms, behind, .. } = route.end()?;
+    Some(format!("the archive goes on until {} UTC, but {}", time(*at_ms), lag(behind.as_ref()?)))
+}
+
+/// What a partial point lacks.
+pub(super) fn lag(behind: &BTreeMap<u64, u64>) -> String {
+    let ranges = Vec::from_iter(behind.keys().map(u64::to_string)).join(", ");
+    match behind.values().min() {
+        None => "the cluster confirms no common moment of its ranges".to_owned(),
+        Some(ms) if behind.len() == 1 => format!("range {ranges} is behind since {} UTC", time(*ms)),
+        Some(ms) => format!("ranges {ranges} are behind since {} UTC", time(*ms)),
+    }
+}
+
+/// Checks all files. A gap is named, but is no damage.
+pub(super) fn verify(store: &Store) -> anyhow::Result<()> {
+    let manifests: Vec<Manifest> = store.names()?.iter().map(|name| store.manifest(name)).collect::<Result<_, _>>()?;
+    let mut line = Line::new();
+    let verified =
+        store.verify(&manifests, |done, all| line.show(|_| format!("{done} of {all} chunks are checked")))?;
+    drop(line);
+    let gaps = gaps(store, &manifests)?;
+    for gap in &gaps {
+        say(&format!("{}: these times can be neither restored nor undone\n", describe(gap)));
+    }
+    let verdict = match gaps.len() {
+        0 => "complete and undamaged".to_owned(),
+        1 => "undamaged, but the archive has 1 gap".to_owned(),
+        count => format!("undamaged, but the archive has {count} gaps"),
+    };
+    say(&format!(
+        "{verdict}: {} in {} chunks, for {} backup{}; and {} files of the log\n",
+        HumanBytes(verified.bytes),
+        HumanCount(verified.chunks as u64),
+        manifests.len(),
+        if manifests.len() == 1 { "" } else { "s" },
+        HumanCount(verified.log_files as u64)
+    ));
+    Ok(())
+}

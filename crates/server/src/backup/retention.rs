@@ -1,0 +1,92 @@
+//! [`Retention`]: which backups stay when a new one is complete.
+
+use clap::Args;
+use dstore_backup::{Place, Store, StoreError, Use};
+
+use crate::config::Period;
+use crate::console::say;
+
+/// `--follow --keep` counts one of its own backups in such a time. Without other backups, it would otherwise never remove any.
+const DAY_MS: u64 = 24 * 3_600_000;
+
+/// A backup stays if any of the given rules keeps it.
+#[derive(Args)]
+pub(super) struct Retention {
+    /// Afterwards, remove the backups before this many of the newest. Those that --follow has taken do not count
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
+
+    /// Afterwards, remove the backups that are not needed to go back by this time, such as 14d. With --keep, a backup stays if either keeps it
+    #[arg(long, value_name = "TIME")]
+    keep_for: Option<Period>,
+}
+
+/// What the rules need of an undamaged backup.
+struct Stored {
+    /// Its position among all names.
+    at: usize,
+    state_ms: u64,
+    begins_archive: bool,
+}
+
+impl Retention {
+    /// Removes the backups that no rule keeps, after a backup of the time `now_ms`.
+    pub(super) fn apply(&self, place: &Place, now_ms: u64, follows: bool) -> anyhow::Result<()> {
+        if self.keep.is_none() && self.keep_for.is_none() {
+            return Ok(());
+        }
+        let store = Store::open(place, Use::Reads)?;
+        let (mut names, mut backups) = (store.names()?, Vec::new());
+        for (at, name) in names.iter().enumerate() {
+            match store.manifest(name) {
+                Ok(backup) => {
+                    backups.push(Stored { at, state_ms: backup.state_ms(), begins_archive: backup.begins_archive })
+                }
+                Err(StoreError::Damaged { .. }) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        drop(store);
+        names.truncate(self.first_kept(&backups, now_ms, follows));
+        if !names.is_empty() {
+            Store::open(place, Use::Removes)?.remove(&names)?;
+            say(&format!("removed: {}\n", names.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// The position of the oldest backup that stays. All later ones stay too.
+    fn first_kept(&self, backups: &[Stored], now_ms: u64, follows: bool) -> usize {
+        let mut counted: Vec<&Stored> = Vec::new();
+        for backup in backups {
+            let is_next_day = counted.last().is_none_or(|last| backup.state_ms.saturating_sub(last.state_ms) >= DAY_MS);
+            if !backup.begins_archive || (follows && is_next_day) {
+                counted.push(backup);
+            }
+        }
+        let by_count = self.keep.map(|count| counted.into_iter().nth_back(count as usize - 1));
+        // A restore to the beginning of the period needs the last backup before it.
+        let by_age =
+            self.keep_for.map(|Period(ms)| backups.iter().rfind(|it| it.state_ms <= now_ms.saturating_sub(ms)));
+        by_count.into_iter().chain(by_age).map(|oldest| oldest.map_or(0, |backup| backup.at)).min().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_backups_after_gaps_count_once_a_day_at_most() {
+        let times = [0, 1, 2, DAY_MS, DAY_MS + 1, 2 * DAY_MS];
+        let backups =
+            Vec::from_iter((0..).zip(times).map(|(at, state_ms)| Stored { at, state_ms, begins_archive: at > 0 }));
+        let first_kept = |keep, ms: Option<u64>, follows| {
+            Retention { keep, keep_for: ms.map(Period) }.first_kept(&backups, 2 * DAY_MS, follows)
+        };
+        assert_eq!(first_kept(Some(1), None, false), 0);
+        assert_eq!([1, 2, 3, 4].map(|keep| first_kept(Some(keep), None, true)), [5, 3, 0, 0]);
+        assert_eq!([0, 1, DAY_MS + 1, 9 * DAY_MS].map(|ms| first_kept(None, Some(ms), false)), [5, 4, 2, 0]);
+        assert_eq!([1, 2].map(|keep| first_kept(Some(keep), Some(1), true)), [4, 3]);
+    }
+}
