@@ -3,7 +3,7 @@
 //! The node begins as the founder of any new cluster does, only with data: its range starts at the founding position, which was never in a log.
 //! So nothing of the old cluster's log, members or ids is needed. Until everything is written, no node starts on the directory.
 //!
-//! Several ranges are replayed up to one point, and [merged](merge): the new cluster has one range. Or each of several nodes restores a
+//! Several ranges are replayed up to one moment, and [merged](merge): the new cluster has one range. Or each of several nodes restores a
 //! [part] of them.
 
 mod data;
@@ -21,7 +21,9 @@ use std::process::ExitCode;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use clap::Args;
-use dstore_backup::{Manifest, Place, Point, RangeBackup, Route, Settlement, Store, StoreError, Use, in_parallel};
+use dstore_backup::{
+    Manifest, Place, Point, Prefixes, RangeBackup, Route, Settlement, Store, StoreError, Use, in_parallel,
+};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
 use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
 use dstore_storage::date::time;
@@ -106,8 +108,6 @@ pub struct Choice {
     /// The backup.
     pub manifest: Manifest,
     replay: Replay,
-    /// Only if the log is replayed up to a partial point.
-    settlement: Option<Settlement>,
 }
 
 /// The log entries that follow the backup.
@@ -115,7 +115,9 @@ enum Replay {
     Nothing,
     /// With one range: those up to this time in milliseconds.
     ToTime(u64),
-    ToPoint(Route),
+    /// With several ranges. Only a partial point has a settlement.
+    ToPoint(Route, Option<Settlement>),
+    BetweenPoints(Box<Prefixes>),
 }
 
 /// What was restored.
@@ -130,13 +132,30 @@ pub struct Restored {
 impl Choice {
     fn new(store: &Store, name: String, manifest: Manifest, until_ms: Option<u64>) -> anyhow::Result<Choice> {
         let replay = match until_ms {
-            Some(ms) if manifest.has_points() => Replay::ToPoint(store.route(&manifest, ms)?),
+            Some(ms) if manifest.has_points() => {
+                let route = store.route(&manifest, ms)?;
+                if let Some(prefixes) = store.prefixes((&manifest, &route), ms)? {
+                    Replay::BetweenPoints(Box::new(prefixes))
+                } else {
+                    let settlement = store.settlement((&manifest, &route))?;
+                    Replay::ToPoint(route, settlement)
+                }
+            }
             Some(ms) => Replay::ToTime(ms),
             None => Replay::Nothing,
         };
-        let settlement =
-            if let Replay::ToPoint(route) = &replay { store.settlement((&manifest, route))? } else { None };
-        Ok(Choice { name, manifest, replay, settlement })
+        Ok(Choice { name, manifest, replay })
+    }
+
+    /// What the state lacks, if its ranges do not end at one moment.
+    fn shortfall(&self) -> Option<&Settlement> {
+        match &self.replay {
+            Replay::ToPoint(_, settlement) => settlement.as_ref(),
+            Replay::BetweenPoints(prefixes) => {
+                Some(&prefixes.settlement).filter(|it| !it.behind.is_empty() || !it.undecided.is_empty())
+            }
+            Replay::Nothing | Replay::ToTime(_) => None,
+        }
     }
 
     /// Writes the data into an empty engine, as that of one range.
@@ -161,15 +180,23 @@ impl Choice {
     fn restore_ranges(&self, store: &Store, merged: &mut Merged<'_>, line: &mut Line) -> Result<Restored, Failure> {
         merged.add_backup(store, &self.manifest, line)?;
         let mut entries = 0;
-        if let Replay::ToPoint(route) = &self.replay {
-            store.replay((&self.manifest, route), |range, entry| {
-                entries += 1;
-                show_replayed(line, entry.stamp);
-                merged.apply(range, entry)
-            })?;
+        let apply = |range, entry: Entry| {
+            entries += 1;
+            show_replayed(line, entry.stamp);
+            merged.apply(range, entry)
+        };
+        match &self.replay {
+            Replay::ToPoint(route, settlement) => {
+                store.replay((&self.manifest, route), apply)?;
+                settlement.iter().try_for_each(|settlement| partial::finish(settlement, merged))?;
+            }
+            Replay::BetweenPoints(prefixes) => {
+                store.replay_prefixes((&self.manifest, prefixes), apply)?;
+                partial::finish(&prefixes.settlement, merged)?;
+            }
+            Replay::Nothing | Replay::ToTime(_) => {}
         }
-        if let Some(settlement) = &self.settlement {
-            partial::finish(settlement, merged)?;
+        if let Some(settlement) = self.shortfall() {
             line.note(&partial::report(settlement, |range| merged.span_of(range)));
         }
         Ok(Restored { last: merged.last()?, state_ms: self.point_state_ms(), entries })
@@ -177,7 +204,11 @@ impl Choice {
 
     /// With several ranges: the point up to which the log is replayed.
     fn point(&self) -> Option<&Point> {
-        if let Replay::ToPoint(route) = &self.replay { route.end() } else { None }
+        match &self.replay {
+            Replay::ToPoint(route, _) => route.end(),
+            Replay::BetweenPoints(prefixes) => Some(&prefixes.end),
+            Replay::Nothing | Replay::ToTime(_) => None,
+        }
     }
 
     /// With several ranges: the time of the restored state.
@@ -253,7 +284,7 @@ impl Restore {
         for part in parts {
             say(&format!("  dstore restore {} --part {part} --data-dir DIR\n", self.place));
         }
-        if let Some(settlement) = &choice.settlement {
+        if let Some(settlement) = choice.shortfall() {
             complain(&format!("note: {}", partial::report(settlement, |_| None)));
         }
         complain("note: the placement policy is not restored: give the node of part 1 its flags, such as --replicas");
@@ -353,7 +384,7 @@ impl Source {
     pub fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
         let store = Store::open(place, Use::Reads)?;
         let choice = self.choose(&store)?;
-        if let Some(settlement) = &choice.settlement {
+        if let Some(settlement) = choice.shortfall() {
             partial::check(settlement, self.i_know_that_transactions_are_torn)?;
         }
         Ok((store, choice))
