@@ -207,6 +207,20 @@ tests:
               summary: "the last complete backup is 1d 12h 15m 0s old"
               description: "Look at the job that runs dstore backup every day."
 
+  - name: a gap in the archive is a warning for one day
+    interval: 1m
+    input_series:
+      - { series: 'dstore_archive_gap_age_seconds{job="dstore", instance="a"}', values: "86000+60x10" }
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: DstoreArchiveGap
+        exp_alerts:
+          - exp_labels: { severity: warning, job: dstore }
+            exp_annotations:
+              summary: "the archive has a gap within the last day"
+              description: "Its times can be neither restored nor undone. dstore cluster status names them."
+      - { eval_time: 10m, alertname: DstoreArchiveGap, exp_alerts: [] }
+
   - name: one of two clusters has no backup, and its CA expires
     interval: 4m
     input_series:

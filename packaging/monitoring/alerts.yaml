@@ -182,6 +182,13 @@ groups:
           summary: "the writes of the last {{ $value | humanizeDuration }} may not be archived"
           description: "They could be neither restored nor undone. Look at the output of dstore backup --follow."
 
+      - alert: DstoreArchiveGap
+        expr: min by (job) (dstore_archive_gap_age_seconds) < 24 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "the archive has a gap within the last day"
+          description: "Its times can be neither restored nor undone. dstore cluster status names them."
+
       - alert: DstoreBackupOld
         expr: min by (job) (dstore_backup_age_seconds) > 36 * 3600
         for: 5m

@@ -1,7 +1,7 @@
 //! The dates that an operator must watch: of the last backup, and of the expiry of certificates.
 
 /// What `dstore backup` has stored, in milliseconds since the Unix epoch. It is also a record of the system range.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupTimes {
     /// The state of the newest complete backup; 0 for none.
     #[prost(uint64, tag = "1")]
@@ -9,10 +9,43 @@ pub struct BackupTimes {
     /// The time until which all writes are archived; 0 for none.
     #[prost(uint64, tag = "2")]
     pub archive_ms: u64,
+    /// None if no program has looked for gaps. Older releases ignore the field.
+    #[prost(message, optional, tag = "3")]
+    pub gaps: Option<ArchiveGaps>,
+}
+
+/// The times that the archive lacks.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct ArchiveGaps {
+    /// When `dstore backup` read the archive. The latest reading counts.
+    #[prost(uint64, tag = "1")]
+    pub checked_ms: u64,
+    /// The number of gaps.
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    /// The last [`ArchiveGaps::NAMED_MAX`] gaps, oldest first.
+    #[prost(message, repeated, tag = "3")]
+    pub named: Vec<ArchiveGap>,
+}
+
+impl ArchiveGaps {
+    /// Bounds the record, which a running archive writes twice a minute.
+    pub const NAMED_MAX: usize = 100;
+}
+
+/// A time that can be neither restored nor undone, in milliseconds since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct ArchiveGap {
+    /// The last restorable time before it.
+    #[prost(uint64, tag = "1")]
+    pub from_ms: u64,
+    /// The first restorable time after it.
+    #[prost(uint64, tag = "2")]
+    pub to_ms: u64,
 }
 
 /// The ages of [`BackupTimes`] by one node's clock.
-#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct BackupAges {
     /// None if no backup was reported.
     #[prost(uint64, optional, tag = "1")]
@@ -20,13 +53,20 @@ pub struct BackupAges {
     /// None if no archive was reported.
     #[prost(uint64, optional, tag = "2")]
     pub archive_s: Option<u64>,
+    /// As they were reported.
+    #[prost(message, optional, tag = "3")]
+    pub gaps: Option<ArchiveGaps>,
+    /// The time since the last gap has ended; none without gaps.
+    #[prost(uint64, optional, tag = "4")]
+    pub gap_s: Option<u64>,
 }
 
 impl BackupTimes {
     /// Their ages at a time.
     pub fn ages(self, now_ms: u64) -> BackupAges {
         let age_s = |ms: u64| (ms > 0).then(|| now_ms.saturating_sub(ms) / 1000);
-        BackupAges { backup_s: age_s(self.backup_ms), archive_s: age_s(self.archive_ms) }
+        let gap_s = self.gaps.as_ref().and_then(|gaps| age_s(gaps.named.last()?.to_ms));
+        BackupAges { backup_s: age_s(self.backup_ms), archive_s: age_s(self.archive_ms), gaps: self.gaps, gap_s }
     }
 }
 

@@ -7,7 +7,7 @@ use dstore_dispatch::RangeCache;
 use dstore_resp::{Reply, parse_i64, wrong_subcommand};
 use dstore_storage::layout::Stamp;
 use dstore_storage::{LogIndex, Position, RangeId, Term};
-use dstore_wire::dates::BackupTimes;
+use dstore_wire::dates::{ArchiveGap, ArchiveGaps, BackupTimes};
 use dstore_wire::messages::Administer;
 use dstore_wire::{Command, Now};
 
@@ -71,7 +71,8 @@ const SEVERAL_RANGES: &str =
 ///  KV.BACKUP LOG range index        entries of the range's log that follow this one; null if there are none yet
 ///  KV.BACKUP LOG range index term   the same, but DIVERGED if the range was recovered since that term
 ///  KV.BACKUP END                    releases the data, like the end of the connection
-///  KV.BACKUP STORED backup archive  notes until when these are stored, in ms or 0. An array asks for a repetition. Two zeros clear both
+///  KV.BACKUP STORED backup archive  notes until when these are stored, in ms or 0. An array asks for a repetition. Two zeros clear all
+///  KV.BACKUP STORED backup archive checked count [from to ...]   also the gaps that the archive had at the time `checked`
 /// ```
 ///
 /// RANGES, BEGIN and LOG would tear transactions across ranges. A cluster with several ranges has these instead:
@@ -125,8 +126,8 @@ pub(crate) fn back_up(
         (b"LOG", [range, index, term]) => {
             BackupStep::Log(RangeId(number(range)?), LogIndex(number(index)?), Some(Term(number(term)?)))
         }
-        (b"STORED", [backup, archive]) => {
-            let backed_up = Some(BackupTimes { backup_ms: number(backup)?, archive_ms: number(archive)? });
+        (b"STORED", numbers @ [_, _, ..]) => {
+            let backed_up = Some(backup_times(&numbers.iter().map(|text| number(text)).collect::<OrError<Vec<_>>>()?)?);
             if backed_up == Some(BackupTimes::default()) {
                 audit(session, "requested", || text_of(&command.args));
             }
@@ -140,6 +141,20 @@ pub(crate) fn back_up(
     };
     out.push(Output::BackUp { session: session.id(), step });
     Ok(BackupAnswer::Node)
+}
+
+/// Reads the arguments of KV.BACKUP STORED.
+fn backup_times(numbers: &[u64]) -> OrError<BackupTimes> {
+    let (&[[backup_ms, archive_ms], ref gaps @ ..], []) = numbers.as_chunks::<2>() else { return fail(SYNTAX) };
+    let gaps = match *gaps {
+        [] => None,
+        [[checked_ms, count], ref named @ ..] if named.len() as u64 == count.min(ArchiveGaps::NAMED_MAX as u64) => {
+            let named = named.iter().map(|&[from_ms, to_ms]| ArchiveGap { from_ms, to_ms }).collect();
+            Some(ArchiveGaps { checked_ms, count, named })
+        }
+        _ => return fail(SYNTAX),
+    };
+    Ok(BackupTimes { backup_ms, archive_ms, gaps })
 }
 
 /// REPLICAOF host port, and REPLICAOF NO ONE. The second asks for a node that accepts writes, as each does.

@@ -91,7 +91,7 @@ impl Controller {
             Administer { operations: Some(wanted), .. } => self.list_operations(now, *wanted, ranges, out),
             Administer { cancel: Some(wanted), .. } => self.cancel(now, wanted, ranges),
             Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
-            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, *times, self.level, ranges),
+            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, self.level, ranges),
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {

@@ -390,6 +390,13 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
     lines.extend(disk.free_bytes.map(|bytes| format!("dstore_disk_free_bytes:{bytes}")));
     lines.push(format!("dstore_disk_stalled:{}", u8::from(disk.stalled)));
     lines.push(format!("dstore_growth_refused:{}", u8::from(disk.refuses.is_some())));
+    if let Some(gaps) = &info.status.backup_ages.gaps {
+        lines.push(format!("dstore_archive_checked_ms:{}", gaps.checked_ms));
+        lines.push(format!("dstore_archive_gaps:{}", gaps.count));
+        for (at, gap) in gaps.named.iter().enumerate() {
+            lines.push(format!("dstore_archive_gap{at}:from_ms={},to_ms={}", gap.from_ms, gap.to_ms));
+        }
+    }
     let (engine, cache) = (&info.engine, &info.status.cache);
     lines.extend([
         format!("dstore_data_disk_bytes:{}", engine.disk_bytes),

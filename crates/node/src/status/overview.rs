@@ -24,7 +24,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         disk_space: disk.space.to_string(),
         disk_stalled: disk.stalled,
         growth_refused: disk.refuses.unwrap_or_default(),
-        backup_ages: Some(status.backup_ages),
+        backup_ages: Some(status.backup_ages.clone()),
         certificates: Some(status.certificates),
         keys: keys.iter().sum(),
         databases: status.databases.used,

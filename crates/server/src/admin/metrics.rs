@@ -141,6 +141,8 @@ fn indexes(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
 
 fn backups(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     page.age("backup_age", "Age of the last complete backup", snapshot.backup_age_s)?;
+    page.gauge("archive_gaps", "Reported gaps in the archive", None, snapshot.archive_gaps)?;
+    page.age("archive_gap_age", "Time since the last gap in the archive has ended", snapshot.archive_gap_age_s)?;
     page.age("archive_age", "Time since the reported end of the archive", snapshot.archive_age_s)
 }
 

@@ -53,6 +53,10 @@ pub struct Snapshot {
     pub certificates: CertificateExpiry,
     /// The age of the last complete backup; none if the cluster knows of none.
     pub backup_age_s: Option<u64>,
+    /// The number of reported gaps in the archive.
+    pub archive_gaps: u64,
+    /// The time since the last of these has ended.
+    pub archive_gap_age_s: Option<u64>,
     /// The time since the last reported end of the archive; none if the cluster knows of none.
     pub archive_age_s: Option<u64>,
     /// Clients accepted since the start.
@@ -303,6 +307,8 @@ fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
         tls_certificate_expires_at: status.certificates.node_s,
         certificates: status.certificates,
         backup_age_s: status.backup_ages.backup_s,
+        archive_gaps: status.backup_ages.gaps.as_ref().map_or(0, |gaps| gaps.count),
+        archive_gap_age_s: status.backup_ages.gap_s,
         archive_age_s: status.backup_ages.archive_s,
         clients: status.clients as u64,
         requests_held: status.requests_held as u64,
@@ -434,6 +440,8 @@ pub fn sample() -> Snapshot {
         tls_certificate_expires_at: Some(1_798_761_599),
         certificates: CertificateExpiry { node_s: Some(1_798_761_599), chain_s: None, ca_s: Some(1_898_761_599) },
         backup_age_s: Some(3600),
+        archive_gaps: 1,
+        archive_gap_age_s: Some(7200),
         archive_age_s: Some(12),
         cpu_user_us: 1_500_000,
         disk_space: "ample".to_owned(),

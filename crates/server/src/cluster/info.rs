@@ -8,6 +8,7 @@ use dstore_node::{PlacementOverview, parse_placement};
 use serde::Serialize;
 
 use super::access::Credentials;
+use super::gaps::ArchiveGaps;
 
 /// The parsed answer of one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -32,6 +33,9 @@ pub struct NodeInfo {
     pub log_bytes: u64,
     /// Number of entries in its log.
     pub log_entries: u64,
+    /// The gaps in the archive; none if it knows of no archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive_gaps: Option<ArchiveGaps>,
     /// Free disk space: `ample`, `low` or `critical`; empty if not reported.
     pub disk_space: String,
     /// Whether its disk is stalled.
@@ -173,6 +177,7 @@ impl NodeInfo {
             log_bytes: number("raft_log_bytes")?,
             log_entries: number("raft_log_entries")?,
             // Older versions do not report these.
+            archive_gaps: ArchiveGaps::parse(&fields),
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
             members: members.map(|line| Member::parse(line)).collect::<Result<_, _>>()?,

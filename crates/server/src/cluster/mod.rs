@@ -10,6 +10,7 @@ pub mod churn;
 pub mod command;
 pub mod crossings;
 mod drain;
+pub mod gaps;
 pub mod info;
 pub mod lasting;
 pub mod link;

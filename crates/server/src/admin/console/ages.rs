@@ -1,4 +1,4 @@
-//! The ages of the last backup and of the archive, and the expiry of certificates: their rows and their warnings.
+//! The ages of the last backup and of the archive, its gaps, and the expiry of certificates: their rows and their warnings.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use indicatif::HumanDuration;
 use serde::Serialize;
 
 use super::warnings::{Warning, mild, urgent};
+use crate::cluster::gaps::ArchiveGaps;
 
 const DAY_S: u64 = 24 * 3600;
 /// As for the alerts `DstoreArchiveBehind` and `DstoreBackupOld`.
@@ -29,6 +30,7 @@ pub(super) struct Row {
 pub(super) struct Ages {
     /// The lowest ages: a node that is behind knows only older times.
     backups: BackupAges,
+    gaps: Option<ArchiveGaps>,
     /// Of each kind of certificate, the one that expires first: its description and its time.
     certificates: Vec<(String, u64)>,
     now_s: u64,
@@ -36,8 +38,16 @@ pub(super) struct Ages {
 
 impl Ages {
     pub(super) fn of(nodes: &[(String, &Overview)], now_s: u64) -> Ages {
-        let lowest = |age: fn(BackupAges) -> Option<u64>| nodes.iter().filter_map(|(_, it)| age(it.backup_ages?)).min();
-        let backups = BackupAges { backup_s: lowest(|it| it.backup_s), archive_s: lowest(|it| it.archive_s) };
+        let lowest = |age: fn(&BackupAges) -> Option<u64>| {
+            nodes.iter().filter_map(|(_, it)| age(it.backup_ages.as_ref()?)).min()
+        };
+        let backups = BackupAges {
+            backup_s: lowest(|it| it.backup_s),
+            archive_s: lowest(|it| it.archive_s),
+            gap_s: lowest(|it| it.gap_s),
+            gaps: None,
+        };
+        let gaps = nodes.iter().filter_map(|(_, overview)| ArchiveGaps::of(overview)).max();
         let mut owners: BTreeMap<&str, BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
         for (name, overview) in nodes {
             for (label, at_s) in overview.certificates.unwrap_or_default().labelled() {
@@ -50,7 +60,7 @@ impl Ages {
                 certificates.push((format!("{kind} certificate at {}", names.join(", ")), *at_s));
             }
         }
-        Ages { backups, certificates, now_s }
+        Ages { backups, gaps, certificates, now_s }
     }
 
     pub(super) fn rows(&self) -> Vec<Row> {
@@ -60,7 +70,9 @@ impl Ages {
             ages.map(|(what, age_s)| Row { what: what.to_owned(), state: age_s.map_or("none known".to_owned(), ago) });
         let certificates =
             self.certificates.iter().map(|(what, at_s)| Row { what: what.clone(), state: self.expiry(*at_s) });
-        ages.into_iter().chain(certificates).collect()
+        let gaps = self.gaps.iter().flat_map(ArchiveGaps::lines);
+        let gaps = gaps.map(|state| Row { what: "Gap in the archive".to_owned(), state });
+        ages.into_iter().chain(gaps).chain(certificates).collect()
     }
 
     /// A cluster without any backup gets none, since it may be a cache.
@@ -70,6 +82,11 @@ impl Ages {
             let advice =
                 "Later writes can be neither restored nor undone. Look at the output of `dstore backup --follow`.";
             all.push(urgent(format!("The archive is more than {ARCHIVE_MINUTES_MAX} minutes behind."), advice));
+        }
+        if self.backups.gap_s.is_some_and(|age_s| age_s < DAY_S) {
+            let advice =
+                "Its times can be neither restored nor undone. The output of `dstore backup --follow` has the cause.";
+            all.push(mild("The archive has a gap within the last day.".to_owned(), advice));
         }
         if self.backups.backup_s > Some(BACKUP_HOURS_MAX * 3600) {
             let advice = "Run `dstore backup` every day. A restore must replay all writes since the last one.";
@@ -97,7 +114,11 @@ mod tests {
 
     fn node(backup_s: u64, archive_s: u64, expiry_day: u64) -> Overview {
         Overview {
-            backup_ages: Some(BackupAges { backup_s: Some(backup_s), archive_s: Some(archive_s) }),
+            backup_ages: Some(BackupAges {
+                backup_s: Some(backup_s),
+                archive_s: Some(archive_s),
+                ..BackupAges::default()
+            }),
             certificates: Some(CertificateExpiry {
                 node_s: Some(expiry_day * DAY_S),
                 chain_s: None,

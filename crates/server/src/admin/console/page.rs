@@ -276,6 +276,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         placement: overview.placement.clone(),
         log_bytes: 0,
         log_entries: 0,
+        archive_gaps: None,
         disk_space: overview.disk_space.clone(),
         disk_stalled: overview.disk_stalled,
         members: overview.members.iter().map(member).collect(),

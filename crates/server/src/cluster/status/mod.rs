@@ -10,6 +10,7 @@ use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use super::access::Credentials;
+use super::gaps::ArchiveGaps;
 use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use super::lasting::Lasting;
 use super::placement::Placement;
@@ -292,6 +293,8 @@ impl ClusterStatus {
                 writeln!(text, "\nroles and indexes are those of the first range; ranges led: {}", leaders.join(", "));
             text += "a voter votes in at least one range; a learner only holds copies\n";
         }
+        let gaps = self.nodes.iter().filter_map(|node| node.info.as_ref()?.archive_gaps.as_ref()).max();
+        text.extend(gaps.map(ArchiveGaps::text));
         text.extend(self.placement.as_ref().map(Placement::text));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
         text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::lack_of_nodes));

@@ -85,7 +85,8 @@ fn full_disks_ages_and_certificates_show_at_the_first_look_with_urgent_ones_firs
             1 => overview.disk_space = "low".to_owned(),
             2 => overview.disk_space = "critical".to_owned(),
             _ => {
-                overview.backup_ages = Some(BackupAges { backup_s: Some(200_000), archive_s: Some(400) });
+                overview.backup_ages =
+                    Some(BackupAges { backup_s: Some(200_000), archive_s: Some(400), ..BackupAges::default() });
                 overview.certificates = Some(CertificateExpiry { node_s: Some(1), chain_s: None, ca_s: None });
             }
         })
