@@ -196,13 +196,24 @@ pub(crate) fn next_millisecond(connection: &mut redis::Connection) -> String {
     date(next)
 }
 
-/// Starts `dstore backup --follow`, and waits until it has taken its backup.
+/// Starts `dstore backup --follow`, and waits until it has taken its backup or has caught up.
 pub(crate) fn follow(backups: &str, nodes: &str) -> Child {
     let mut following = dstore(&["backup", backups, "--connect", nodes, "--follow"]);
     let mut following = following.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.as_mut().unwrap()).lines();
     if !lines.any(|line| line.unwrap().starts_with("archiving")) {
         panic!("{:?}", following.wait_with_output());
+    }
+    following
+}
+
+/// As [`follow`], but the program does not see the earlier backups. So it leaves a gap, as if the nodes had discarded their log.
+pub(crate) fn follow_after_gap(backups: &str, nodes: &str) -> Child {
+    let (manifests, hidden) = (Path::new(backups).join("backups"), Path::new(backups).with_extension("hidden"));
+    fs::rename(&manifests, &hidden).unwrap();
+    let following = follow(backups, nodes);
+    for file in fs::read_dir(hidden).unwrap().map(Result::unwrap) {
+        fs::rename(file.path(), manifests.join(file.file_name())).unwrap();
     }
     following
 }
@@ -238,14 +249,14 @@ fn a_stopped_backup_archives_the_last_writes_or_says_that_it_could_not() {
 }
 
 #[test]
-fn the_time_of_a_stop_is_restored_and_one_before_the_next_run_is_refused() {
+fn the_time_of_a_stop_is_restored_and_one_in_a_gap_is_refused() {
     let scratch = Scratch::new("backup-gap");
     let server = Dstore::on(&scratch.directory("node")).flags(&FILES).start(&scratch).unwrap();
     let backups = scratch.path().join("backups").to_str().unwrap().to_owned();
     let mut connection = connect(server.address());
     // Returns the time that the program prints when it is stopped. Its first look at the log is earlier.
-    let follow_briefly = |files: usize| {
-        let following = follow(&backups, &server.address().to_string());
+    let follow_briefly = |files: usize, start: fn(&str, &str) -> Child| {
+        let following = start(&backups, &server.address().to_string());
         let found = || run_to_end(Command::new("find").args([&format!("{backups}/log"), "-type", "f"]), b"").stdout;
         until("it has archived something", || (found().lines().count() == files).then_some(()));
         send(Signal::TERM, following.id());
@@ -254,10 +265,10 @@ fn the_time_of_a_stop_is_restored_and_one_before_the_next_run_is_refused() {
         let said = String::from_utf8(output.stdout).unwrap();
         said.split_once("stopped: everything until ").unwrap().1.split_once(" UTC").unwrap().0.to_owned()
     };
-    let stopped = follow_briefly(1);
+    let stopped = follow_briefly(1, follow);
     redis::cmd("SET").arg("not").arg("archived").exec(&mut connection).unwrap();
     let between = next_millisecond(&mut connection);
-    follow_briefly(2);
+    follow_briefly(2, follow_after_gap);
 
     let data = scratch.path().join("restored");
     let restore = |to: &str| dstore(&["restore", &backups, "--data-dir", data.to_str().unwrap(), "--to", to]);

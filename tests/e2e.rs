@@ -3,6 +3,7 @@
 mod access;
 mod backup;
 mod backup_ranges;
+mod backup_resumes;
 mod backup_spread;
 mod browse;
 mod bucket;

@@ -12,7 +12,7 @@ use dstore_testkit::process::{dstore_program, run, run_to_end, until};
 use dstore_testkit::ranges::split;
 use serde_json::Value;
 
-use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup::{FILES, dstore, follow, follow_after_gap, next_millisecond};
 use crate::backup_ranges::{Following, PATIENT, back_up, path, query};
 
 /// Sends commands, separated by semicolons, over a new connection.
@@ -91,7 +91,7 @@ fn mistakes_are_listed(plan: Plan, splits: bool) {
     send(node, "SELECT 1; SET k70 v; FLUSHDB; FLUSHDB; SELECT 0; MULTI; FLUSHALL; SET after 1; EXEC");
     following.stop();
     send(node, "SET unarchived 1");
-    start_archive(&cluster).stop();
+    Following(follow_after_gap(&path(&cluster, "backups"), &node.to_string())).stop();
 
     let tenant = "300 keys with the prefix \"tenant:42:\" were deleted from database 0";
     let (one, all) = ("FLUSHDB removed 71 keys from database 1", "FLUSHALL removed 8 keys from all databases");

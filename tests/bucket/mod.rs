@@ -9,7 +9,6 @@ mod outage;
 mod program;
 mod service;
 
-use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -19,7 +18,7 @@ use dstore_testkit::process::{Dstore, PATIENCE, Server, Signal, run, run_to_end,
 use dstore_testkit::scratch::Scratch;
 
 use self::http::{answer, serve};
-use self::program::dstore;
+use self::program::{Following, dstore};
 use self::service::Service;
 
 fn keys(server: &Server) -> usize {
@@ -42,15 +41,14 @@ fn a_cluster_is_restored_from_a_bucket() {
     let (node, place) = (server.address().to_string(), "s3://backups/of a/clüster");
     write(&server, 0..2000);
     println!("{}", run(&mut service.dstore(&["backup", place, "--connect", &node]), b""));
-    let mut following = service.dstore(&["backup", place, "--connect", &node, "--follow"]);
-    let mut following = following.stdout(Stdio::piped()).spawn().unwrap();
-    let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
-    assert!(lines.any(|line| line.unwrap().starts_with("archiving")));
+    let follow = || Following::start(&scratch, &mut service.dstore(&["backup", place]), server.address());
+    drop(follow());
+    run(&mut service.dstore(&["backup", place, "--connect", &node]), b"");
+    // The next run archives these writes, without a backup of its own.
     write(&server, 2000..3000);
     dstore_e2e::exchange(server.address(), b"SELECT 1\r\nSET k v\r\nQUIT\r\n");
     dstore_e2e::exchange(server.address(), b"SELECT 1\r\nFLUSHDB\r\nQUIT\r\n");
-    send(Signal::TERM, following.id());
-    assert!(following.wait().unwrap().success());
+    follow().stop().unwrap();
 
     assert!(run(&mut service.dstore(&["backup", "events", place]), b"").contains("FLUSHDB removed 1 keys"));
     assert!(run(&mut service.dstore(&["backup", "history", place, "key:2000"]), b"").contains("; 1 changes"));

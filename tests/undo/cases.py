@@ -211,7 +211,11 @@ def changes_without_a_version_are_kept_also_behind_a_gap() -> None:
     with program.following():
         to, after = mistake("DEL lost"), now()
     do("SET gap 1")
+    # Without the earlier backups, the archive does not resume.
+    hidden = Path("backup/backups").rename("hidden")
     with program.following():
+        for manifest in hidden.iterdir():
+            manifest.rename(Path("backup/backups", manifest.name))
         mistake("DEL deleted", "XGROUP CREATE stream new 0", "FT.DROPINDEX dropped")
     output = program.run(*words(to, "--overwrite"), "--keep-after", after)
     assert counts(output) == {"brought": 1, "meanwhile": 2} and "has a gap" in output and "index" not in output, output

@@ -1,0 +1,194 @@
+//! A restarted `dstore backup --follow` continues its archive. Where it cannot, the gap is named, and no good backup is removed for it.
+
+#![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; the programs' output is printed
+
+use std::fs;
+use std::process::Command;
+
+use dstore_e2e::{connect, refused};
+use dstore_testkit::cluster::{Cluster, Plan};
+use dstore_testkit::process::{SMALL, run, run_to_end, until};
+use dstore_testkit::ranges::{Churn, split};
+
+use crate::backup::{FILES, dstore, follow, next_millisecond};
+use crate::backup_ranges::{Bank, CLIENTS, Following, PATIENT, audit, back_up, path, query, restore};
+
+fn start_archive(cluster: &Cluster) -> Following {
+    Following(follow(&path(cluster, "backups"), &cluster.address(0).to_string()))
+}
+
+/// Runs the program. PLACE stands for the backups, and NODE for the first node.
+fn tool(cluster: &Cluster, words: &str, more: &[&str]) -> String {
+    let word = |word: &str| match word {
+        "PLACE" => path(cluster, "backups"),
+        "NODE" => format!("--connect={}", cluster.address(0)),
+        word => word.to_owned(),
+    };
+    let said = run(dstore(&[]).args(words.split(' ').map(word)).args(more), b"");
+    println!("{said}");
+    said
+}
+
+fn names(cluster: &Cluster) -> Vec<String> {
+    tool(cluster, "backup list PLACE", &[]).lines().map(|line| line.split(' ').next().unwrap().to_owned()).collect()
+}
+
+/// Writes 200 keys, and flushes them. Returns a time in between.
+fn write_and_flush(cluster: &Cluster) -> String {
+    let (mut connection, mut writes) = (connect(cluster.address(0)), redis::pipe());
+    for number in 0..100 {
+        writes.mset(&[(format!("a{number}"), 1), (format!("z{number}"), 1)]);
+    }
+    writes.exec(&mut connection).unwrap();
+    let time = next_millisecond(&mut connection);
+    query::<()>(cluster.address(0), &["FLUSHALL"]);
+    time
+}
+
+fn restored_keys(cluster: &Cluster, time: &str) -> u64 {
+    query(restore(cluster, &["--to", time]).address(), &["DBSIZE"])
+}
+
+/// A node with one range, and one with several.
+fn plans(name: &str) -> [Plan; 2] {
+    [Plan::new(name), Plan::new(name).cuts("m")].map(|plan| plan.nodes(1).flags(&SMALL).flags(&PATIENT))
+}
+
+#[test]
+fn a_flush_between_two_runs_is_undone() {
+    for mut cluster in plans("resume").into_iter().map(Plan::start) {
+        start_archive(&cluster).stop();
+        let first = write_and_flush(&cluster);
+        // The archive must go on from its own end, not from this backup.
+        back_up(&cluster);
+        drop(start_archive(&cluster));
+        let second = write_and_flush(&cluster);
+        cluster.stop(0);
+        cluster.restart(0);
+        start_archive(&cluster).stop();
+
+        assert_eq!(names(&cluster).len(), 2);
+        assert!(tool(&cluster, "backup verify PLACE", &[]).starts_with("complete and undamaged"));
+        assert_eq!(tool(&cluster, "backup events PLACE", &[]).matches("FLUSHALL removed 200 keys").count(), 2);
+        assert_eq!([&first, &second].map(|time| restored_keys(&cluster, time)), [200, 200]);
+        tool(&cluster, "undo PLACE NODE --to", &[&first]);
+        assert_eq!(query::<u64>(cluster.address(0), &["DBSIZE"]), 200);
+    }
+}
+
+#[test]
+fn money_adds_up_at_times_that_were_archived_after_splits_merges_and_a_failover() {
+    let mut cluster = Plan::new("resume-bank").flags(&FILES).flags(&PATIENT).cuts("h,p").start();
+    let bank = Bank::open(&cluster);
+    drop(start_archive(&cluster));
+    let (churn, mut states) = (Churn::start(&cluster.addresses(cluster.nodes()), cluster.scratch()), Vec::new());
+    for _ in 0..4 {
+        churn.forget_changes();
+        churn.wait_for_changes(1);
+        let (before, time) = (bank.done(), next_millisecond(&mut connect(cluster.address(0))));
+        states.push((time, before..=bank.done() + CLIENTS));
+    }
+    drop(churn);
+    let (all, leader) = (bank.close(), cluster.leader());
+    cluster.kill(leader);
+    cluster.restart(leader);
+    start_archive(&cluster).stop();
+    cluster.kill_all();
+
+    assert_eq!(names(&cluster).len(), 1);
+    for (time, expected) in &states {
+        let transfers = audit(restore(&cluster, &["--to", time]).address());
+        assert!(expected.contains(&transfers), "{time}: {transfers} transfers, not {expected:?}");
+    }
+    assert_eq!(audit(restore(&cluster, &[]).address()), all);
+}
+
+#[test]
+fn the_writes_before_the_first_split_are_archived_after_it() {
+    let cluster = Plan::new("resume-split").nodes(1).flags(&FILES).start();
+    drop(start_archive(&cluster));
+    let time = write_and_flush(&cluster);
+    split(cluster.address(0), "m");
+    start_archive(&cluster).stop();
+    assert_eq!(restored_keys(&cluster, &time), 200);
+}
+
+/// Writes until the node has discarded the log of all earlier writes.
+fn discard_log(cluster: &Cluster) {
+    let (mut connection, applied) = (connect(cluster.address(0)), cluster.raft(0).unwrap().applied);
+    let mut byte = 0_u8;
+    until("the log is truncated", || {
+        byte = byte.wrapping_add(1);
+        redis::cmd("SET").arg("large").arg(vec![byte; 500_000]).exec(&mut connection).unwrap();
+        ["LOG", "ENTRIES"].into_iter().find(|word| {
+            let read = redis::cmd("KV.BACKUP").arg((word, 1, applied)).exec(&mut connection);
+            read.is_err_and(|error| error.code() == Some("GONE"))
+        })
+    });
+}
+
+#[test]
+fn each_gap_is_named_and_pushes_no_backup_out() {
+    for cluster in plans("gaps").into_iter().map(Plan::start) {
+        let good = back_up(&cluster);
+        let (mut following, mut lost) = (start_archive(&cluster), Vec::new());
+        for _ in 0..2 {
+            following.stop();
+            lost.push(write_and_flush(&cluster));
+            discard_log(&cluster);
+            following = start_archive(&cluster);
+        }
+        let status = || tool(&cluster, "cluster status NODE", &[]);
+        let reported = until("the report", || Some(status()).filter(|said| said.matches("gap in").count() == 2));
+        let (verified, listed) = (tool(&cluster, "backup verify PLACE", &[]), tool(&cluster, "backup list PLACE", &[]));
+        assert!(verified.contains("has 2 gaps") && !verified.contains("complete"));
+        for (gap, time) in reported.lines().filter_map(|line| line.strip_prefix("gap in the archive: from ")).zip(&lost)
+        {
+            let (from, to) = gap.split_once(" until ").unwrap();
+            assert!((from..to).contains(&time.as_str()) && verified.contains(gap) && listed.contains(gap), "{gap}");
+            let mut export = dstore(&["export", &path(&cluster, "backups"), &path(&cluster, "dump.rdb"), "--to", time]);
+            refused(&run_to_end(&mut export, b""), "is not archived");
+        }
+
+        tool(&cluster, "backup PLACE NODE --keep 2", &[]);
+        tool(&cluster, "backup PLACE NODE --keep 1 --keep-for 14d", &[]);
+        let before = names(&cluster);
+        assert_eq!((before.len(), &before[0]), (5, &good));
+        // The last backup before the period stays.
+        tool(&cluster, "backup PLACE NODE --keep-for 1ms", &[]);
+        assert_eq!(names(&cluster)[0], before[4]);
+        until("the gaps are gone with their backups", || {
+            back_up(&cluster);
+            (!status().contains("gap in")).then_some(())
+        });
+    }
+}
+
+#[test]
+fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
+    for mut cluster in plans("resume-other").into_iter().map(Plan::start) {
+        let write = |cluster: &Cluster, count| {
+            for _ in 0..count {
+                query::<()>(cluster.address(0), &["INCR", "a"]);
+            }
+        };
+        cluster.stop(0);
+        run(Command::new("cp").arg("-a").arg(cluster.data(0)).arg(path(&cluster, "image")), b"");
+        cluster.restart(0);
+        let following = start_archive(&cluster);
+        write(&cluster, 10);
+        following.stop();
+        let restored = restore(&cluster, &[]);
+        Following(follow(&path(&cluster, "backups"), &restored.address().to_string())).stop();
+        assert_eq!(names(&cluster).len(), 2);
+
+        // The node uses the same indexes and terms again.
+        cluster.kill(0);
+        fs::remove_dir_all(cluster.data(0)).unwrap();
+        fs::rename(path(&cluster, "image"), cluster.data(0)).unwrap();
+        cluster.restart(0);
+        write(&cluster, 30);
+        start_archive(&cluster).stop();
+        assert_eq!(names(&cluster).len(), 3);
+    }
+}
