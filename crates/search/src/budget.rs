@@ -70,3 +70,47 @@ impl dstore_json::Budget for Scope<'_> {
         Budget::hold(self, bytes).map_err(|_| Stopped)
     }
 }
+
+/// A part of a budget with limits of its own. Exceeding these stops the work without ending the command.
+pub(crate) struct Capped<'b> {
+    budget: &'b dyn Budget,
+    work_left: Cell<usize>,
+    bytes_left: Cell<usize>,
+    is_exceeded: Cell<bool>,
+}
+
+impl<'b> Capped<'b> {
+    pub(crate) fn new(budget: &'b dyn Budget, work_max: usize, bytes_max: usize) -> Capped<'b> {
+        Capped { budget, work_left: work_max.into(), bytes_left: bytes_max.into(), is_exceeded: false.into() }
+    }
+
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.is_exceeded.get()
+    }
+
+    fn take(&self, left: &Cell<usize>, amount: usize) -> Result<(), Error> {
+        let Some(rest) = left.get().checked_sub(amount) else {
+            self.is_exceeded.set(true);
+            return Err(Error::Stopped);
+        };
+        left.set(rest);
+        Ok(())
+    }
+}
+
+impl Budget for Capped<'_> {
+    fn spend(&self, work: usize) -> Result<(), Error> {
+        self.take(&self.work_left, work)?;
+        self.budget.spend(work)
+    }
+
+    fn hold(&self, bytes: usize) -> Result<(), Error> {
+        self.take(&self.bytes_left, bytes)?;
+        self.budget.hold(bytes)
+    }
+
+    fn release(&self, bytes: usize) {
+        self.bytes_left.update(|left| left + bytes);
+        self.budget.release(bytes);
+    }
+}

@@ -7,7 +7,7 @@ use crate::index::Index;
 use crate::matcher::{Analyzer, Detail, Terms};
 use crate::schema::{Algorithm, Field, FieldMask, Kind};
 use crate::segment::format::{
-    self, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
+    self, ALL_FIELDS, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
 };
 use crate::segment::postings::Block;
 use crate::segment::{GroupWriter, ListedField, Page, Segment, SegmentWriter};
@@ -89,6 +89,10 @@ impl<'a> Builder<'a> {
                 self.mark(TermKind::Unlisted, 0);
                 self.mark(TermKind::Failed, field);
             }
+            Admission::ExceedsLimits => {
+                self.mark(TermKind::Unlisted, 0);
+                self.mark(TermKind::Failed, ALL_FIELDS);
+            }
             Admission::Indexed(summary) => self.read(document, &summary)?,
         }
         self.others.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
@@ -122,7 +126,7 @@ impl<'a> Builder<'a> {
     }
 
     fn read(&mut self, document: Document<'_>, summary: &Summary<'_>) -> Result<(), Error> {
-        if indexed_bytes(self.index, summary) > INDEXED_BYTES_MAX {
+        if is_oversized(self.index, summary) {
             return refuse("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
@@ -216,6 +220,11 @@ pub fn listed_fields(index: &Index) -> impl Iterator<Item = ListedField> {
         }
         _ => None,
     })
+}
+
+/// See [`INDEXED_BYTES_MAX`].
+pub(crate) fn is_oversized(index: &Index, summary: &Summary<'_>) -> bool {
+    indexed_bytes(index, summary) > INDEXED_BYTES_MAX
 }
 
 fn indexed_bytes(index: &Index, summary: &Summary<'_>) -> usize {

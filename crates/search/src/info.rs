@@ -9,11 +9,12 @@ use dstore_resp::{ProtocolVersion, Reply};
 use prost::Message as _;
 
 use crate::budget::{Budget, Scope};
+use crate::builder::is_oversized;
 use crate::documents::{Backlog, Document, Documents, listed_elsewhere};
 use crate::error::{Error, damaged, refuse};
 use crate::index::Index;
 use crate::schema::{Field, Kind, Source};
-use crate::segment::format::{KEYS, TermKind};
+use crate::segment::format::{ALL_FIELDS, KEYS, TermKind};
 use crate::summary::{Admission, Summary};
 use crate::text::{Language, StopWords};
 
@@ -27,7 +28,9 @@ const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size
     offset_bits_per_record_avg";
 const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
 
-/// The documents that a value of the wrong type keeps out of the index.
+const EXCEEDS_LIMITS: &str = "The indexed fields of the document need too much memory or work";
+
+/// Documents that could not be indexed.
 #[derive(Clone, prost::Message)]
 struct Failures {
     #[prost(int64, tag = 1)]
@@ -40,6 +43,10 @@ struct Failures {
 }
 
 impl Failures {
+    fn new(count: i64, key: &[u8], reason: impl Into<Bytes>) -> Failures {
+        Failures { count, key: Bytes::copy_from_slice(key), reason: reason.into() }
+    }
+
     fn add(&mut self, other: Failures) {
         let count = self.count.saturating_add(other.count);
         if other.count > 0 && other.key >= self.key {
@@ -76,6 +83,9 @@ pub(crate) struct Census {
     changed: u64,
     #[prost(uint64, tag = 6)]
     unscanned: u64,
+    /// The documents that are too large for a segment. Searches still find them.
+    #[prost(message, required, tag = 7)]
+    oversized: Failures,
 }
 
 impl Census {
@@ -86,6 +96,11 @@ impl Census {
             let (listed, stored) = (segment.listed(documents)?.len(), segment.stored());
             census.count += listed as i64;
             census.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
+            let exceeding = segment.marked(TermKind::Failed, ALL_FIELDS, documents)?;
+            if let Some(last) = exceeding.max() {
+                let mut keys = segment.column(KEYS, documents)?;
+                census.failures.add(Failures::new(exceeding.len() as i64, keys.get(last)?, EXCEEDS_LIMITS));
+            }
             for field in 0..index.schema.fields.len() {
                 let failed = segment.marked(TermKind::Failed, field, documents)?;
                 if let Some(last) = failed.max() {
@@ -112,6 +127,7 @@ impl Census {
         self.changed += other.changed.min(FIGURE_MAX);
         self.unscanned += other.unscanned.min(FIGURE_MAX);
         self.failures.add(other.failures);
+        self.oversized.add(other.oversized);
         for (own, other) in self.field_failures.iter_mut().zip(other.field_failures) {
             own.add(other);
         }
@@ -120,10 +136,16 @@ impl Census {
     /// Adds `count` documents like this one.
     fn add(&mut self, index: &Index, document: Document<'_>, count: i64, budget: &dyn Budget) -> Result<(), Error> {
         match Summary::of(index, document, &Scope::new(budget))? {
-            Admission::Indexed(_) => self.count += count,
+            Admission::Indexed(summary) => {
+                self.count += count;
+                if is_oversized(index, &summary) {
+                    self.oversized.add(Failures::new(count, document.key, ""));
+                }
+            }
+            Admission::ExceedsLimits => self.failures.add(Failures::new(count, document.key, EXCEEDS_LIMITS)),
             Admission::Filtered => {}
             Admission::Failed { field, reason } => {
-                let failures = Failures { count, key: Bytes::copy_from_slice(document.key), reason: reason.into() };
+                let failures = Failures::new(count, document.key, reason);
                 self.failures.add(failures.clone());
                 self.field_failures[field].add(failures);
             }
@@ -145,7 +167,8 @@ pub fn info(
 ) -> Result<Reply, Error> {
     let Index { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
-    let Census { count, failures, field_failures, bytes, changed, unscanned } = Census::take(index, documents)?;
+    let Census { count, failures, field_failures, bytes, changed, unscanned, oversized } =
+        Census::take(index, documents)?;
 
     let awaited = if unscanned > AWAITED_DOCUMENTS_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
@@ -186,6 +209,10 @@ pub fn info(
         schema.fields.iter().zip(field_failures).map(|(field, failures)| map(names(field).chain([failures.entry()])));
     entries.push(("field statistics", Reply::Array(statistics.collect())));
     entries.push(("pending_keys", Reply::Integer((changed + unscanned) as i64)));
+    if oversized.count > 0 {
+        entries.push(("oversized_docs", Reply::Integer(oversized.count)));
+        entries.push(("last_oversized_key", Reply::Bulk(oversized.key)));
+    }
     Ok(map(entries))
 }
 

@@ -7,6 +7,7 @@ use crate::arguments::{Arguments, keyword};
 use crate::budget::Scope;
 use crate::documents::{Content, Documents};
 use crate::error::{Error, excerpt, refuse};
+use crate::fields::Fields;
 use crate::index::Index;
 use crate::numbers::parse_float;
 use crate::schema::{Locator, Source};
@@ -85,9 +86,17 @@ impl Addition {
 ///
 /// If the budget ends.
 pub fn indexed_fields(index: &Index, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
-    let mut reply = Reply::Null;
+    let (mut reply, mut is_indexed) = (Reply::Null, false);
     documents.load(key, &mut |document| {
-        let Admission::Indexed(_) = Summary::of(index, document, &Scope::new(documents))? else { return Ok(()) };
+        is_indexed = matches!(Summary::of(index, document, &Scope::new(documents))?, Admission::Indexed(_));
+        Ok(())
+    })?;
+    if !is_indexed {
+        return Ok(reply);
+    }
+    let mut all = Fields::default();
+    all.add_whole_hash();
+    documents.load_fields(key, &all, &mut |document| {
         let pairs = if let Content::Hash(pairs) = document.content { pairs } else { &[] };
         let mut fields = Vec::new();
         for (name, value) in pairs.iter().filter(|(name, _)| !index.options.hides(name)) {

@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use dstore_json::Value;
+use dstore_json::{Node as _, Value};
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Scope};
 use crate::builder::Builder;
-use crate::documents::{Content, Document, Documents, Visitor};
+use crate::documents::{Content, Document, Documents, Selected, Selections, Visitor};
 use crate::error::Error;
+use crate::fields::{FieldPath, Fields};
 use crate::index::Index;
 use crate::schema::Source;
 use crate::segment::{Page, Pages, Segment, SegmentCache};
@@ -72,13 +73,20 @@ impl MemoryDocuments {
 
     /// The documents of an index, with a budget for one command.
     pub fn within<'a>(&'a self, index: &'a Index, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
-        View { documents: self, index, work_left: Cell::new(work_max), bytes_left: Cell::new(bytes_max) }
+        View {
+            documents: self,
+            index,
+            covered: Fields::covered(index),
+            work_left: Cell::new(work_max),
+            bytes_left: Cell::new(bytes_max),
+        }
     }
 }
 
 struct View<'a> {
     documents: &'a MemoryDocuments,
     index: &'a Index,
+    covered: Fields,
     work_left: Cell<usize>,
     bytes_left: Cell<usize>,
 }
@@ -100,15 +108,32 @@ impl Budget for View<'_> {
 }
 
 impl View<'_> {
-    fn show(&self, key: &[u8], stored: &Stored, each: &mut Visitor<'_>) -> Result<(), Error> {
-        let (source, content) = match stored {
-            Stored::Hash(pairs) => (Source::Hash, Content::Hash(pairs)),
-            Stored::Json(value) => (Source::Json, Content::Json(value)),
-        };
-        if source == self.index.source() && self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) {
-            each(Document { key, version: 1, content })?;
+    /// Shows no more than these fields, so that tests notice a command that reads others.
+    fn show(&self, key: &[u8], stored: &Stored, fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+        let mut show = |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
+        match (stored, self.index.source()) {
+            _ if !self.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) => Ok(()),
+            (Stored::Hash(pairs), Source::Hash) => {
+                show(Content::Hash(&Vec::from_iter(pairs.iter().filter(|(name, _)| fields.has(name)).cloned())))
+            }
+            (Stored::Json(root), Source::Json) => show(Content::Json(&self.select(root, fields)?)),
+            (Stored::Hash(_), Source::Json) | (Stored::Json(_), Source::Hash) => Ok(()),
         }
-        Ok(())
+    }
+
+    fn select(&self, root: &Value, fields: &Fields) -> Result<Selections, Error> {
+        let (scope, mut selections) = (Scope::new(self), Selections::new());
+        for (identifier, FieldPath { path, is_only_shown }) in fields.paths() {
+            let selected = selections.entry(identifier.clone()).or_default();
+            for value in path.select(root, &scope)? {
+                scope.hold(value.memory_bytes())?;
+                selected.push(match *is_only_shown && value.type_of().is_container() {
+                    true => Selected::Compact(value.to_string().into()),
+                    false => Selected::Parsed(value.clone()),
+                });
+            }
+        }
+        Ok(selections)
     }
 }
 
@@ -134,10 +159,14 @@ impl Documents for View<'_> {
 
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
         let mut loose = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
-        loose.try_for_each(|(key, stored)| self.show(key, stored, each))
+        loose.try_for_each(|(key, stored)| self.show(key, stored, &self.covered, each))
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.documents.values.get(key).map_or(Ok(()), |stored| self.show(key, stored, each))
+        self.load_fields(key, &self.covered, each)
+    }
+
+    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.documents.values.get(key).map_or(Ok(()), |stored| self.show(key, stored, fields, each))
     }
 }

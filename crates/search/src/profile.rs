@@ -9,6 +9,7 @@ use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
+use crate::fields::Fields;
 use crate::findings::{Counts, Findings, VectorWork};
 use crate::index::Index;
 use crate::segment::{Pages, Segment, SegmentCache};
@@ -137,12 +138,13 @@ impl Documents for Counted<'_> {
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.load_fields(key, None, each)
+        self.loaded.update(|count| count + 1);
+        self.documents.load(key, each)
     }
 
-    fn load_fields(&self, key: &[u8], names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
+    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.loaded.update(|count| count + 1);
-        self.documents.load_fields(key, names, each)
+        self.documents.load_fields(key, fields, each)
     }
 
     fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {

@@ -3,11 +3,10 @@
 //! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
 //! elements of vectors are extracted later, and only from the fields that a query needs.
 
-use bytes::Bytes;
 use dstore_json::Value;
 use smallvec::SmallVec;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Capped};
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
 use crate::geo::Point;
@@ -16,6 +15,11 @@ use crate::numbers::parse_float;
 use crate::schema::{Field, Kind, TagOptions};
 use crate::text::{Language, fold};
 use crate::vector::Vector;
+
+/// The most memory for reading the covered fields of one document, and again for its summary. Searches may use more than this by default.
+pub const COVERED_BYTES_MAX: usize = 128 << 20;
+/// The most work for the filter and the summary of one document: about a second.
+const WORK_MAX: usize = 1 << 30;
 
 /// One value of a field. Its variant follows from the field's type.
 #[derive(Clone, Copy, Debug)]
@@ -50,24 +54,26 @@ pub(crate) enum Admission<'a> {
         field: usize,
         reason: String,
     },
-}
-
-/// The fields of a hash that a summary reads, if only some positions of the schema are `wanted`. None if it may read any.
-pub fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -> Option<Vec<Bytes>> {
-    let Index { schema, options, .. } = index;
-    let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
-    let all = own.chain([&options.language_field, &options.score_field, &options.payload_field].into_iter().flatten());
-    options.filter.is_none().then(|| all.map(|locator| locator.identifier.clone()).collect())
+    /// Its covered fields need too much memory or work.
+    ExceedsLimits,
 }
 
 impl<'a> Summary<'a> {
     /// The budget holds the summary's memory, so it should be a scope that ends with the summary.
     pub(crate) fn of(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
-        let Index { schema, options, .. } = index;
-        budget.spend(50 + 30 * schema.fields.len())?;
+        budget.spend(50 + 30 * index.schema.fields.len())?;
         if index.skips.hides_document(document.version) {
             return Ok(Admission::Filtered);
+        } else if document.exceeds_limits {
+            return Ok(Admission::ExceedsLimits);
         }
+        let capped = Capped::new(budget, WORK_MAX, COVERED_BYTES_MAX);
+        let admission = Summary::read(index, document, &capped);
+        if capped.is_exceeded() { Ok(Admission::ExceedsLimits) } else { admission }
+    }
+
+    fn read(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
+        let Index { schema, options, .. } = index;
         if let Some((_, filter)) = &options.filter
             && !filter.accepts(schema, document, budget)?
         {

@@ -1,10 +1,10 @@
 //! The values of a document as they are sorted, and as replies show them.
 
 use bytes::Bytes;
-use dstore_json::Value;
+use dstore_json::{Type, Value, split};
 
 use crate::budget::{Budget, Scope};
-use crate::documents::{Content, Document};
+use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::{Field, Kind, Locator};
@@ -36,7 +36,7 @@ pub(crate) fn load(
     match document.content {
         Content::Hash(_) => locator.in_hash(document, budget)?.map(|value| copy(value, budget)).transpose(),
         Content::Json(_) if !locator.identifier.starts_with(b"$") => Ok(None),
-        Content::Json(json) => show_json(&locator.select(json, budget)?, dialect, budget),
+        Content::Json(json) => show_json(locator.selected(json), dialect, budget),
     }
 }
 
@@ -47,7 +47,7 @@ fn copy(value: &[u8], budget: &dyn Budget) -> Result<Bytes, Error> {
 }
 
 /// The selected values as [`load`] shows them.
-pub(crate) fn show_json(selected: &[&Value], dialect: u8, budget: &dyn Budget) -> Result<Option<Bytes>, Error> {
+pub(crate) fn show_json(selected: &[Selected], dialect: u8, budget: &dyn Budget) -> Result<Option<Bytes>, Error> {
     let scope = Scope::new(budget);
     let mut text = Vec::new();
     match selected {
@@ -56,22 +56,38 @@ pub(crate) fn show_json(selected: &[&Value], dialect: u8, budget: &dyn Budget) -
             for value in selected {
                 let start = text.len();
                 text.push(if start == 0 { b'[' } else { b',' });
-                budget.spend(value.memory_bytes())?;
-                value.print(&mut text);
+                print(value, &mut text, budget)?;
                 scope.hold(text.len() - start)?;
             }
             text.push(b']');
         }
-        [Value::Null, ..] => return Ok(None),
-        [Value::String(string), ..] => return copy(string.as_bytes(), budget).map(Some),
-        [Value::Bool(truth), ..] => text.push(b'0' + u8::from(*truth)),
-        [Value::Number(number), ..] => text = shown(number.as_f64()).into_bytes(),
-        [container, ..] => {
-            budget.spend(container.memory_bytes())?;
-            container.print(&mut text);
-        }
+        [Selected::Parsed(Value::Null), ..] => return Ok(None),
+        [Selected::Parsed(Value::String(string)), ..] => return copy(string.as_bytes(), budget).map(Some),
+        [Selected::Parsed(Value::Bool(truth)), ..] => text.push(b'0' + u8::from(*truth)),
+        [Selected::Parsed(Value::Number(number)), ..] => text = shown(number.as_f64()).into_bytes(),
+        [container, ..] => print(container, &mut text, budget)?,
     }
     Ok(Some(text.into_boxed_slice().into()))
+}
+
+fn print(selected: &Selected, out: &mut Vec<u8>, budget: &dyn Budget) -> Result<(), Error> {
+    match selected {
+        Selected::Parsed(value) => budget.spend(value.memory_bytes()).map(|()| value.print(out)),
+        Selected::Compact(text) => budget.spend(30 + text.len()).map(|()| out.extend_from_slice(text)),
+    }
+}
+
+/// The first element of a selected value, if that is an array with elements.
+pub(crate) fn first_element(selected: &Selected, budget: &dyn Budget) -> Result<Option<Selected>, Error> {
+    Ok(match selected {
+        Selected::Parsed(value) => value.as_array().and_then(<[Value]>::first).cloned().map(Selected::Parsed),
+        Selected::Compact(text) if split::type_of(text) != Type::Array => None,
+        Selected::Compact(text) => match split::elements(text).next() {
+            Some(first) if split::type_of(first).is_container() => Some(Selected::Compact(text.slice_ref(first))),
+            Some(first) => Some(Selected::Parsed(Value::parse(first, &Scope::new(budget))?)),
+            None => None,
+        },
+    })
 }
 
 /// What SORTBY compares: the field's first value, in lower case if the field is SORTABLE without UNF.

@@ -254,6 +254,10 @@ impl RemoteRanges for AllData<'_> {
     fn has_misses(&self) -> bool {
         AllData::has_misses(self)
     }
+
+    fn missed_bytes(&self) -> u64 {
+        self.misses.borrow().bytes()
+    }
 }
 
 impl SourceData<'_, '_> {

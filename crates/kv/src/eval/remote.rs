@@ -20,6 +20,9 @@ pub trait RemoteRanges {
 
     /// Whether the view has lacked something. Then the evaluation will run again, and this run counts for nothing.
     fn has_misses(&self) -> bool;
+
+    /// Grows with each further record that the view lacks. A lookup shows such a record as absent.
+    fn missed_bytes(&self) -> u64;
 }
 
 /// Asks a range what its documents add to the answer of a command. The answer depends on nothing but this and the range's data.

@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_search::{
-    Backlog, Budget, Counts, Documents, Error, Findings, Index, Pages, Segment, SegmentCache, Visitor,
+    Backlog, Budget, Counts, Documents, Error, Fields, Findings, INDEXED_BYTES_MAX, Index, Pages, Segment,
+    SegmentCache, Visitor,
 };
 
 use super::contents::{Contents, Loose, Role};
@@ -14,7 +15,7 @@ use super::rights::Rights;
 use super::surveys;
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
-use crate::eval::remote::Survey;
+use crate::eval::remote::{RemoteRanges, Survey};
 use crate::eval::stop::Stop;
 
 /// A scan pauses after so many bytes of head records, to show their documents.
@@ -90,13 +91,40 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
         self.rights.may_read(key) && !matches!(self.role, Role::Answers(share) if share.left_out.contains(key))
     }
 
-    fn show(&self, key: &[u8], slot: Slot, names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
-        let has_misses = || self.reader.evaluation.view.remote().is_some_and(|remote| remote.has_misses());
-        match self.reader.load(slot, names) {
+    /// Shows these fields of a document, or else the covered ones.
+    fn show(&self, key: &[u8], slot: Slot, fields: Option<&Fields>, each: &mut Visitor<'_>) -> Result<(), Error> {
+        let reader = &self.reader;
+        let (remote, meter) = (reader.evaluation.view.remote(), reader.evaluation.context.meter);
+        let (missed_before, spent_before) = (remote.map(RemoteRanges::missed_bytes), meter.spent());
+        let loaded = match fields {
+            Some(fields) => reader.load(slot, fields),
+            None => reader.load_covered(slot),
+        };
+        let is_incomplete = match &loaded {
+            Ok(_) => remote.map(RemoteRanges::missed_bytes) != missed_before,
+            Err(Stop::View(ViewError::NotHere | ViewError::Corrupt { .. })) => {
+                remote.is_some_and(RemoteRanges::has_misses)
+            }
+            Err(_) => false,
+        };
+        if is_incomplete {
             // The search goes on, so that one round fetches the records of all its large documents.
-            Err(Stop::View(ViewError::NotHere | ViewError::Corrupt { .. })) if has_misses() => Ok(()),
-            loaded => self.reader.or_stop(loaded)?.map_or(Ok(()), |loaded| each(loaded.named(key))),
+            return Ok(());
         }
+        // A small document is not the reason if the whole search reaches a limit.
+        let is_suspect = loaded.is_err() || meter.spent() - spent_before > INDEXED_BYTES_MAX as u64;
+        let shown = reader.or_stop(loaded).and_then(|loaded| loaded.map_or(Ok(()), |loaded| each(loaded.named(key))));
+        if shown.is_err() && is_suspect {
+            reader.blame(key);
+        }
+        shown
+    }
+
+    fn show_key(&self, key: &[u8], fields: Option<&Fields>, each: &mut Visitor<'_>) -> Result<(), Error> {
+        if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
+            return Ok(());
+        }
+        self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, fields, each)
     }
 
     fn scan(&self, mut span: Range<Bytes>, each: &mut Visitor<'_>) -> Result<(), Error> {
@@ -148,16 +176,11 @@ impl Documents for StoredDocuments<'_, '_> {
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {
-        self.load_fields(key, None, each)
+        self.show_key(key, None, each)
     }
 
-    fn load_fields(&self, key: &[u8], names: Option<&[Bytes]>, each: &mut Visitor<'_>) -> Result<(), Error> {
-        // Another node sends a whole document in one round.
-        let names = names.filter(|_| self.reader.evaluation.view.remote().is_none());
-        if !self.reader.index.prefixes().iter().any(|prefix| key.starts_with(prefix)) || !self.is_visible(key) {
-            return Ok(());
-        }
-        self.show(key, self.reader.or_stop(self.reader.evaluation.open(key))?, names, each)
+    fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
+        self.show_key(key, Some(fields), each)
     }
 
     fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {

@@ -6,7 +6,7 @@
 //! | module | owns |
 //! |---|---|
 //! | `manifest`, `journal` | the records of a section |
-//! | `reader` | documents and pages, within the limits of an evaluation |
+//! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
 //! | `contents`, `documents` | an index as one search sees it |
 //! | `surveys` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
@@ -17,6 +17,7 @@ mod definitions;
 mod dictionaries;
 mod documents;
 pub(crate) mod handlers;
+mod hashes;
 pub(crate) mod indexer;
 mod journal;
 mod legacy;

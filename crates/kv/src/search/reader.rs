@@ -1,24 +1,26 @@
 //! [`Reader`]: reads the documents and the pages of one index, and keeps the work on them within the limits of an evaluation.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_json::Value;
 use dstore_resp::Reply;
-use dstore_search::{Budget, Content, Document, Error, Index, Pages, Segment, SegmentCache, Source, StoredSegment};
+use dstore_search::{
+    Budget, COVERED_BYTES_MAX, Content, Document, Error, Fields, Index, Pages, Segment, SegmentCache, Selections,
+    Source, StoredSegment,
+};
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::index::SectionId;
 use dstore_storage::layout::key;
 
+use super::hashes::{self, Pairs};
 use super::manifest::user_key_at;
 use crate::eval::catalog::INDEXED_DB;
 use crate::eval::errors;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::walk::walk;
-use crate::types::hash::Hash;
 use crate::types::json;
 
 const TOO_MUCH_MEMORY: &str = "ERR the search needs more memory than a reply may have; ask for fewer rows or fields";
@@ -32,8 +34,8 @@ const WORK_FOR_EACH_READ: u64 = 200;
 /// A row of a segment allows as much work as so many bytes that were read.
 const ROW_BYTES: u64 = 50;
 
-/// So many fields of a large hash cost less than a scan of it, which the record cache cannot answer.
-const LOOKUPS_MAX: usize = 8;
+/// An error repeats at most this much of a key.
+const NAMED_KEY_BYTES_MAX: usize = 256;
 
 /// The reply to an error of the language.
 pub(super) fn refusal(error: Error) -> Stop {
@@ -43,24 +45,32 @@ pub(super) fn refusal(error: Error) -> Stop {
     }
 }
 
-/// A document in memory.
+/// Some fields of a document, in memory.
 pub(super) struct Loaded {
     head: Head,
     content: Owned,
 }
 
 enum Owned {
-    Hash(Vec<(Bytes, Bytes)>),
-    Json(Value),
+    Hash(Pairs),
+    Json(Selections),
+    /// See [`Document::exceeds_limits`].
+    ExceedsLimits,
 }
 
 impl Loaded {
     pub(super) fn named<'a>(&'a self, key: &'a [u8]) -> Document<'a> {
         let content = match &self.content {
             Owned::Hash(fields) => Content::Hash(fields),
-            Owned::Json(value) => Content::Json(value),
+            Owned::Json(selections) => Content::Json(selections),
+            Owned::ExceedsLimits => Content::Hash(&[]),
         };
-        Document { key, version: self.head.version, content }
+        Document {
+            key,
+            version: self.head.version,
+            content,
+            exceeds_limits: matches!(self.content, Owned::ExceedsLimits),
+        }
     }
 
     /// The first time at which it or one of its fields expires.
@@ -74,6 +84,8 @@ pub(super) struct Reader<'a, 'e> {
     pub(super) evaluation: &'a Evaluation<'e>,
     pub(super) index: &'a Index,
     kind: Kind,
+    /// The fields that the index covers, from their first use on.
+    covered: OnceCell<Fields>,
     /// The sections whose segments it has opened.
     sections: RefCell<Vec<SectionId>>,
     rows: Cell<u64>,
@@ -83,6 +95,8 @@ pub(super) struct Reader<'a, 'e> {
     spent_before: u64,
     /// The reason for [`Error::Stopped`].
     stopped_by: Cell<Option<Stop>>,
+    /// The key of the document that has caused the stop.
+    blamed: Cell<Option<String>>,
 }
 
 impl<'a, 'e> Reader<'a, 'e> {
@@ -96,18 +110,32 @@ impl<'a, 'e> Reader<'a, 'e> {
             evaluation,
             index,
             kind,
+            covered: OnceCell::new(),
             sections,
             rows,
             held_bytes,
             work,
             spent_before: evaluation.context.meter.spent(),
             stopped_by,
+            blamed: Cell::new(None),
         }
     }
 
     /// The result of work with this reader. Work that was stopped has none, even if it has gone on.
     pub(super) fn conclude<T>(&self, result: Result<T, Error>) -> Result<T, Stop> {
-        self.stopped_by.take().map_or_else(|| result.map_err(refusal), Err)
+        match (self.stopped_by.take(), self.blamed.take()) {
+            (Some(Stop::Reply(Reply::Error(text))), Some(key)) => {
+                Err(Stop::Reply(Reply::error(format!("{}, at the key '{key}'", String::from_utf8_lossy(&text)))))
+            }
+            (Some(stop), _) => Err(stop),
+            (None, _) => result.map_err(refusal),
+        }
+    }
+
+    /// Makes the error that has stopped the work name this key, unless it names one already.
+    pub(super) fn blame(&self, key: &[u8]) {
+        let name = || String::from_utf8_lossy(&key[..key.len().min(NAMED_KEY_BYTES_MAX)]).replace(['\r', '\n'], " ");
+        self.blamed.set(Some(self.blamed.take().unwrap_or_else(name)));
     }
 
     /// Keeps an error for [`Reader::conclude`].
@@ -160,44 +188,46 @@ impl<'a, 'e> Reader<'a, 'e> {
         Ok(slots)
     }
 
-    /// The document in a slot, if there is one. Of a hash, it may leave out the fields that are not among these `names`.
-    pub(super) fn load(&self, slot: Slot, names: Option<&[Bytes]>) -> Result<Option<Loaded>, Stop> {
+    /// The covered fields of the document in a slot, if there is one. They have limits of their own, so the indexer and every search
+    /// agree on whether the document is in the index.
+    pub(super) fn load_covered(&self, slot: Slot) -> Result<Option<Loaded>, Stop> {
+        let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
+        let (head, fields) = (record.head, self.covered.get_or_init(|| Fields::covered(self.index)));
+        let content = if self.kind == Kind::Json {
+            json::select_covered(self.evaluation, record, fields).map(|selections| Some(Owned::Json(selections)))
+        } else {
+            let hold = |bytes| self.check_document(bytes, COVERED_BYTES_MAX);
+            hashes::read(self.evaluation, slot, &head, fields, &hold).map(|pairs| pairs.map(Owned::Hash))
+        };
+        let content = if let Err(Stop::Reply(_)) = content { Some(Owned::ExceedsLimits) } else { content? };
+        Ok(content.map(|content| Loaded { head, content }))
+    }
+
+    /// These fields of the document in a slot, if there is one.
+    pub(super) fn load(&self, slot: Slot, fields: &Fields) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
         let head = record.head;
-        if self.kind == Kind::Json {
-            return Ok(Some(Loaded { head, content: Owned::Json(json::load(self.evaluation, record)?) }));
-        }
-        let has_lasting_records = head.generation.is_some() && head.members_expire_from_ms.is_none();
-        if let Some(names) = names.filter(|names| has_lasting_records && names.len() <= LOOKUPS_MAX) {
-            return Ok(Some(Loaded { head, content: Owned::Hash(self.look_up(slot, names)?) }));
-        }
-        // All fields of the hash may have expired.
-        let fields = Some(self.fields(slot)?).filter(|fields| !fields.is_empty());
-        Ok(fields.map(|fields| Loaded { head, content: Owned::Hash(fields) }))
+        let content = if self.kind == Kind::Json {
+            let (selections, work) = json::select(self.evaluation, record, fields).map_err(|stop| match stop {
+                Stop::Reply(Reply::Error(text)) if text == json::TOO_MUCH_WORK => Stop::error(TOO_MUCH_WORK),
+                other => other,
+            })?;
+            self.work.update(|total| total.saturating_add(work as u64));
+            Some(Owned::Json(selections))
+        } else {
+            let hold = |bytes| self.check_document(bytes, usize::MAX);
+            hashes::read(self.evaluation, slot, &head, fields, &hold)?.map(Owned::Hash)
+        };
+        Ok(content.map(|content| Loaded { head, content }))
     }
 
-    fn look_up(&self, slot: Slot, names: &[Bytes]) -> Result<Vec<(Bytes, Bytes)>, Stop> {
-        let (hash, mut fields, mut bytes) = (Hash::of(self.evaluation, slot)?, Vec::new(), 0);
-        for (at, name) in names.iter().enumerate() {
-            if !names[..at].contains(name)
-                && let Some(field) = hash.get(self.evaluation, name)?
-            {
-                bytes += field.value.len();
-                self.check_memory(bytes)?;
-                fields.push((name.clone(), field.value));
-            }
+    /// Fails if one document has more than `bytes_max`, or more than a reply may have.
+    fn check_document(&self, bytes: usize, bytes_max: usize) -> Result<(), Stop> {
+        let context = &self.evaluation.context;
+        if bytes > bytes_max.min(context.limits.reply_bytes_max) {
+            return Err(Stop::error(TOO_MUCH_MEMORY));
         }
-        Ok(fields)
-    }
-
-    fn fields(&self, slot: Slot) -> Result<Vec<(Bytes, Bytes)>, Stop> {
-        let (mut fields, mut bytes) = (Vec::new(), 0);
-        Hash::of(self.evaluation, slot)?.each(self.evaluation, &mut |name, field| {
-            bytes += name.len() + field.value.len() + 2 * size_of::<Bytes>();
-            fields.push((name, field.value));
-            self.check_memory(bytes).map(ControlFlow::Continue)
-        })?;
-        Ok(fields)
+        Ok(context.meter.hold(self.held_bytes.get() + bytes)?)
     }
 
     fn check_memory(&self, more_bytes: usize) -> Result<(), Stop> {

@@ -123,7 +123,7 @@ fn with_documents() -> Driver {
     for (key, bytes) in [("small", 1), ("costly", 200 << 10), ("huge", 2 << 20)] {
         assert_eq!(driver.run(client, &format!("HSET {key} color red pad {}", "x".repeat(bytes))), ":2");
     }
-    assert_eq!(driver.run(client, "FT.CREATE all SCHEMA color TAG"), "+OK");
+    assert_eq!(driver.run(client, "FT.CREATE all SCHEMA color TAG pad TAG NOINDEX"), "+OK");
     let mut driver = driver.restart_with(NodeLimits { warm_up_records: 0, ..limits() });
     driver.read_all();
     driver

@@ -1,6 +1,6 @@
 //! Makes the row of a matching document.
 //!
-//! All that any step needs of a document is read here, wherever its LOAD stands. So no document is kept, or read twice.
+//! All that any step needs of a document is read here, wherever its LOAD stands. So no document is kept.
 
 use bytes::Bytes;
 
@@ -9,6 +9,7 @@ use crate::budget::Budget;
 use crate::documents::{Content, Document};
 use crate::error::Error;
 use crate::expression::Value;
+use crate::fields::Fields;
 use crate::matches::Match;
 use crate::schema::{Field, Kind, Locator};
 use crate::values::{Loaded, sort_value};
@@ -44,6 +45,20 @@ pub(super) struct Subject<'a> {
     pub(super) numbers: &'a [Option<f64>],
     /// None in a ranking.
     pub(super) found: Option<&'a Match<'a>>,
+}
+
+/// The fields that [`read_row`] needs of a document.
+pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
+    let mut fields = Fields::default();
+    for (_, input) in inputs {
+        match input {
+            Input::Field(field) | Input::Verbatim(field) | Input::Sortable(field) => fields.add(&field.locator),
+            Input::Other(locator) => fields.add_shown(locator),
+            Input::Hash => fields.add_whole_hash(),
+            Input::Key | Input::Version | Input::Score | Input::MatchedTerms | Input::Number(_) => {}
+        }
+    }
+    fields
 }
 
 /// The budget holds the row's memory.

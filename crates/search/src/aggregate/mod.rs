@@ -75,7 +75,8 @@ fn run(
     let query = Query::parse(index, request.query, &request.options, documents)?;
     let plan = Plan::new(&index.schema, request, &query, documents)?;
     let mut pipeline = Pipeline::new(&plan, documents);
-    let visited = for_each_match(index, &query, request.adds_scores, documents, &mut |found| {
+    let fields = input::fields_of(&plan.inputs);
+    let visited = for_each_match(index, &query, request.adds_scores, &fields, documents, &mut |found| {
         let scope = Scope::new(documents);
         let subject = input::Subject { document: found.document, numbers: found.distances, found: Some(&found) };
         pipeline.push(input::read_row(&plan.inputs, &subject, request.options.dialect, &scope)?)?;

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::columns::Columns;
-use super::input::{Input, Subject, read_row};
+use super::input::{Input, Subject, fields_of, read_row};
 use super::pipeline::Pipeline;
 use super::plan::{Plan, SCORE, Step};
 use super::request::{Clause, Request};
 use crate::budget::{Budget, Scope};
-use crate::documents::{Content, Document, Documents};
+use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::KEY;
 use crate::schema::Schema;
@@ -77,6 +77,7 @@ impl<'s> RankedPlan<'s> {
     ) -> Result<(usize, Vec<Reply>), Error> {
         let (plan, count) = (&self.plan, ranking.len());
         let needs_content = plan.inputs.iter().any(|(_, input)| !matches!(input, Input::Key | Input::Number(_)));
+        let fields = fields_of(&plan.inputs);
         let mut pipeline = Pipeline::new(plan, documents);
         for Ranked { key, score, parts: [first, second] } in ranking {
             let mut push = |document: Document<'_>| {
@@ -85,9 +86,9 @@ impl<'s> RankedPlan<'s> {
                 pipeline.push(read_row(&plan.inputs, &subject, self.dialect, &scope)?)
             };
             if needs_content {
-                documents.load(key, &mut push)?;
+                documents.load_fields(key, &fields, &mut push)?;
             } else {
-                push(Document { key, version: 0, content: Content::Hash(&[]) })?;
+                push(Document::unread(key))?;
             }
             if pipeline.is_satisfied() {
                 break;

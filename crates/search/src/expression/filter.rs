@@ -4,6 +4,7 @@ use super::{Expression, KEY, Value};
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
 use crate::error::Error;
+use crate::fields::Fields;
 use crate::schema::{Locator, Schema, Source};
 
 #[derive(Clone, Debug)]
@@ -12,6 +13,16 @@ pub(crate) struct Filter(Expression);
 impl Filter {
     pub(crate) fn parse(text: &[u8]) -> Result<Filter, Error> {
         Expression::parse(text).map(Filter)
+    }
+
+    /// Adds the fields that [`Filter::accepts`] reads.
+    pub(crate) fn add_fields(&self, schema: &Schema, fields: &mut Fields) {
+        for name in self.0.properties.iter().filter(|name| *name != KEY) {
+            match schema.field(name) {
+                Some(field) => fields.add(&field.locator),
+                None => fields.add_shown(&Locator::new(Source::Hash, name)),
+            }
+        }
     }
 
     /// Whether the expression is true for a document. An error, such as a missing field, keeps the document out of the index.

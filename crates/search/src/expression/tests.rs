@@ -87,7 +87,12 @@ fn depth_and_length_are_limited() {
 
 #[test]
 fn a_filter_rejects_a_document_for_which_it_fails() {
-    let document = Document { key: b"user:1", version: 1, content: Content::Hash(&[("age".into(), "20".into())]) };
+    let document = Document {
+        key: b"user:1",
+        version: 1,
+        exceeds_limits: false,
+        content: Content::Hash(&[("age".into(), "20".into())]),
+    };
     let accepts = |text: &str| Filter::parse(text.as_bytes())?.accepts(&Schema::default(), document, &Unlimited);
     assert_eq!(accepts("@age > 9 && startswith(@__key, 'user')"), Ok(true));
     assert_eq!(accepts("@height > 9"), Ok(false));

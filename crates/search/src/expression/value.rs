@@ -7,11 +7,11 @@ use dstore_json::Value as Json;
 
 use crate::best::rank_of;
 use crate::budget::Budget;
-use crate::documents::{Content, Document};
+use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::Locator;
-use crate::values::{load, show_json};
+use crate::values::{first_element, load, show_json};
 
 /// Its `Ord` is the total order of sorting and grouping: null, numbers, texts, lists, maps. Operators compare in another way.
 #[derive(Clone, Debug)]
@@ -34,24 +34,22 @@ impl Value {
         budget: &dyn Budget,
     ) -> Result<Option<Value>, Error> {
         let selected = match document.content {
-            Content::Json(json) if locator.identifier.starts_with(b"$") => locator.select(json, budget)?,
+            Content::Json(json) if locator.identifier.starts_with(b"$") => locator.selected(json),
             Content::Json(_) | Content::Hash(_) => {
                 return Ok(load(locator, document, dialect, budget)?.map(Value::Text));
             }
         };
-        let Some(mut first) = selected.first().copied() else { return Ok(None) };
-        if dialect >= 3 {
-            first = first.as_array().and_then(<[Json]>::first).unwrap_or(first);
-        }
-        let value = match first {
-            Json::Bool(truth) => Value::from(*truth),
-            Json::Number(number) => Value::Number(number.as_f64()),
-            other => show_json(&[other], 1, budget)?.map_or(Value::Null, Value::Text),
+        let Some(first) = selected.first() else { return Ok(None) };
+        let element = if dialect >= 3 { first_element(first, budget)? } else { None };
+        let value = match element.as_ref().unwrap_or(first) {
+            Selected::Parsed(Json::Bool(truth)) => Value::from(*truth),
+            Selected::Parsed(Json::Number(number)) => Value::Number(number.as_f64()),
+            other => show_json(std::slice::from_ref(other), 1, budget)?.map_or(Value::Null, Value::Text),
         };
         if dialect < 3 {
             return Ok(Some(value));
         }
-        Ok(show_json(&selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
+        Ok(show_json(selected, dialect, budget)?.map(|all| Value::Printed(Box::new(value), all)))
     }
 
     /// Copies a text. A slice would keep more memory than [`Value::bytes_len`] counts.

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
-
 use super::candidates::{StoredTerm, find_terms};
 use crate::budget::{Budget, Scope};
 use crate::documents::{Document, Documents};
 use crate::error::Error;
+use crate::fields::Fields;
 use crate::findings::{Counts, Findings};
 use crate::index::Index;
 use crate::matcher::{Detail, Distances, Hit, Matcher};
@@ -16,7 +15,7 @@ use crate::schema::Kind;
 use crate::score::{self, Evidence, Scoring, Totals};
 use crate::segment::Segment;
 use crate::segment::format::Norms;
-use crate::summary::{Admission, Summary, summarized_fields};
+use crate::summary::{Admission, Summary};
 
 /// What is known of a match before its score.
 pub(super) struct Found {
@@ -44,7 +43,7 @@ pub(super) struct Judge<'a> {
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: Totals,
     /// See [`tested_fields`]. They are found at their first use.
-    fields: Option<Option<Vec<Bytes>>>,
+    fields: Option<Fields>,
 }
 
 impl<'a> Judge<'a> {
@@ -120,9 +119,7 @@ impl<'a> Judge<'a> {
     pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
         let (documents, mut found) = (self.documents, None);
         let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.reads_texts()));
-        documents.load_fields(key, fields.as_deref(), &mut |document| {
-            self.test(document, false).map(|tested| found = tested)
-        })?;
+        documents.load_fields(key, &fields, &mut |document| self.test(document, false).map(|tested| found = tested))?;
         self.fields = Some(fields);
         Ok(found)
     }
@@ -142,8 +139,8 @@ impl<'a> Judge<'a> {
     }
 }
 
-/// The fields of a hash that decide whether it matches, and its score. None if any may.
-fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Option<Vec<Bytes>> {
+/// The fields that decide whether a document matches, and its score.
+fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Fields {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
     query.root.walk(&mut |node| {
@@ -163,7 +160,7 @@ fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Option<Vec<
         })
     });
 
-    summarized_fields(index, |at| {
+    Fields::covered_at(index, |at| {
         named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
     })
 }

@@ -29,6 +29,7 @@ use self::rows::{RowReader, Selection};
 use crate::budget::{Budget, Scope};
 use crate::documents::{Document, Documents, Visitor, listed_elsewhere};
 use crate::error::Error;
+use crate::fields::Fields;
 use crate::findings::Findings;
 use crate::index::Index;
 use crate::matcher::{Detail, Hit, Terms};
@@ -68,39 +69,47 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) distances: &'a [Option<f64>],
     /// The value of [`Wanted::sort_field`], if a segment has it.
     pub(crate) sort_value: SortValue<'a>,
-    /// The document, during a walk.
+    /// The covered fields of the document, during a walk.
     document: Option<Document<'a>>,
     hit: &'a Hit,
     terms: &'a Terms<'a>,
 }
 
 impl MatchedKey<'_> {
-    pub(crate) fn with_document(&self, documents: &dyn Documents, each: &mut Visitor<'_>) -> Result<(), Error> {
+    /// Shows the document with these fields, which the index must cover.
+    pub(crate) fn with_document(
+        &self,
+        fields: &Fields,
+        documents: &dyn Documents,
+        each: &mut Visitor<'_>,
+    ) -> Result<(), Error> {
         match self.document {
             Some(document) => each(document),
-            None => documents.load(self.key, each),
+            None => documents.load_fields(self.key, fields, each),
         }
     }
 }
 
-/// Shows the matches in the order of their keys, or after KNN the nearest first. Without scores, which cost more, each score is 0.
+/// Shows these fields of the matches, in the order of their keys, or after KNN the nearest first. Without scores, which cost more, each score is 0.
 pub(crate) fn for_each_match(
     index: &Index,
     query: &Query,
     with_scores: bool,
+    fields: &Fields,
     documents: &dyn Documents,
     each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    for_each_key(
-        index,
-        query,
-        Wanted { scores: with_scores, in_order: true, ..Wanted::default() },
-        documents,
-        &mut |matched| {
-            let MatchedKey { score, distances, hit, terms, .. } = matched;
-            matched.with_document(documents, &mut |document| each(Match { document, score, distances, hit, terms }))
-        },
-    )
+    let wanted = Wanted { scores: with_scores, in_order: true, ..Wanted::default() };
+    let are_covered = fields.are_covered_by(index);
+    for_each_key(index, query, wanted, documents, &mut |matched| {
+        let MatchedKey { key, score, distances, hit, terms, .. } = matched;
+        let show = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });
+        if are_covered {
+            matched.with_document(fields, documents, show)
+        } else {
+            documents.load_fields(key, fields, show)
+        }
+    })
     .map(drop)
 }
 

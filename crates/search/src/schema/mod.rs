@@ -4,6 +4,7 @@ mod field;
 mod vector;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_json::{Path, Value};
@@ -13,8 +14,8 @@ pub use vector::DIMENSIONS_MAX;
 pub(crate) use vector::{Algorithm, VectorOptions};
 
 use crate::arguments::Arguments;
-use crate::budget::{Budget, Scope};
-use crate::documents::{Content, Document};
+use crate::budget::Budget;
+use crate::documents::{Content, Document, Selected, Selections};
 use crate::error::{Error, excerpt, refuse};
 
 /// The most fields of an index, as in Redis.
@@ -40,18 +41,28 @@ pub enum Source {
 pub(crate) struct Locator {
     pub(crate) identifier: Bytes,
     /// None for a hash, and for an invalid path, which selects nothing.
-    path: Option<Path>,
+    pub(crate) path: Option<Arc<Path>>,
 }
 
 impl Locator {
     pub(crate) fn new(source: Source, identifier: &Bytes) -> Locator {
-        let path = if source == Source::Json { Path::parse(identifier).ok() } else { None };
+        let path = if source == Source::Json { Path::parse(identifier).ok().map(Arc::new) } else { None };
         Locator { identifier: identifier.clone(), path }
     }
 
-    pub(crate) fn select<'a>(&self, json: &'a Value, budget: &dyn Budget) -> Result<Vec<&'a Value>, Error> {
-        let Some(path) = &self.path else { return Ok(Vec::new()) };
-        Ok(path.select(json, &Scope::new(budget))?)
+    /// The values at the path.
+    pub(crate) fn selected<'a>(&self, json: &'a Selections) -> &'a [Selected] {
+        self.path.as_ref().and_then(|_| json.get(&self.identifier)).map_or(&[], Vec::as_slice)
+    }
+
+    /// The values at a path that the index covers. These are always parsed.
+    pub(crate) fn select<'a>(&self, json: &'a Selections, budget: &dyn Budget) -> Result<Vec<&'a Value>, Error> {
+        let selected = self.selected(json);
+        budget.spend(30 + 2 * selected.len())?;
+        Ok(selected
+            .iter()
+            .filter_map(|one| if let Selected::Parsed(value) = one { Some(value) } else { None })
+            .collect())
     }
 
     /// The field's value, if the document is a hash.

@@ -9,8 +9,9 @@ use dstore_resp::Reply;
 use super::highlight::Highlighter;
 use super::request::{Request, Returned};
 use crate::budget::Budget;
-use crate::documents::{Content, Document};
+use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
+use crate::fields::Fields;
 use crate::index::Index;
 use crate::numbers::{parse_float, shown};
 use crate::query::Query;
@@ -70,13 +71,20 @@ impl<'a> Projection<'a> {
         Ok(Projection { index, dialect: query.options.dialect, budget, columns, is_whole, highlighter })
     }
 
-    /// The fields or paths that it reads; none if it may read any.
-    pub(super) fn fields(&self) -> Option<Vec<Bytes>> {
-        let names = self.columns.iter().filter_map(|(_, column)| match column {
-            Column::Field(Field { locator, .. }) | Column::Other(locator) => Some(locator.identifier.clone()),
-            Column::Key | Column::Distance(_) => None,
-        });
-        (!self.is_whole && self.highlighter.is_none()).then(|| names.collect())
+    /// The fields that [`Projection::content`] needs of a document.
+    pub(super) fn fields(&self) -> Fields {
+        let mut fields = if self.highlighter.is_some() { Fields::covered(self.index) } else { Fields::default() };
+        if self.is_whole {
+            fields.add_whole_hash();
+        }
+        for (_, column) in &self.columns {
+            match column {
+                Column::Field(field) => fields.add(&field.locator),
+                Column::Other(locator) => fields.add_shown(locator),
+                Column::Key | Column::Distance(_) => {}
+            }
+        }
+        fields
     }
 
     pub(super) fn content(
@@ -130,16 +138,16 @@ impl<'a> Projection<'a> {
         };
         match document.content {
             Content::Json(json) if field.is_some() || locator.identifier.starts_with(b"$") => {
-                let selected = locator.select(json, self.budget)?;
+                let selected = locator.selected(json);
                 let is_sortable = field.is_some_and(|field| field.sortable);
-                let dialect = match selected[..] {
+                let dialect = match selected {
                     [] => return Ok(None),
-                    [Value::Null] if is_sortable && self.dialect >= 3 => return Ok(None),
+                    [Selected::Parsed(Value::Null)] if is_sortable && self.dialect >= 3 => return Ok(None),
                     // Redis has its own copy of a sortable value, which is never an array.
-                    [Value::String(_) | Value::Number(_)] if is_sortable => 2,
+                    [Selected::Parsed(Value::String(_) | Value::Number(_))] if is_sortable => 2,
                     _ => self.dialect,
                 };
-                Ok(Some(show_json(&selected, dialect, self.budget)?.map_or(Reply::Null, Reply::Bulk)))
+                Ok(Some(show_json(selected, dialect, self.budget)?.map_or(Reply::Null, Reply::Bulk)))
             }
             Content::Hash(_) if !self.is_whole && field.is_some_and(|field| matches!(field.kind, Kind::Numeric)) => {
                 Ok(locator.text(document, self.budget)?.and_then(parse_float).map(number))

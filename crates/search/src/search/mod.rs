@@ -15,8 +15,9 @@ pub use request::RESULTS_MAX;
 pub(crate) use request::Request;
 
 use crate::best::{Best, rank_of};
-use crate::documents::{Content, Document, Documents};
+use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
+use crate::fields::Fields;
 use crate::findings::Findings;
 use crate::index::Index;
 use crate::matcher::{Detail, Distances};
@@ -44,11 +45,15 @@ pub fn search(
     let mut projection = Projection::new(index, &request, &query, documents)?;
     let (total, page) = rank(index, &request, &query, order, documents)?;
     let entry = |(name, value)| (Reply::Simple(name), value);
+    let mut fields = if request.no_content { Fields::default() } else { projection.fields() };
+    if let Some(payload) = index.options.payload_field.as_ref().filter(|_| request.with_payloads) {
+        fields.add(payload);
+    }
     let mut results = Vec::new();
     for row in page {
         documents.spend(200)?;
         documents.hold(12 * size_of::<Reply>())?;
-        let parts = parts(index, &request, &mut projection, row, documents)?.into_iter().flatten();
+        let parts = parts(index, &request, &mut projection, &fields, row, documents)?.into_iter().flatten();
         match protocol {
             ProtocolVersion::Resp2 => results.extend(parts.map(|(_, value)| value)),
             ProtocolVersion::Resp3 => {
@@ -177,6 +182,10 @@ fn rank(
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
     let wanted = Wanted { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
     let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
+    let mut sorted_by = Fields::default();
+    if let Order::Field(_, field) = order {
+        sorted_by.add(&field.locator);
+    }
     let unlisted = for_each_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
         let mut loaded = None;
@@ -184,7 +193,7 @@ fn rank(
             (Order::Score, _) => SortValue::Number(-matched.score),
             (Order::Distance(name), _) => matched.distances[name].map_or(SortValue::Missing, SortValue::Number),
             (Order::Field(_, field), SortValue::Unknown) => {
-                matched.with_document(documents, &mut |document| {
+                matched.with_document(&sorted_by, documents, &mut |document| {
                     sort_value(field, document, documents).map(|it| loaded = it)
                 })?;
                 loaded.as_ref().map_or(SortValue::Missing, Loaded::as_sort_value)
@@ -221,17 +230,14 @@ fn parts(
     index: &Index,
     request: &Request<'_>,
     projection: &mut Projection<'_>,
+    fields: &Fields,
     row: Row,
     documents: &dyn Documents,
 ) -> Result<[Part; 5], Error> {
     let (mut payload, mut content) = (Reply::Null, Vec::new());
     let payload_field = index.options.payload_field.as_ref().filter(|_| request.with_payloads);
-    let mut fields = if request.no_content { Some(Vec::new()) } else { projection.fields() };
-    if let Some((fields, payload)) = fields.as_mut().zip(payload_field) {
-        fields.push(payload.identifier.clone());
-    }
-    if fields.as_ref().is_none_or(|fields| !fields.is_empty()) {
-        documents.load_fields(&row.key, fields.as_deref(), &mut |document| {
+    if !fields.is_empty() {
+        documents.load_fields(&row.key, fields, &mut |document| {
             if let Some(field) = payload_field
                 && let Some(text) = field.text(document, documents)?
             {
@@ -244,8 +250,7 @@ fn parts(
             Ok(())
         })?;
     } else if !request.no_content {
-        content =
-            projection.content(Document { key: &row.key, version: 0, content: Content::Hash(&[]) }, &row.distances)?;
+        content = projection.content(Document::unread(&row.key), &row.distances)?;
     }
     let sort_key = || match row.sort_value {
         Some(Loaded::Number(number)) => Reply::Bulk(format!("#{}", general(number, 17)).into()),

@@ -82,6 +82,10 @@ pub(super) struct Root {
 
 pub(crate) type Term = SmallVec<[u8; 32]>;
 
+/// In the place of a field, with [`TermKind::Failed`]: the document exceeds the limits for its covered fields. No schema has this
+/// position, so older programs ignore the term.
+pub(crate) const ALL_FIELDS: usize = 0x7fff;
+
 /// What a term says about its rows.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TermKind {

@@ -213,6 +213,12 @@ impl Segment {
         self.hide(&forbidden, pages)
     }
 
+    /// The keys of the visible rows that are oversized. The segment says nothing else about these documents.
+    pub fn oversized_keys(&self, pages: &dyn Pages) -> Result<Vec<Vec<u8>>, Error> {
+        let mut keys = self.column(KEYS, pages)?;
+        self.marked(TermKind::Oversized, 0, pages)?.into_iter().map(|row| Ok(keys.get(row)?.to_vec())).collect()
+    }
+
     /// Hides the rows that only their documents can answer for, and shows their keys: those that are oversized, and those of which
     /// anything has expired at this time. Returns the next deadline, with a key that has it.
     pub fn hide_uncertain(

@@ -20,6 +20,9 @@ const TINY_VALUE_BYTES_MAX: usize = 32;
 /// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
 const SCRIPT_STRING_BYTES_MAX: usize = 256;
 
+/// A larger field does not come with a shortlist, since the search may not need it.
+const UNASKED_BYTES_MAX: usize = 64 << 10;
+
 /// Answers a fetch until the page has cost `cost_max`.
 pub(super) fn read(
     fetch: &Fetch,
@@ -76,7 +79,8 @@ impl PageReader<'_> {
             let Some(record) = view.get(&head)? else { continue };
             self.take(&head, &record, false);
             if let Some(end) = leap(&head, &record, Direction::Forward) {
-                self.scan_to_leap(&mut Scan { start: after(&head), end, bytes: u64::MAX, ..Scan::default() }, view)?;
+                let mut records = Scan { start: after(&head), end, bytes: u64::MAX, ..Scan::default() };
+                self.scan_to_leap(&mut records, UNASKED_BYTES_MAX, view)?;
             }
         }
         Ok(answer.encode_to_vec().into())
@@ -85,7 +89,7 @@ impl PageReader<'_> {
     fn scan(&mut self, mut rest: Scan, view: &dyn View) -> Result<(), ViewError> {
         let is_left = |rest: &Scan| rest.start < rest.end && rest.bytes > 0;
         while is_left(&rest) && self.has_room() {
-            self.scan_to_leap(&mut rest, view)?;
+            self.scan_to_leap(&mut rest, usize::MAX, view)?;
         }
         self.page.scans += 1;
         self.page.rest = Some(rest).filter(is_left);
@@ -93,12 +97,17 @@ impl PageReader<'_> {
     }
 
     /// Reads adjacent records, and takes them and the sub-records that it leaps over from the scan.
-    fn scan_to_leap(&mut self, rest: &mut Scan, view: &dyn View) -> Result<(), ViewError> {
+    /// A forward scan ends before a value of more than `value_bytes_max`.
+    fn scan_to_leap(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
         let Scan { start, end, is_backward, leaps, .. } = rest.clone();
         let direction = if is_backward { Direction::Backward } else { Direction::Forward };
         let mut edge = if is_backward { start.clone() } else { end.clone() };
         let mut landing = None;
         view.scan(&start..&end, direction, &mut |key, value| {
+            if !is_backward && value.len() > value_bytes_max {
+                edge = Bytes::copy_from_slice(key);
+                return ControlFlow::Break(());
+            }
             rest.bytes = rest.bytes.saturating_sub(self.take(key, value, rest.takes_stubs));
             landing = leaps.then(|| leap(key, value, direction)).flatten();
             if landing.is_none() && rest.bytes > 0 && self.has_room() {

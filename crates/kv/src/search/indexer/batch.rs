@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Builder, Index, Page, Segment, SegmentCache, summarized_fields};
+use dstore_search::{Builder, Index, Page, Segment, SegmentCache};
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -48,15 +48,13 @@ enum Entry {
     /// The key is gone, or has another type.
     Absent,
     Document(Loaded),
-    /// It cannot be read within the limits of a command.
-    Oversized,
+    /// Some of its records are missing.
+    Incomplete,
 }
 
 /// See the [module](self).
 pub(super) struct Batch<'a, 'e> {
     reader: &'a Reader<'a, 'e>,
-    /// What it reads of a hash.
-    fields: Option<Vec<Bytes>>,
     entries: BTreeMap<Vec<u8>, Entry>,
     bytes: u64,
     bytes_left: u64,
@@ -65,13 +63,7 @@ pub(super) struct Batch<'a, 'e> {
 impl<'a, 'e> Batch<'a, 'e> {
     /// An empty batch that is full after about so many bytes were read, or are to be indexed.
     pub(super) fn new(reader: &'a Reader<'a, 'e>, bytes: u64) -> Batch<'a, 'e> {
-        Batch {
-            reader,
-            fields: summarized_fields(reader.index, |_| true),
-            entries: BTreeMap::new(),
-            bytes,
-            bytes_left: bytes,
-        }
+        Batch { reader, entries: BTreeMap::new(), bytes, bytes_left: bytes }
     }
 
     pub(super) fn is_full(&self) -> bool {
@@ -105,9 +97,9 @@ impl<'a, 'e> Batch<'a, 'e> {
     fn add(&mut self, key: Vec<u8>, open: impl FnOnce(&[u8]) -> Result<Slot, Stop>) -> Result<(), Stop> {
         let meter = self.reader.evaluation.context.meter;
         let before = meter.spent();
-        let entry = match self.reader.load(open(&key)?, self.fields.as_deref()) {
+        let entry = match self.reader.load_covered(open(&key)?) {
             // A Finish that takes several entries leaves a document incomplete until its last one, which journals the key again.
-            Err(Stop::Reply(_) | Stop::View(ViewError::Corrupt { .. })) => Entry::Oversized,
+            Err(Stop::View(ViewError::Corrupt { .. })) => Entry::Incomplete,
             loaded => loaded?.map_or(Entry::Absent, Entry::Document),
         };
         let (index, budget) = (self.reader.index, &Reader::new(self.reader.evaluation, self.reader.index));
@@ -132,7 +124,7 @@ impl<'a, 'e> Batch<'a, 'e> {
                     catch_unwind(AssertUnwindSafe(|| builder.add(loaded.named(&key), loaded.deadline_ms())))
                         .is_ok_and(|it| it.is_ok())
                 }
-                Entry::Oversized => false,
+                Entry::Incomplete => false,
             };
             if !is_added {
                 builder.add_oversized(&key);

@@ -62,7 +62,15 @@ impl IndexCheck {
             let manifest = Manifest::get(view, &section)?.filter(|manifest| manifest.end > section.anchor);
             let Some((index, manifest)) = catalog.0.get(&section.index).cloned().zip(manifest) else { continue };
             let rest = section.anchor.clone()..manifest.filled.clone();
-            left.push(Comparison { section, index, manifest, rest, journaled: None, balance: 0 });
+            left.push(Comparison {
+                section,
+                index,
+                manifest,
+                rest,
+                journaled: None,
+                oversized: BTreeSet::new(),
+                balance: 0,
+            });
         }
         Ok(IndexCheck { end: span.end.clone(), left })
     }
@@ -103,6 +111,8 @@ struct Comparison {
     rest: Range<Bytes>,
     /// The keys in the unread part of the journal, from the first step on. Neither side counts them.
     journaled: Option<BTreeSet<Vec<u8>>>,
+    /// The keys of oversized rows, which neither side counts either. Searches read these documents, so such a row is never wrong.
+    oversized: BTreeSet<Vec<u8>>,
     /// The fingerprints of the segments, less those of the documents.
     balance: u64,
 }
@@ -114,6 +124,9 @@ impl Comparison {
         if let Some(stored) = self.manifest.segments.pop() {
             for mut segment in reader.conclude(reader.open(&self.section, vec![stored], self.manifest.hidden_from()))? {
                 reader.conclude(segment.hide_keys(journaled.iter().map(Vec::as_slice), reader))?;
+                let oversized = reader.conclude(segment.oversized_keys(reader))?;
+                reader.conclude(segment.hide_keys(oversized.iter().map(Vec::as_slice), reader))?;
+                self.oversized.extend(oversized);
                 self.balance = self.balance.wrapping_add(reader.conclude(segment.fingerprint(reader))?);
             }
             return Ok(ControlFlow::Continue(()));
@@ -122,7 +135,7 @@ impl Comparison {
             return Ok(ControlFlow::Break(()));
         }
         let (mut batch, mut pages) = (Batch::new(reader, BATCH_BYTES as u64), Vec::new());
-        batch.add_span(&mut self.rest, |key| !journaled.contains(key))?;
+        batch.add_span(&mut self.rest, |key| !journaled.contains(key) && !self.oversized.contains(key))?;
         if let Some(segment) = batch.build(0, &mut pages)? {
             let pages = Unstored(pages, SegmentCache::new(BATCH_BYTES));
             self.balance = self.balance.wrapping_sub(reader.conclude(segment.fingerprint(&pages))?);

@@ -5,30 +5,26 @@
 //! - [`work`]: the limits on the time and memory of one command;
 //! - [`stored`]: items, pages and their records;
 //! - [`document`]: the value of a key, and the places in it that a path selects;
+//! - [`selections`]: what indexes and searches read;
 //! - [`commands`]: arguments and replies.
 
 mod commands;
 mod document;
 mod errors;
 pub(crate) mod handlers;
+mod selections;
 mod stored;
 mod work;
 
 use bytes::Bytes;
-use dstore_json::Value;
 
 use self::document::{Document, Input};
+pub(crate) use self::errors::TOO_MUCH_WORK;
+pub(crate) use self::selections::{select, select_covered};
 use self::work::Work;
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
-
-/// The whole document of a record.
-pub(crate) fn load(evaluation: &Evaluation<'_>, record: &Record) -> Result<Value, Stop> {
-    let work = Work::new(evaluation);
-    let (root, parts) = stored::open(&work, record.data_key(), record)?;
-    parts.parse(&root.text(&parts)?)
-}
 
 /// The compact text of a record's document.
 pub(crate) fn text(evaluation: &Evaluation<'_>, record: &Record) -> Result<Bytes, Stop> {

@@ -21,28 +21,40 @@ pub(crate) struct Work<'a> {
     pub(super) view: &'a dyn View,
     meter: &'a Meter<'a>,
     spent: Cell<usize>,
+    spent_max: Cell<usize>,
     held_bytes: Cell<usize>,
-    held_bytes_max: usize,
+    held_bytes_max: Cell<usize>,
     /// Why `dstore_json` was told to stop.
     reason: Cell<Option<Stop>>,
 }
 
 impl<'a> Work<'a> {
     pub(super) fn new(evaluation: &Evaluation<'a>) -> Work<'a> {
+        let bytes_max = evaluation.context.limits.reply_bytes_max;
         Work {
             view: evaluation.view,
             meter: evaluation.context.meter,
             spent: Cell::new(0),
+            spent_max: Cell::new(bytes_max.saturating_mul(WORK_PER_BYTE)),
             held_bytes: Cell::new(0),
-            held_bytes_max: evaluation.context.limits.reply_bytes_max,
+            held_bytes_max: Cell::new(bytes_max),
             reason: Cell::new(None),
         }
+    }
+
+    pub(super) fn lower_limits(&self, work_max: usize, bytes_max: usize) {
+        self.spent_max.update(|max| max.min(work_max));
+        self.held_bytes_max.update(|max| max.min(bytes_max));
+    }
+
+    pub(super) fn spent(&self) -> usize {
+        self.spent.get()
     }
 
     /// Counts work, in the meter's unit.
     pub(super) fn spend(&self, work: usize) -> Result<(), Stop> {
         self.spent.update(|spent| spent.saturating_add(work));
-        if self.spent.get() / WORK_PER_BYTE > self.held_bytes_max {
+        if self.spent.get() > self.spent_max.get() {
             return Err(Stop::error(TOO_MUCH_WORK));
         }
         Ok(self.meter.spend(work as u64)?)
@@ -51,10 +63,15 @@ impl<'a> Work<'a> {
     /// Counts memory.
     pub(super) fn hold(&self, bytes: usize) -> Result<(), Stop> {
         self.held_bytes.update(|held| held.saturating_add(bytes));
-        if self.held_bytes.get() > self.held_bytes_max {
+        if self.held_bytes.get() > self.held_bytes_max.get() {
             return Err(Stop::error(TOO_MUCH_MEMORY));
         }
         Ok(self.meter.hold(self.held_bytes.get())?)
+    }
+
+    /// Gives back memory that was counted.
+    pub(super) fn release(&self, bytes: usize) {
+        self.held_bytes.update(|held| held - bytes);
     }
 
     /// Counts memory, and the work of filling it.

@@ -97,6 +97,25 @@ fn only_counts_and_the_best_documents_travel() {
 }
 
 #[test]
+fn the_other_fields_of_large_documents_do_not_travel() {
+    let (cluster, padding) = (&mut cut_cluster(), "x".repeat(1 << 20));
+    run(cluster, 1, "FT.CREATE hashes SCHEMA g TAG; FT.CREATE json ON JSON SCHEMA $.g AS g TAG");
+    run(cluster, 1, &format!("HSET a g red n 7 p {padding}"));
+    run(cluster, 1, &format!(r#"JSON.SET z $ {{"g":"red","n":7,"p":"{padding}"}}"#));
+    cluster.pass(200);
+    for lines in [
+        "FT.SEARCH hashes @g:{red} RETURN 1 n",
+        "FT.AGGREGATE hashes * LOAD 1 n APPLY @n*1 AS m",
+        "FT.SEARCH json @g:{red} RETURN 1 $.n",
+        "FT.AGGREGATE json * LOAD 1 $.n",
+    ] {
+        let (reply, pages) = relay(cluster, lines, |_, _| ());
+        let bytes: usize = pages.iter().map(|page| page.encoded_len()).sum();
+        assert!(reply.ends_with("$1 7") && bytes < padding.len() / 2, "{lines}: {reply}, {bytes} bytes");
+    }
+}
+
+#[test]
 fn a_hybrid_search_has_a_cursor_for_each_half_with_the_keys_of_its_user() {
     let cluster = &mut cut_cluster();
     fill(cluster);

@@ -1,5 +1,7 @@
 //! Stored indexes, while documents, leaders and ranges change. Each search must get the reply of a store that only has the documents.
 
+mod large;
+
 use std::ops::Range;
 
 use bytes::Bytes;
