@@ -109,6 +109,11 @@ impl User {
         &self.name
     }
 
+    /// Whether the user is switched on.
+    pub fn is_on(&self) -> bool {
+        self.is_on
+    }
+
     /// Whether clients are this user without giving a password.
     pub fn is_open(&self) -> bool {
         self.is_on && self.takes_any_password

@@ -23,6 +23,7 @@
 //! | `stats` | counters, latencies, the slow log |
 //! | `hot_keys` | the figures of HOTKEYS |
 //! | `settings` | limits, and what CONFIG shows |
+//! | `shares` | how users divide a bounded pool |
 //! | `commands` | the other commands that need no data, as functions over the parts |
 
 mod auth;
@@ -39,6 +40,7 @@ mod pubsub;
 mod reply;
 mod session;
 mod settings;
+pub mod shares;
 mod stats;
 mod tracking;
 

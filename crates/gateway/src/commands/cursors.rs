@@ -2,7 +2,7 @@
 //!
 //! A range answers `FT.AGGREGATE ... WITHCURSOR` with all rows. So all pages show the data of one moment, and only this node has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,8 +13,9 @@ use dstore_resp::{CommandId, ProtocolVersion, Reply, encode, parse_i64};
 use dstore_wire::Command;
 
 use crate::reply::{OrError, fail};
+use crate::shares::{self, Holding};
 
-/// The limits for all cursors of a node together.
+/// The limits for all cursors of a node together. Its users have [shares] of both.
 const CURSORS_MAX: usize = 1024;
 const BYTES_MAX: usize = 32 << 20;
 
@@ -135,12 +136,8 @@ impl Cursors {
         let is_hybrid = command.spec.id == CommandId::FtHybrid;
         let options_of = if is_hybrid { dstore_search::hybrid_cursor_options } else { dstore_search::cursor_options };
         let Some(options) = options_of(&command.args[2..]) else { return Ok(reply) };
-        let room = BYTES_MAX.saturating_sub(self.all.values().map(|cursor| cursor.bytes).sum());
-        if reply.bytes_len() > room {
-            return fail(format!(
-                "ERR the cursors of a node may hold {} MiB; ask for fewer rows or fields",
-                BYTES_MAX >> 20
-            ));
+        if reply.bytes_len() > BYTES_MAX {
+            return too_many_bytes();
         }
         let mut whole = Vec::with_capacity(reply.bytes_len());
         encode(&reply, command.version, &mut whole);
@@ -150,26 +147,50 @@ impl Cursors {
             |rows, bytes| Cursor { user: user.clone(), version, rows, bytes, page_rows, idle_max, read_at: now };
         if is_hybrid {
             let Some(halves) = Rows::of_halves(whole.into()) else { return Ok(reply) };
-            let ids = self.insert(halves.map(|(rows, bytes)| cursor(rows, bytes)))?.map(|id| Reply::Integer(id as i64));
+            let ids =
+                self.insert(user, halves.map(|(rows, bytes)| cursor(rows, bytes)))?.map(|id| Reply::Integer(id as i64));
             return Ok(Reply::Map(["SEARCH", "VSIM"].map(Reply::Simple).into_iter().zip(ids).collect()));
         }
         let Some(rows) = Rows::of(&whole.into()).filter(|rows| rows.unread_count > page_rows) else {
             return Ok(reply);
         };
-        let [id] = self.insert([cursor(rows, bytes)])?;
+        let [id] = self.insert(user, [cursor(rows, bytes)])?;
         Ok(self.all.get_mut(&id).expect("it was just inserted").rows.read(page_rows, id))
     }
 
     /// Adds all of the cursors or none, and returns their ids.
-    fn insert<const COUNT: usize>(&mut self, cursors: [Cursor; COUNT]) -> OrError<[u64; COUNT]> {
-        if self.all.len() + COUNT > CURSORS_MAX {
-            return fail("Too many cursors allocated for index");
-        }
+    fn insert<const COUNT: usize>(&mut self, user: &User, cursors: [Cursor; COUNT]) -> OrError<[u64; COUNT]> {
+        self.make_room(user, COUNT, cursors.iter().map(|cursor| cursor.bytes).sum())?;
         Ok(cursors.map(|cursor| {
             self.last_id = self.last_id % IDS + 1;
             self.all.insert(self.last_id, cursor);
             self.last_id
         }))
+    }
+
+    /// Makes room for `count` cursors of a user, by ending those of users that hold more. If it fails, no cursor ends.
+    fn make_room(&mut self, user: &User, count: usize, bytes: usize) -> OrError<()> {
+        let mut by_age = Vec::from_iter(&self.all);
+        by_age.sort_by_key(|(_, cursor)| cursor.read_at);
+        let held =
+            by_age.iter().map(|(id, cursor)| Holding { id: **id, user: cursor.user.name(), amount: cursor.bytes });
+        let Some(for_bytes) = shares::make_room(held.clone(), user.name(), bytes, BYTES_MAX) else {
+            return too_many_bytes();
+        };
+        let for_bytes = BTreeSet::from_iter(for_bytes);
+        let rest = held.filter(|cursor| !for_bytes.contains(&cursor.id)).map(|cursor| Holding { amount: 1, ..cursor });
+        let Some(for_count) = shares::make_room(rest, user.name(), count, CURSORS_MAX) else {
+            return fail("Too many cursors allocated for index");
+        };
+        for id in for_bytes.iter().chain(&for_count) {
+            self.all.remove(id);
+        }
+        Ok(())
+    }
+
+    /// Drops the cursors of users that were changed or deleted. No client can read these any more.
+    pub(crate) fn retain_users(&mut self, is_current: impl Fn(&Arc<User>) -> bool) {
+        self.all.retain(|_, cursor| is_current(&cursor.user));
     }
 
     /// `FT.CURSOR READ index id [COUNT n]`, `FT.CURSOR DEL index id` and `FT.CURSOR GC index id`
@@ -205,6 +226,10 @@ impl Cursors {
     pub(crate) fn expire(&mut self, now: Time) -> usize {
         self.all.extract_if(.., |_, cursor| now.since(cursor.read_at) > cursor.idle_max).count()
     }
+}
+
+fn too_many_bytes<T>() -> OrError<T> {
+    fail(format!("ERR the cursors of a node may hold {} MiB; ask for fewer rows or fields", BYTES_MAX >> 20))
 }
 
 /// The option COUNT of a read, unless it is missing or 0.

@@ -3,6 +3,7 @@
 //! Here are the events of connections, turns, timers and peers. `request` takes a request to the dispatcher, `local` to
 //! the function that answers it here, and `outcome` takes outcomes back to their session.
 
+mod backups;
 mod console;
 mod discovery;
 mod local;
@@ -400,6 +401,7 @@ impl Gateway {
         if env.node.user_changes() > self.auth.version() {
             let expelled = self.auth.load(env, &self.settings, &mut self.sessions, &self.pubsub);
             self.abort(expelled);
+            self.cursors.retain_users(|user| self.auth.user(user.name()) == Some(user));
             self.pubsub.linked_nodes().for_each(|node| self.auth.send_version(node, &mut self.out));
         }
         let unwelcome = self.auth.review(env, &self.settings, &mut self.sessions, &mut self.out);

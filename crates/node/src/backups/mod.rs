@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use dstore_gateway::BackupStep;
+use dstore_gateway::{BackupStep, Gateway};
 use dstore_raft::Time;
 use dstore_range::{
     Applied, ISOLATION, METADATA_RANGE, RECOVERY_TERM_LEAP, SYSTEM_RANGE, backup_spans_of, decode_level,
@@ -72,6 +72,7 @@ impl Backups {
         &mut self,
         now: Time,
         (session, step): (SessionId, BackupStep),
+        gateway: &Gateway,
         ranges: &Ranges<E>,
         out: &mut Outbox,
     ) -> Result<Replied, NodeError> {
@@ -80,8 +81,8 @@ impl Backups {
             Ok(None)
         };
         let reply = match step {
-            BackupStep::Begin(range, stamp) => self.begin(now, session, (range, stamp), ranges)?,
-            BackupStep::Open if !self.open.have_room(session) => Reply::error(NO_ROOM),
+            BackupStep::Begin(range, stamp) => self.begin(now, session, (range, stamp), gateway, ranges)?,
+            BackupStep::Open if !self.open.make_room(session, gateway) => Reply::error(NO_ROOM),
             BackupStep::Open => {
                 self.open.begin(now, session, None);
                 self.tell_interest(now, ranges, out);
@@ -134,6 +135,7 @@ impl Backups {
         now: Time,
         session: SessionId,
         (range, stamp): (RangeId, Stamp),
+        gateway: &Gateway,
         ranges: &Ranges<E>,
     ) -> Result<Reply, NodeError> {
         let Some(replica) = ranges.get(range).filter(|_| range != SYSTEM_RANGE) else { return Ok(missing(range)) };
@@ -143,7 +145,7 @@ impl Backups {
 
         if is_behind || is_recovering || !ranges.key_space().is_whole(replica.shape()) {
             return Ok(Reply::error("TRYAGAIN this node does not have all data yet"));
-        } else if !self.open.have_room(session) {
+        } else if !self.open.make_room(session, gateway) {
             return Ok(Reply::error(NO_ROOM));
         }
         // It needs no id: a connection has one backup at a time. The position is read from the same frozen state as the data.
@@ -330,6 +332,11 @@ impl Backups {
     pub(crate) fn end(&mut self, session: SessionId) {
         self.open.end(session);
         self.searches.end(session);
+    }
+
+    /// Releases the data of users that were switched off, or have lost the right to it.
+    pub(crate) fn end_forbidden(&mut self, gateway: &Gateway) {
+        self.open.end_forbidden(gateway);
     }
 
     /// Once a second: releases the data of silent clients and nodes, and renews the rest.

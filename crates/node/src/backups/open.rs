@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dstore_gateway::Gateway;
+use dstore_gateway::shares::{self, Holding};
 use dstore_raft::Time;
 use dstore_storage::snapshot::Export;
 use dstore_wire::SessionId;
@@ -31,9 +33,30 @@ struct Backup {
 }
 
 impl OpenBackups {
-    /// Whether another client may begin a backup.
-    pub(super) fn have_room(&self, session: SessionId) -> bool {
+    fn have_room(&self, session: SessionId) -> bool {
         self.open.len() < BACKUPS_MAX || self.open.contains_key(&session)
+    }
+
+    /// Whether a client may begin a backup. That may end the backup of a user that has more than its share.
+    pub(super) fn make_room(&mut self, session: SessionId, gateway: &Gateway) -> bool {
+        self.end_forbidden(gateway);
+        if !self.have_room(session)
+            && let Some(user) = gateway.backup_user(session)
+        {
+            let mut by_age = Vec::from_iter(self.open.keys().copied());
+            by_age.sort_by_key(|id| self.open[id].used);
+            let held =
+                by_age.into_iter().filter_map(|id| Some(Holding { id, user: gateway.backup_user(id)?, amount: 1 }));
+            for evicted in shares::make_room(held, user, 1, BACKUPS_MAX).unwrap_or_default() {
+                self.end(evicted);
+            }
+        }
+        self.have_room(session)
+    }
+
+    /// Ends the backups of users that were switched off, or have lost the right.
+    pub(super) fn end_forbidden(&mut self, gateway: &Gateway) {
+        self.open.retain(|session, _| gateway.backup_user(*session).is_some());
     }
 
     /// Replaces the client's backup. `export` is none with several ranges.

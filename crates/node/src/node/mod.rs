@@ -440,7 +440,7 @@ impl<E: Engine> Node<E> {
 
     /// Carries out a step of a client's backup.
     fn back_up(&mut self, now: Now, session: SessionId, step: BackupStep) {
-        match self.backups.step(now.mono, (session, step), &self.ranges, &mut self.outputs) {
+        match self.backups.step(now.mono, (session, step), &self.gateway, &self.ranges, &mut self.outputs) {
             Ok(Some((session, reply))) => self.gateway.backed_up(at!(self, now), session, reply),
             Ok(None) => {}
             Err(error) => self.process.fail(error),
@@ -478,6 +478,7 @@ impl<E: Engine> Node<E> {
             self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
             self.ranges.collect_garbage()?;
+            self.backups.end_forbidden(&self.gateway);
             self.backups.tick(now.mono, &self.ranges, &mut self.outputs);
             self.caches.tick(&self.ranges);
             self.ranges.engine().tick();

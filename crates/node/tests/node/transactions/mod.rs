@@ -38,6 +38,7 @@ mod protocol;
 mod reads;
 mod reshape;
 mod search;
+mod shares;
 mod slow_requests;
 mod spread;
 mod surveys;

@@ -178,18 +178,13 @@ impl Console {
     pub(super) fn show(&mut self, now: Instant, request: &Request, from: IpAddr) -> Response {
         let token = self.token(request);
         let Some((surveyed_at, cluster)) = &self.cluster else { return error(503, "nothing is known yet") };
-        // `default` always exists, so it is missing only while the node's users may be stale.
-        if matches!(cluster.users.get(&b"default"[..]), Some(None)) {
+        if are_users_in_doubt(cluster) {
             return error(503, NO_USERS);
         }
         let session = token.and_then(|token| self.sessions.look_up(now, token));
         let has_session = session.is_some();
         let viewer = match session {
-            // A user that was changed in any way must log in again. One that has logged in since the overview was not looked up in it.
-            Some(viewer) => {
-                let is_unchanged = cluster.users.get(viewer.name()).is_none_or(|user| user.as_ref() == Some(viewer));
-                is_unchanged.then_some(viewer)
-            }
+            Some(viewer) => is_unchanged(viewer, cluster).then_some(viewer),
             None => cluster.users.get(&b"default"[..]).and_then(Option::as_ref).filter(|user| user.is_open()),
         };
         match viewer {
@@ -219,6 +214,11 @@ impl Console {
             LogIn::Wait(_) | LogIn::TooEarly => return error(503, NO_USERS),
         };
         let Ok(token) = random::nonzero_u128() else { return error(503, "no random numbers") };
+        if let Some((_, cluster)) = &self.cluster
+            && !are_users_in_doubt(cluster)
+        {
+            self.sessions.make_room(|viewer| is_unchanged(viewer, cluster));
+        }
         self.sessions.begin(now, token, viewer);
         let secure = if self.has_tls { "; Secure" } else { "" };
         let cookie = format!("{}={token:032x}; Path=/; HttpOnly; SameSite=Strict{secure}", self.cookie);
@@ -246,6 +246,16 @@ fn is_local(request: &Request, from: IpAddr) -> bool {
 /// An error, whose text the page shows.
 fn error(status: u16, text: &str) -> Response {
     Response::new(status, JSON, serde_json::json!({ "error": text }).to_string())
+}
+
+/// `default` always exists, so it is missing only while the node's users may be stale.
+fn are_users_in_doubt(cluster: &ClusterOverview) -> bool {
+    matches!(cluster.users.get(&b"default"[..]), Some(None))
+}
+
+/// A user that was changed in any way must log in again. One that has logged in since the overview was not looked up in it.
+fn is_unchanged(viewer: &Viewer, cluster: &ClusterOverview) -> bool {
+    cluster.users.get(viewer.name()).is_none_or(|user| user.as_ref() == Some(viewer))
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use dstore_node::Viewer;
+use dstore_node::{Viewer, shares};
 
-/// Maximum number of sessions. Beyond it, the one that was unused for longest ends.
+/// Maximum number of sessions. Beyond it, the user with the most loses the one that was unused for longest.
 const SESSIONS_MAX: usize = 64;
 /// A session ends when its page was closed for this long.
 const IDLE_MAX: Duration = Duration::from_secs(30 * 60);
@@ -27,12 +27,22 @@ impl Sessions {
     /// Begins a session.
     pub(super) fn begin(&mut self, now: Instant, token: u128, viewer: Viewer) {
         self.0.retain(|_, session| session.lasts(now));
-        if self.0.len() >= SESSIONS_MAX
-            && let Some(oldest) = self.0.iter().min_by_key(|(_, session)| session.used).map(|(token, _)| *token)
-        {
-            self.0.remove(&oldest);
-        }
         self.0.insert(token, Session { viewer, begun: now, used: now });
+        if self.0.len() > SESSIONS_MAX {
+            let mut by_age = Vec::from_iter(self.0.keys().copied());
+            by_age.sort_by_key(|other| (*other == token, self.0[other].used));
+            let users = Vec::from_iter(by_age.iter().map(|token| &self.0[token].viewer.name()[..]));
+            if let Some(at) = shares::first_to_evict(&users) {
+                self.end(by_age[at]);
+            }
+        }
+    }
+
+    /// If there is no room for another session, ends those whose users were changed or deleted.
+    pub(super) fn make_room(&mut self, is_unchanged: impl Fn(&Viewer) -> bool) {
+        if self.0.len() >= SESSIONS_MAX {
+            self.0.retain(|_, session| is_unchanged(&session.viewer));
+        }
     }
 
     /// The user of a session that lasts, which is thereby used.
@@ -61,8 +71,18 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::ann;
+    use super::super::tests::{ann, user};
     use super::*;
+
+    #[test]
+    fn the_logins_of_one_user_end_no_session_of_another() {
+        let (mut sessions, now) = (Sessions::default(), Instant::now());
+        sessions.begin(now, 0, user("bob", &["on"]));
+        (1..200).for_each(|token| sessions.begin(now + Duration::from_secs(1), token, ann()));
+        assert!(sessions.look_up(now, 0).is_some() && sessions.look_up(now, 199).is_some());
+        sessions.make_room(|viewer| *viewer != ann());
+        assert_eq!(sessions.names().count(), 1);
+    }
 
     #[test]
     fn a_session_ends_when_it_is_unused_or_old_or_too_many_follow() {

@@ -19,7 +19,7 @@ mod explanations;
 const SOMEBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-fn user(name: &'static str, rules: &[&'static str]) -> Viewer {
+pub fn user(name: &'static str, rules: &[&'static str]) -> Viewer {
     let mut user = User::new(Bytes::from_static(name.as_bytes()));
     let rules: Vec<Bytes> = rules.iter().map(|rule| Bytes::from_static(rule.as_bytes())).collect();
     user.apply_all(&rules, false).unwrap();

@@ -6,13 +6,13 @@
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use dstore_node::Viewer;
+use dstore_node::{Viewer, shares};
 
 use super::client::{BUSY, Client, Failure};
 use super::listing::{Listed, Listing, Scope};
 use super::threads::{Threads, Turns, lock};
 
-/// Listings that are kept, and threads that work on them. Beyond it, the listing that was unused for longest is dropped.
+/// Listings that are kept, and threads that work on them. Beyond it, the user with the most loses the one that was unused for longest.
 const LISTINGS_MAX: usize = 32;
 /// How long a listing advances after a request.
 const STRETCH: Duration = Duration::from_millis(200);
@@ -75,7 +75,10 @@ impl Listings {
         let mut state = lock(&entry.state);
         if !state.is_advancing && !state.listing.is_counted() {
             let (entry, client, turns) = (entry.clone(), client.clone(), self.turns.clone());
-            if !self.threads.spawn(LISTINGS_MAX, move || entry.run_stretch(&client, &turns)) {
+            if !self
+                .threads
+                .spawn(entry.viewer.name().clone(), LISTINGS_MAX, move || entry.run_stretch(&client, &turns))
+            {
                 return Err(Failure::new(503, BUSY));
             }
             state.is_advancing = true;
@@ -90,10 +93,13 @@ impl Listings {
         entries.retain(|entry| !entry.is_outdated());
         let known = entries.iter().position(|entry| entry.scope == scope && entry.viewer == viewer);
         let entry = known.map_or_else(|| Arc::new(Entry::new(viewer, scope)), |at| entries.remove(at));
-        if entries.len() == LISTINGS_MAX {
-            entries.remove(0);
-        }
         entries.push(entry.clone());
+        let users = Vec::from_iter(entries.iter().map(|entry| &entry.viewer.name()[..]));
+        if users.len() > LISTINGS_MAX
+            && let Some(at) = shares::first_to_evict(&users)
+        {
+            entries.remove(at);
+        }
         entry
     }
 

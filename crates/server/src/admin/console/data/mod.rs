@@ -46,7 +46,7 @@ use super::text::Text;
 use super::{JSON, error};
 use crate::admin::http::{DATA_PREFIX, Request, Response};
 
-/// Requests that run at a time. Further ones are refused, and the page repeats them.
+/// Requests that run at a time. Further ones of the same users are refused, and the page repeats them.
 const REQUESTS_MAX: usize = 8;
 /// How long a request waits for work on a listing before it answers with what there is.
 const LISTING_WAIT: Duration = Duration::from_millis(300);
@@ -94,6 +94,7 @@ impl Data {
         viewer: Option<Viewer>,
         done: impl FnOnce(Response) + Send + 'static,
     ) -> Option<Response> {
+        let user = viewer.as_ref().map_or_else(|| "default".into(), |viewer| viewer.name().clone());
         let (client, listings) = (self.client(viewer, from), self.listings.clone());
         let work = move || {
             done(match answer(client, &request, &listings) {
@@ -101,7 +102,7 @@ impl Data {
                 Err(Failure(status, text)) => error(status, &text),
             });
         };
-        (!self.requests.spawn(REQUESTS_MAX, work)).then(|| error(503, BUSY))
+        (!self.requests.spawn(user, REQUESTS_MAX, work)).then(|| error(503, BUSY))
     }
 
     /// The largest keys and prefixes of a user, as far as they are known. The count goes on for as long as this is called.
@@ -112,7 +113,7 @@ impl Data {
         lock(&self.largest).get(viewer, || {
             let (client, viewer) = (self.client(Some(viewer.clone()), from), viewer.clone());
             let (listings, by_user) = (self.listings.clone(), self.largest.clone());
-            self.background.spawn(USERS_MAX, move || {
+            self.background.spawn(viewer.name().clone(), USERS_MAX, move || {
                 let listed = listings.advance(&client, Scope::default(), Duration::MAX);
                 lock(&by_user).report(&viewer, listed);
             })

@@ -1,7 +1,9 @@
 //! The threads that read data for the console: how many run, and whose turn it is.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
+
+use bytes::Bytes;
 
 use crate::workers::YIELDING;
 
@@ -12,17 +14,27 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Limits a number of threads: each holds a reference.
+/// Limits a number of threads: each holds a reference to the name of its user.
 #[derive(Default)]
-pub(super) struct Threads(Arc<()>);
+pub(super) struct Threads(Mutex<Vec<Weak<Bytes>>>);
 
 impl Threads {
-    /// Runs work on a new thread. False if there are `threads_max` already, or if the system has none.
-    pub(super) fn spawn(&self, threads_max: usize, work: impl FnOnce() + Send + 'static) -> bool {
-        let place = self.0.clone();
-        if Arc::strong_count(&place) - 1 > threads_max {
-            return false;
+    /// A running thread cannot give way. So beyond `threads_max`, as many places again are kept for users that have no thread.
+    fn take_place(&self, user: Bytes, threads_max: usize) -> Option<Arc<Bytes>> {
+        let mut places = lock(&self.0);
+        places.retain(|place| place.strong_count() > 0);
+        let has_thread = places.iter().filter_map(Weak::upgrade).any(|name| *name == user);
+        if places.len() >= if has_thread { threads_max } else { 2 * threads_max } {
+            return None;
         }
+        let place = Arc::new(user);
+        places.push(Arc::downgrade(&place));
+        Some(place)
+    }
+
+    /// Runs a user's work on a new thread. False if there is no place for it, or if the system has no thread.
+    pub(super) fn spawn(&self, user: Bytes, threads_max: usize, work: impl FnOnce() + Send + 'static) -> bool {
+        let Some(place) = self.take_place(user, threads_max) else { return false };
         let run = move || {
             // On Linux, this is about the calling thread. Without it, the work is done as well.
             let _ = rustix::process::setpriority_process(None, YIELDING);
@@ -53,5 +65,18 @@ impl Turns {
         lock(&self.begun).take_if(|at| *at == own);
         self.ended.notify_one();
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_threads_of_one_user_leave_a_place_for_others() {
+        let threads = Threads::default();
+        let places = ["a", "a", "a", "b", "b", "c", "d"].map(|user| threads.take_place(user.into(), 2));
+        assert_eq!(places.map(|place| place.is_some()), [true, true, false, true, false, true, false]);
+        assert!(threads.take_place("a".into(), 2).is_some());
     }
 }
