@@ -16,12 +16,13 @@ HOST = "127.0.77.2"
 HIDDEN = ["flag dstore start --stop-with-stdin", "flag dstore import --to VALUE"]
 OTHER_NAMES_OF_CONNECT = ["--node", "--peer"]
 ROUTES = ["GET /", "GET /metrics", "GET /healthz", "GET /readyz", "GET /status", "GET /console/state"]
-ROUTES += ["POST /console/login", "POST /console/logout"]
+ROUTES += ["GET /data", "POST /console/login", "POST /console/logout"]
 # Commands that answer with names and values.
 MAPS = ["HELLO 2", "ACL GETUSER default", "MEMORY STATS", "CONFIG GET *"]
 # Items that depend on the machine or on chance.
 ACCIDENTAL = re.compile(
-    r"(cmdstat|latency_percentiles_usec)_(?!set\b)|errorstat_(?!WRONGPASS)|\.(warnings|slow|busy_keys|large_keys)\[\]"
+    r"(cmdstat|latency_percentiles_usec)_(?!set\b)|errorstat_(?!WRONGPASS)"
+    r"|\.(warnings|slow|busy_keys|large_keys|large_prefixes|waits|minutes|causes)\[\]|\.(sync_us|first_\w+_s|age_s) is a"
 )
 
 
@@ -155,9 +156,11 @@ def with_tls(program, admin):
 
 
 def start_with_cuts(program, admin):
-    """Some fields and metrics exist only with several ranges."""
+    """Some fields and metrics exist only with several ranges, an index, or a limit for a database."""
     node = program.node("cuts", f"--listen 127.0.0.1:0 --admin-listen {admin}")
     node.connect()("ACL SETUSER operator on >password +@all ~*")
+    node.connect()("FT.CREATE index SCHEMA text TEXT")
+    node.connect()("CONFIG SET maxmemory-db", "0 1gb noeviction")
     program.run(f"cluster split m --connect {node.address()}")
     until("the metrics show the split", lambda: "dstore_ranges" in " ".join(routes(admin)))
     return node
@@ -166,9 +169,10 @@ def start_with_cuts(program, admin):
 def look_with_cuts(program, node, admin):
     client = node.connect()
     client("MSET a 1 z 1")
+    yield from (f"field FT.INFO {name}" for name in client("FT.INFO index")[::2])
     yield from reply_fields(client)
     yield from routes(admin)
-    for name in ("status", "ranges", "placement"):
+    for name in ("status", "ranges", "placement", "operations"):
         printed = program.run(f"cluster {name} --json --connect {node.address()}")
         yield from json_fields(f"cluster-{name} ", json.loads(printed))
     program.run(f"backup backup-with-cuts --keep 1 --connect {node.address()}")

@@ -88,6 +88,7 @@ def write_and_archive(program, cluster):
     sample.write(cluster.followers()[0].connect(), "flushed")
     for cut in CUTS:
         cluster.run(f"split {cut}")
+    cluster.run("placement --together flushed:doc:")
     # A node that joins after the first split gets no keys.
     cluster.launch_fourth()
     # Node 0 keeps the marker of a dropped replica.
@@ -173,6 +174,8 @@ def record(program, release):
     until("the leaders are in place", lambda: cluster.steer_leaders([0, 0, 0, 3]))
     before = cluster.replicas()
     begin_move(program, cluster)
+    # After a restart, the move may end before its leader has replayed the limit on its speed.
+    assert cluster.ranges()[2]["state"] == "moving", cluster.ranges()
     prepare_transactions(cluster)
     cluster.kill()
     for directory in stored.NODES:
@@ -182,7 +185,6 @@ def record(program, release):
     for directory in NODES:
         shutil.copytree(directory, f"killed/{directory}")
     cluster.launch()
-    assert cluster.ranges()[2]["state"] == "moving", cluster.ranges()
     finish(cluster)
     replicas = cluster.replicas()
     assert [start for start in replicas if replicas[start] != before[start]] == [CUTS[1]], (before, replicas)

@@ -110,6 +110,7 @@ def record_node(program, release):
     """A node without peers. It was killed: half of its data is in RocksDB's tables, and half only in its log."""
     node = program.node("node")
     sample.write(node.connect(), "flushed")
+    sample.write_vector_lists(node.connect())
     node.stop()
     node = program.node("node")
     sample.write(node.connect(), "logged")
@@ -239,7 +240,7 @@ def check_undo(program) -> None:
     for words, expected in map(json.loads, Path("at-time.jsonl").read_text().splitlines()):
         if words[0] in ("AUTH", "ACL"):
             break
-        if re.match("SELECT|KEYS|TYPE|GET|PEXPIRETIME|SMEMBERS|[HLXZ]", words[0]):
+        if re.match("SELECT|KEYS|TYPE|GET|PEXPIRETIME|SMEMBERS|JSON|[HLVXZ]", words[0]):
             assert answer(client, words) == expected, words
     assert client("DBSIZE") > 0
     node.kill()
@@ -256,7 +257,8 @@ def check_backup(program, release, archive="backup.tar.xz"):
     program.run("backup verify backup")
     [name] = [manifest.name for manifest in Path("backup/backups").iterdir()]
     assert name in program.run("backup list backup")
-    program.run("export backup dump.rdb --for valkey")
+    # Valkey has no vector sets.
+    program.run("export backup dump.rdb --for", "redis" if "vectorset" in Path("all.jsonl").read_text() else "valkey")
     check_undo(program)
     restore("at-time", "until-a-time", "--to", Path("time").read_text()).kill()
     node = restore("all", "everything")
