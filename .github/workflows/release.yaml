@@ -29,7 +29,7 @@ jobs:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
       - name: Check that the tag is the version
-        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+        run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" crates/server/Cargo.toml
       - run: IMAGE="ghcr.io/${GITHUB_REPOSITORY,,}" CARGO_TARGET_DIR="$PWD/target" make test-dist
       - uses: actions/upload-artifact@v6
         with:
