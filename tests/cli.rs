@@ -27,7 +27,8 @@ fn assert_refused(output: &Output, parts: &[&str]) {
 #[test]
 fn help_and_version_are_told() {
     let version = run(Command::new(dstore_program()).arg("--version"), b"");
-    assert!(version.starts_with(concat!("dstore ", env!("CARGO_PKG_VERSION"))), "{version}");
+    let number = version.strip_prefix("dstore ").unwrap().split_whitespace().next().unwrap();
+    assert!(include_str!("../packaging/helm/Chart.yaml").contains(&format!("appVersion: \"{number}\"")), "{version}");
     let help = run(Command::new(dstore_program()).args(["start", "--help"]), b"");
     for flag in ["--data-dir", "--listen", "--config", "--log-level"] {
         assert!(help.contains(flag), "{flag} is missing in:\n{help}");
@@ -184,8 +185,10 @@ fn a_directory_of_another_format_or_a_damaged_one_is_refused() {
     assert_eq!(Dstore::on(&data).start(&scratch).unwrap().stop().code(), Some(0));
     let attempt = || run_to_end(&mut Dstore::on(&data).command(), b"");
     let identity = std::fs::read_to_string(data.join("IDENTITY")).unwrap();
-    std::fs::write(data.join("IDENTITY"), identity.replace("format = 2", "format = 1")).unwrap();
+    std::fs::write(data.join("IDENTITY"), identity.replace("format = 3", "format = 1")).unwrap();
     assert_refused(&attempt(), &[data.to_str().unwrap(), "format 1", "format 2"]);
+    std::fs::write(data.join("IDENTITY"), identity.replace("level = ", "level = 9")).unwrap();
+    assert_refused(&attempt(), &["needs feature level 9", "run the version"]);
     std::fs::write(data.join("IDENTITY"), &identity[..identity.len() / 2]).unwrap();
     assert_refused(&attempt(), &["IDENTITY", "damaged"]);
     std::fs::write(data.join("IDENTITY"), &identity).unwrap();

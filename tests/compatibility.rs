@@ -52,6 +52,11 @@ fn a_released_cluster_is_split_after_consent_and_stays_whole() {
 }
 
 #[test]
+fn the_upgrade_of_a_released_cluster_is_open_until_it_is_finalized() {
+    check("finalization", &Path::new(HERE).join("releases").join(UNSHARDED));
+}
+
+#[test]
 fn a_released_cluster_with_several_ranges_finishes_its_transactions_and_its_move() {
     check_releases_but(Some(UNSHARDED), "sharded");
 }

@@ -95,7 +95,7 @@ fn a_directory_is_looked_at_and_not_changed() {
     assert_eq!(line(&text, "keys"), "keys         db0 3");
     assert!(line(&text, "db0 \"user:1\"").contains("expires 20"), "{text}");
     assert!(line(&text, "db0 \"large\"").contains("200001 bytes in chunks"), "{text}");
-    assert!(line(&text, "node         ").ends_with("start 2, format 2"), "{text}");
+    assert!(line(&text, "node         ").ends_with("start 2, format 3"), "{text}");
     assert!(line(&text, "checksum     range 1 at ").contains("records"), "{text}");
     let few = printed("data", &data, &["--keys=user:", "--db", "0", "--limit", "1"]);
     assert!(few.contains("\"user:1\"") && !few.contains("\"greeting\""), "{few}");

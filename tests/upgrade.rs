@@ -3,6 +3,7 @@
 //!
 //! In every mix of versions, each node leads once. So old nodes apply what new ones log and forward to them, and the other way round.
 //! The release has cut the keys into several ranges, so they also share transactions. Then the cluster grows to six nodes.
+//! Until the upgrade is finalized, all nodes can go back.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking, as tests do
 
@@ -16,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use dstore_e2e::dataset::Dataset;
 use dstore_e2e::recorder::Recorder;
 use dstore_e2e::retrier::Retriers;
-use dstore_e2e::{call, connect};
+use dstore_e2e::{call, connect, refused};
 use dstore_testkit::client::Client;
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, dstore_program, run, run_to_end, until};
@@ -24,6 +25,7 @@ use dstore_testkit::seed::seed;
 use dstore_testkit::spread;
 use redis::{Connection, cmd};
 
+use crate::backup::dstore;
 use crate::indexes;
 
 /// Members that one round adds to each collection. They start in their head records, and outgrow them.
@@ -33,7 +35,9 @@ const ROUND: usize = 10;
 const ADD: &str = "local n, name = ARGV[1], 'member number ' .. ARGV[1]
     redis.call('hset', 'hash', name, n) redis.call('rpush', 'list', n) redis.call('sadd', 'set', name)
     redis.call('zadd', 'zset', n, n) redis.call('xadd', 'stream', n .. '-1', 'name', name)
-    redis.call('set', 'key:' .. redis.sha1hex(n), n, 'ex', 86400)";
+    redis.call('set', 'key:' .. redis.sha1hex(n), n, 'ex', 86400)
+    redis.call('json.set', 'json', '$', '[]', 'nx') redis.call('json.arrappend', 'json', '$', n)
+    redis.call('vadd', 'vectors', 'values', 2, n, 1, name)";
 
 fn old_program() -> PathBuf {
     std::env::var_os("DSTORE_OLD_BIN").expect("DSTORE_OLD_BIN names the release's program").into()
@@ -74,6 +78,9 @@ impl Collections {
         for connection in &mut connections {
             for (command, key) in [("LRANGE", "list"), ("ZRANGE", "zset")] {
                 assert_eq!(cmd(command).arg(key).arg(0).arg(-1).query::<Vec<usize>>(connection).unwrap(), numbers);
+            }
+            for (command, key) in [("JSON.ARRLEN", "json"), ("VCARD", "vectors")] {
+                assert_eq!(cmd(command).arg(key).query::<usize>(connection).unwrap(), self.members, "{key}");
             }
             for words in [&["HVALS", "hash"][..], &["SMEMBERS", "set"], &["XRANGE", "stream", "-", "+"]] {
                 let members: Vec<redis::Value> = cmd(words[0]).arg(&words[1..]).query(connection).unwrap();
@@ -124,6 +131,10 @@ fn split_collections(address: SocketAddr, program: &Path, key: &str) {
     run(Command::new(program).args(["cluster", "split", key, "--db", "1", "--connect", &address.to_string()]), b"");
 }
 
+fn create_index(address: SocketAddr) {
+    cmd(indexes::CREATE[0]).arg(&indexes::CREATE[1..]).exec(&mut connect(address)).unwrap();
+}
+
 /// Adds three nodes, under load. Waits until each node has its share.
 fn grow(cluster: &mut Cluster, collections: &mut Collections) {
     // The loads expect an empty database.
@@ -144,6 +155,12 @@ fn grow(cluster: &mut Cluster, collections: &mut Collections) {
     });
     println!("{} ranges on six nodes, with shares of {:.2?}", ranges.len(), spread::shares(&ranges, &ids));
     finish_loads(cluster, recorder, retriers);
+}
+
+fn finalize(cluster: &Cluster) {
+    let address = cluster.address(0).to_string();
+    run(&mut dstore(&["cluster", "status", "--wait", "--connect", &address]), b"");
+    run(&mut dstore(&["cluster", "upgrade", "--finalize", "--connect", &address]), b"");
 }
 
 fn finish_loads(cluster: &Cluster, recorder: Recorder, retriers: Retriers) {
@@ -170,7 +187,7 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     let retriers = Retriers::start(&cluster, 3, 100, seed());
     let recorder = Recorder::start(&cluster, 1, seed());
 
-    // The first node goes back once: that works until the last one is upgraded.
+    // The first node goes back once: that works until the upgrade is finalized.
     for (node, program) in [(0, &new), (0, &old), (0, &new), (1, &new), (2, &new)] {
         assert_eq!(cluster.stop(node), Some(0), "{}", cluster.stderr(node));
         retriers.wait_for(50);
@@ -208,6 +225,7 @@ fn three_nodes_of_the_last_release_are_upgraded_one_by_one_under_load() {
     collections.assert_whole(&addresses);
     cluster.check();
 
+    finalize(&cluster);
     grow(&mut cluster, &mut collections);
     cluster.kill_all();
     cluster.start_all();
@@ -288,10 +306,7 @@ fn nodes_of_the_last_release_are_killed_amid_transactions_on_hot_keys_and_upgrad
         cluster.restart(node);
         cluster.wait_caught_up(node);
     }
-    // This setting needs the feature level that brings homes.
-    let mut set = cmd("CONFIG");
-    set.arg(&["SET", "order-by-key", "nobody"]);
-    until("the feature level has risen", || set.exec(&mut connect(addresses[0])).ok());
+    finalize(&cluster);
     payments.wait_for_more();
     payments.has_ended.store(true, Relaxed);
     clients.into_iter().for_each(|client| client.join().unwrap());
@@ -307,7 +322,7 @@ fn nodes_of_the_last_release_are_killed_amid_transactions_on_hot_keys_and_upgrad
 
 #[test]
 #[ignore = "needs the last release: `make test-upgrade`"]
-fn snapshots_pass_between_the_versions_and_an_index_is_built_after_the_upgrade() {
+fn snapshots_pass_between_the_versions_and_an_index_is_built_during_the_upgrade() {
     let (old, new) = (old_program(), dstore_program());
     let mut cluster = Plan::new("upgrade-snapshots").flags(&SMALL).program(&old).start();
     let upgrade = |cluster: &mut Cluster, node| {
@@ -328,13 +343,147 @@ fn snapshots_pass_between_the_versions_and_an_index_is_built_after_the_upgrade()
             cluster.stderr(node).contains("range 1: the snapshot is installed").then_some(())
         });
     }
-    // Below feature level 12, the index can be created only after the upgrade.
     let address = cluster.address(0);
-    let create = || cmd(indexes::CREATE[0]).arg(&indexes::CREATE[1..]).exec(&mut connect(address)).ok();
-    let created = create();
+    create_index(address);
     for node in 1..=3 {
         upgrade(&mut cluster, node);
     }
-    until("the index exists", || created.or_else(create));
     indexes::assert_is_built(address);
+}
+
+/// Restores a backup with `program`, as one range and as a part that keeps the ranges. Returns both directories.
+fn restore_both_ways(cluster: &Cluster, program: &Path, backup: &Path, name: &str) -> [PathBuf; 2] {
+    let [whole, part] = ["whole", "part"].map(|way| cluster.scratch().path().join(format!("{name}-{way}")));
+    run(Command::new(program).arg("restore").arg(backup).arg("--data-dir").arg(&whole), b"");
+    let printed = run(Command::new(program).arg("restore").arg(backup).args(["--nodes", "1"]), b"");
+    let line = printed.lines().nth(1).unwrap().replace("DIR", part.to_str().unwrap());
+    run(Command::new(program).args(line.split_whitespace().skip(1)), b"");
+    [whole, part]
+}
+
+/// Checks that the release refuses a directory before it listens.
+fn assert_is_fenced(cluster: &Cluster, data: &Path) {
+    let started = Dstore::on(data).program(&old_program()).start(cluster.scratch());
+    let Err(refusal) = started else { panic!("the release runs on {}", data.display()) };
+    assert!(refusal.stderr.contains(&format!("{} has format 3", data.display())), "{refusal:?}");
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn all_nodes_go_forward_back_and_forward_again_under_load_and_with_kills() {
+    let (old, new) = (old_program(), dstore_program());
+    let mut cluster = Plan::new("upgrade-back").flags(&SMALL).program(&old).start();
+    let (nodes, addresses) = (cluster.living(), cluster.addresses(cluster.nodes()));
+    split_collections(addresses[0], &old, "list");
+    create_index(addresses[0]);
+    let (mut collections, recorder) = (Collections::default(), Recorder::start(&cluster, 1, seed()));
+    for (round, program) in [&new, &old, &new].into_iter().enumerate() {
+        for node in cluster.nodes() {
+            recorder.wait_for_writes(&nodes, 20);
+            if node == round {
+                assert_eq!(cluster.stop(node), Some(0), "{}", cluster.stderr(node));
+            } else {
+                cluster.kill(node);
+            }
+            cluster.use_program(node, program);
+            cluster.restart(node);
+            cluster.wait_caught_up(node);
+            collections.grow(addresses[node]);
+        }
+        if *program == new {
+            // The release must cope with this record too.
+            spread::administer(&cluster, 0, &["upgrade", "--finalize-after", "7d"]);
+        }
+        indexes::create_documents(addresses[round]);
+        cluster.kill_all();
+        cluster.start_all();
+        recorder.wait_for_writes(&nodes, 20);
+        collections.assert_whole(&addresses);
+        indexes::assert_is_built(addresses[round]);
+    }
+
+    finalize(&cluster);
+    cluster.kill_all();
+    for node in cluster.nodes() {
+        assert_is_fenced(&cluster, cluster.data(node));
+    }
+    cluster.start_all();
+    recorder.wait_for_writes(&nodes, 20);
+    let verdict = recorder.finish(&cluster);
+    println!("history: {verdict}");
+    verdict.assert_clean();
+    collections.assert_whole(&addresses);
+    cluster.check();
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn the_release_restores_backups_and_opens_restored_data_until_the_upgrade_is_final() {
+    let (old, new) = (old_program(), dstore_program());
+    let mut cluster = Plan::new("upgrade-backups").nodes(1).flags(&SMALL).program(&old).start();
+    let (address, mut collections) = (cluster.address(0), Collections::default());
+    split_collections(address, &old, "list");
+    cluster.kill(0);
+    cluster.use_program(0, &new);
+    cluster.restart(0);
+    collections.grow(address);
+    let backup = cluster.scratch().path().join("backup");
+    let archiver = follow(&cluster, &new, &backup);
+    collections.grow(address);
+    assert_eq!(archiver.stop().code(), Some(0), "see backup.stderr");
+    for (name, restorer) in [("old", &old), ("new", &new)] {
+        for data in restore_both_ways(&cluster, restorer, &backup, name) {
+            for program in [&new, &old] {
+                let node = Dstore::on(&data).flags(&SMALL).program(program).start(cluster.scratch()).unwrap();
+                collections.assert_whole(&[node.address()]);
+                assert_eq!(node.stop().code(), Some(0));
+            }
+        }
+    }
+
+    finalize(&cluster);
+    // A range follows the cluster's level at the latest when it gets a leader.
+    assert_eq!(cluster.stop(0), Some(0));
+    cluster.restart(0);
+    collections.grow(address);
+    run(dstore(&["backup", "--connect", &address.to_string()]).arg(&backup), b"");
+    let mut restore = Command::new(&old);
+    restore.arg("restore").arg(&backup).arg("--data-dir").arg(cluster.scratch().path().join("refused"));
+    refused(&run_to_end(&mut restore, b""), "needs a newer version");
+    for data in restore_both_ways(&cluster, &new, &backup, "final") {
+        assert_is_fenced(&cluster, &data);
+    }
+}
+
+#[test]
+#[ignore = "needs the last release: `make test-upgrade`"]
+fn a_node_of_the_release_founds_a_cluster_with_two_new_ones() {
+    // The first founder leads first.
+    for old in [0, 2] {
+        let mut cluster = Plan::new("upgrade-founding").flags(&SMALL).prepare();
+        cluster.use_program(old, &old_program());
+        cluster.start_all();
+        let (addresses, mut collections) = (cluster.addresses(cluster.nodes()), Collections::default());
+        for address in &addresses {
+            collections.grow(*address);
+            let mut finalize = dstore(&["cluster", "upgrade", "--finalize", "--connect", &address.to_string()]);
+            refused(&run_to_end(&mut finalize, b""), "runs an older version");
+        }
+        collections.assert_whole(&addresses);
+        let advice = format!("Upgrade these nodes: {}.", addresses[old]);
+        let mut show = dstore(&["cluster", "upgrade", "--connect", &addresses[old].to_string()]);
+        until("the old node is named", || run(&mut show, b"").contains(&advice).then_some(()));
+
+        cluster.kill(old);
+        cluster.use_program(old, &dstore_program());
+        cluster.restart(old);
+        finalize(&cluster);
+        let joiner = cluster.prepare_to_join(0);
+        cluster.use_program(joiner, &old_program());
+        assert!(cluster.try_restart(joiner).unwrap_err().stderr.contains("does not know all"));
+        cluster.use_program(joiner, &dstore_program());
+        cluster.restart(joiner);
+        cluster.kill(joiner);
+        assert_is_fenced(&cluster, cluster.data(joiner));
+    }
 }

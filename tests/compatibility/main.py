@@ -4,6 +4,7 @@ import argparse
 import contextlib
 from pathlib import Path
 
+import finalization
 import interface
 import sharded
 import stored
@@ -22,6 +23,7 @@ CHECKS = {
 STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
     "sharding": [stored.check_sharding],
+    "finalization": [finalization.check],
     "docs": [docs.check],
     # A release must pass the checks against its own record.
     "record": [stored.record_cluster, stored.record_node, sharded.record, interface.record, *CHECKS.values()],

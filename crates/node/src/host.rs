@@ -28,6 +28,16 @@ pub trait Host {
         CertificateExpiry::default()
     }
 
+    /// Durably makes programs below this feature level refuse the data directory, if there is one. Returns the level that the directory
+    /// needs now, which may be higher. It blocks for the disk only when that level rises.
+    ///
+    /// # Errors
+    ///
+    /// The directory cannot be written.
+    fn fence(&self, level: u32) -> Result<u32, String> {
+        Ok(level)
+    }
+
     /// The cluster's secrets, for a node that was invited.
     fn secrets(&self) -> Vec<Bytes>;
 

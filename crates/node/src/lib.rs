@@ -81,9 +81,9 @@ pub use dstore_gateway::{
 };
 pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
-    Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL, METADATA_RANGE,
-    MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone, decode_level,
-    departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span,
+    AUTOMATIC_MAX, Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL,
+    METADATA_RANGE, MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone,
+    decode_level, departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;
@@ -104,6 +104,7 @@ pub use dstore_wire::placement::{Assignment, LABELS_MAX, Move, Policy, PolicyCha
 pub use dstore_wire::plan::{Plan, Reshape, ReshapeKind};
 pub use dstore_wire::rollback::{DiskPoint, Witnessed};
 pub use dstore_wire::traffic::{Crossing, Traffic as CommandTraffic};
+pub use dstore_wire::upgrade::{Finalize, UpgradeState, UpgradeStatus};
 pub use dstore_wire::waits::{Cause as WaitCause, Wait};
 pub use dstore_wire::{DATABASES, NodeLimits, Now, ReplyBudget, SessionId, Shortage};
 pub use host::{Host, LogUse, Usage};

@@ -60,8 +60,8 @@ pub use executor::preload::preload_for;
 pub use format::entry::{Entry, EntryError};
 pub use format::feeds::{LocalFeeds, covers, span_of};
 pub use format::level::{
-    BACKUP_RECORDS, DOCUMENTS, HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8, SHARED_HISTORY,
-    decode_level, encode_level,
+    AUTOMATIC_MAX, BACKUP_RECORDS, DOCUMENTS, HOMES, ISOLATION, LEVEL, ORDERED_MESSAGES, PLACEMENT, QUOTAS, REDIS_8,
+    SHARED_HISTORY, decode_level, encode_level,
 };
 pub use format::request_record::encode as encode_request_record;
 pub use format::shape::{Absorbed, Divided, Phase, Seal, Sealed, Shape};

@@ -1,7 +1,7 @@
 //! The data directory: its identity and format, and the lock that lets only one process use it at a time.
 //!
 //! ```text
-//! DIR/IDENTITY      which node of which cluster this is; see crate::identity
+//! DIR/IDENTITY      which node of which cluster this is, and the feature level that it needs; see crate::identity
 //! DIR/KEY           the node's private key, in hexadecimal digits
 //! DIR/INCARNATION   the number of the last process that used the directory, in decimal; see next_incarnation
 //! DIR/STARTS        the latest starts; see crate::history
@@ -24,10 +24,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use dstore_node::next_incarnation;
+use dstore_node::{AUTOMATIC_MAX, LEVEL, next_incarnation};
 use dstore_rpc::{Incarnation, KeyPair, NodeId};
 
-use crate::identity::{FORMAT, Identity, IdentityError, Membership};
+use crate::identity::{Identity, IdentityError, Membership};
 use crate::{clock, random};
 
 const IDENTITY: &str = "IDENTITY";
@@ -106,11 +106,23 @@ pub enum DataDirError {
         why: String,
     },
     /// It has an older or newer format than this version supports.
-    #[error("data directory {path} has format {found}; this binary reads format {FORMAT} and no other", path = path.display())]
+    #[error("data directory {path} has format {found}; this binary reads only format 2 and format 3", path = path.display())]
     UnknownFormat {
         /// The directory.
         path: PathBuf,
         /// Its format.
+        found: i64,
+    },
+    /// A newer version has finalized an upgrade on it.
+    #[error(
+        "data directory {path} needs feature level {found}, and this binary knows no more than level {LEVEL}: run the version that the \
+         cluster was upgraded to",
+        path = path.display()
+    )]
+    UnknownLevel {
+        /// The directory.
+        path: PathBuf,
+        /// Its level.
         found: i64,
     },
 }
@@ -131,6 +143,7 @@ impl DataDirError {
             | DataDirError::Open { .. }
             | DataDirError::Locked { .. }
             | DataDirError::Foreign { .. }
+            | DataDirError::UnknownLevel { .. }
             | DataDirError::UnknownFormat { .. } => false,
         }
     }
@@ -160,7 +173,7 @@ impl DataDir {
         }
         let lock = Self::lock_soon(path)?;
         // Another process may have initialized the directory before we locked it. Only now its content is stable.
-        let identity = read_identity(path)?;
+        let identity = read_identity(path)?.map(|(identity, _)| identity);
         let was_open = close_to_others(path)?;
         let previous = read_incarnation(path, identity.is_some())?;
         let incarnation = next_incarnation(previous, clock::now().wall_us, clock::random_u64());
@@ -173,16 +186,31 @@ impl DataDir {
         Ok(dir)
     }
 
-    /// Durably sets the identity of the directory.
+    /// Durably sets the identity of the directory. Its [fence](DataDir::fence) stays, unless it begins anew.
     ///
     /// # Errors
     ///
     /// The write failed; the stored identity is then unknown.
     pub fn set_identity(&mut self, identity: Identity) -> Result<(), DataDirError> {
-        let path = self.path.join(IDENTITY);
-        write_beside(&self.path, IDENTITY, identity.encode()).map_err(|error| DataDirError::Io { path, error })?;
+        let is_empty = matches!(identity.membership, Membership::New | Membership::Restoring);
+        write_identity(&self.path, &identity, if is_empty { 0 } else { read_level(&self.path)? })?;
         self.identity = Some(identity);
         self.make_rooms()
+    }
+
+    /// Durably makes programs below a feature level refuse the directory at `path`, which this process has open. Returns the level that
+    /// the directory needs now. Levels up to [`AUTOMATIC_MAX`] are recorded only in the data.
+    ///
+    /// # Errors
+    ///
+    /// The identity cannot be read or written.
+    pub fn fence(path: &Path, level: u32) -> Result<u32, DataDirError> {
+        let (identity, before) =
+            read_identity(path)?.ok_or_else(|| DataDirError::Foreign { path: path.to_path_buf() })?;
+        if level > before.max(AUTOMATIC_MAX) {
+            write_identity(path, &identity, level)?;
+        }
+        Ok(level.max(before))
     }
 
     /// The node's id, which is drawn if there is none.
@@ -331,7 +359,16 @@ impl Look {
     ///
     /// It is damaged or has another format.
     pub fn identity(&self) -> Result<Option<Identity>, DataDirError> {
-        read_identity(&self.path)
+        Ok(read_identity(&self.path)?.map(|(identity, _)| identity))
+    }
+
+    /// The feature level that its identity demands of a program; 0 for none.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Look::identity`].
+    pub fn level(&self) -> Result<u32, DataDirError> {
+        read_level(&self.path)
     }
 
     /// The number of its last use.
@@ -396,12 +433,23 @@ fn read_if_there(path: &Path) -> Result<Option<String>, DataDirError> {
     }
 }
 
-fn read_identity(dir: &Path) -> Result<Option<Identity>, DataDirError> {
+fn write_identity(dir: &Path, identity: &Identity, level: u32) -> Result<(), DataDirError> {
+    write_beside(dir, IDENTITY, identity.encode(level))
+        .map_err(|error| DataDirError::Io { path: dir.join(IDENTITY), error })
+}
+
+fn read_level(dir: &Path) -> Result<u32, DataDirError> {
+    Ok(read_identity(dir)?.map_or(0, |(_, level)| level))
+}
+
+/// The identity, and the feature level that the directory needs.
+fn read_identity(dir: &Path) -> Result<Option<(Identity, u32)>, DataDirError> {
     let path = dir.join(IDENTITY);
     let Some(text) = read_if_there(&path)? else { return Ok(None) };
     match Identity::decode(&text) {
         Ok(identity) => Ok(Some(identity)),
         Err(IdentityError::Format(found)) => Err(DataDirError::UnknownFormat { path: dir.to_path_buf(), found }),
+        Err(IdentityError::Level(found)) => Err(DataDirError::UnknownLevel { path: dir.to_path_buf(), found }),
         Err(IdentityError::Damaged(why)) => Err(DataDirError::Damaged { path, why }),
     }
 }
@@ -582,7 +630,7 @@ mod tests {
         fs::write(scratch.path().join(IDENTITY), "form").unwrap();
         assert!(matches!(DataDir::open(scratch.path()), Err(DataDirError::Damaged { .. })));
         // A node that restarted its count would be mistaken for an earlier start of itself.
-        fs::write(scratch.path().join(IDENTITY), new(7).encode()).unwrap();
+        fs::write(scratch.path().join(IDENTITY), new(7).encode(0)).unwrap();
         assert!(matches!(DataDir::open(scratch.path()), Err(DataDirError::Damaged { .. })));
         fs::write(scratch.path().join(INCARNATION), "many").unwrap();
         assert!(matches!(DataDir::open(scratch.path()), Err(DataDirError::Damaged { .. })));

@@ -1,5 +1,6 @@
-//! The process's resource usage, from `/proc`.
+//! [`Process`]: what a node asks of its process, such as the resource usage from `/proc`.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,12 +9,14 @@ use dstore_node::{CertificateExpiry, Host, LogUse, Scratch, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
+use crate::data_dir::DataDir;
 use crate::scratch::DiskScratch;
 use crate::tls::Certificates;
 use crate::{memory, secrets};
 
 /// This process.
 pub struct Process {
+    data_dir: PathBuf,
     ticks_per_second: u64,
     log: Arc<dyn Log>,
     segment_bytes: u64,
@@ -25,6 +28,7 @@ pub struct Process {
 impl Process {
     /// Creates it for a log whose files have `segment_bytes`.
     pub fn new(
+        data_dir: PathBuf,
         log: Arc<dyn Log>,
         segment_bytes: u64,
         secrets: Secrets,
@@ -32,6 +36,7 @@ impl Process {
         certificates: Option<Certificates>,
     ) -> Process {
         Process {
+            data_dir,
             ticks_per_second: rustix::param::clock_ticks_per_second(),
             log,
             segment_bytes,
@@ -77,6 +82,10 @@ impl Host for Process {
         self.certificates.as_ref().map(Certificates::expiry).unwrap_or_default()
     }
 
+    fn fence(&self, level: u32) -> Result<u32, String> {
+        DataDir::fence(&self.data_dir, level).map_err(|error| error.to_string())
+    }
+
     fn secrets(&self) -> Vec<Bytes> {
         secrets::to_tell(&self.secrets.get())
     }
@@ -89,8 +98,9 @@ mod tests {
     #[test]
     fn a_process_knows_its_memory() {
         let log = Arc::new(dstore_storage::MemoryLog::new());
-        let usage =
-            Process::new(log, 0, secrets::draw().unwrap(), DiskScratch::new(".".into(), 0), None).read().unwrap();
+        let usage = Process::new(".".into(), log, 0, secrets::draw().unwrap(), DiskScratch::new(".".into(), 0), None)
+            .read()
+            .unwrap();
         assert!(usage.resident_bytes > 64 << 10, "{usage:?}");
     }
 }

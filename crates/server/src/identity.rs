@@ -1,9 +1,10 @@
 //! The identity of a data directory: its node, and its place in a cluster.
 //!
-//! A text file, `IDENTITY`, of format 2:
+//! A text file, `IDENTITY`:
 //!
 //! ```toml
-//! format = 2
+//! format = 3
+//! level = 15                                    # the feature level that a program needs; format 2 lacks it
 //! standing = "member"                           # "new", "planned", "member", "joined", "recovering", "restoring", "expected" or "removed"
 //! node_id = "4be1c97d0a6f3328"                  # random, drawn with the directory: another disk is another node
 //! cluster_id = "9f0c2b7a51d84e63a7c1e05d2f3b8846"   # random, drawn by the first of the founders; absent when new
@@ -19,11 +20,15 @@
 //! [`crate::founding`] describes the transitions between standings.
 
 pub use dstore_driver::node_text;
+use dstore_node::{AUTOMATIC_MAX, LEVEL};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-/// The format of the data directory as a whole. Incremented when a file in it changes in a way that older versions cannot read.
-pub const FORMAT: u32 = 2;
+/// The format of a data directory that needs this feature level. Programs up to level 14 read only format 2, so they refuse a
+/// directory with a higher level before they open its data.
+pub fn format_for(level: u32) -> u32 {
+    if level > AUTOMATIC_MAX { 3 } else { 2 }
+}
 
 /// A node and its place in a cluster.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,8 +80,8 @@ pub struct Founder {
 }
 
 impl Identity {
-    /// Encodes the file.
-    pub fn encode(&self) -> String {
+    /// Encodes the file of a directory that needs this feature level.
+    pub fn encode(&self, level: u32) -> String {
         let (membership, plan, joined) = match &self.membership {
             Membership::New => (MembershipName::New, None, None),
             Membership::Planned(plan) => (MembershipName::Planned, Some(plan), None),
@@ -96,7 +101,8 @@ impl Identity {
             nodes.map(|node| NodeForm { node_id: node_text(node.node), address: node.address.clone() }).collect()
         };
         let form = Form {
-            format: FORMAT,
+            format: format_for(level),
+            level: (level > AUTOMATIC_MAX).then_some(level),
             membership,
             node_id: node_text(self.node),
             cluster_id: cluster.map(|cluster| cluster.to_string()),
@@ -107,19 +113,22 @@ impl Identity {
         format!("# What this directory is. Do not edit.\n{table}")
     }
 
-    /// Parses the file.
+    /// Parses the file. Also returns the feature level that the directory needs; 0 in format 2.
     ///
     /// # Errors
     ///
-    /// It has another format, or was not written by [`Identity::encode`].
-    pub fn decode(text: &str) -> Result<Identity, IdentityError> {
+    /// It has another format or too high a level, or was not written by [`Identity::encode`].
+    pub fn decode(text: &str) -> Result<(Identity, u32), IdentityError> {
         let damaged = |why: &str| IdentityError::Damaged(why.to_owned());
         let table: toml::Table = toml::from_str(text).map_err(|error| damaged(error.message()))?;
-        // Check the format first: a newer one may have fields that this version does not know.
-        match table.get("format").and_then(toml::Value::as_integer) {
-            Some(format) if format == i64::from(FORMAT) => {}
-            Some(format) => return Err(IdentityError::Format(format)),
-            None => return Err(damaged("it names no format")),
+        // Check the format and the level first: a newer file may have fields that this version does not know.
+        let number = |name: &str| table.get(name).and_then(toml::Value::as_integer);
+        match (number("format"), number("level")) {
+            (Some(3), Some(level)) if level > i64::from(LEVEL) => return Err(IdentityError::Level(level)),
+            (Some(2), None) | (Some(3), Some(_)) => {}
+            (Some(2 | 3), _) => return Err(damaged("format and level contradict each other")),
+            (Some(format), _) => return Err(IdentityError::Format(format)),
+            (None, _) => return Err(damaged("it names no format")),
         }
         let form: Form = table.try_into().map_err(|error: toml::de::Error| damaged(error.message()))?;
         let node = node_of(&form.node_id)?;
@@ -143,7 +152,7 @@ impl Identity {
             }
             _ => return Err(damaged("standing, cluster and nodes contradict each other")),
         };
-        Ok(Identity { node, membership })
+        Ok((Identity { node, membership }, form.level.unwrap_or(0)))
     }
 }
 
@@ -198,9 +207,12 @@ pub fn node_of(text: &str) -> Result<NodeId, IdentityError> {
 /// Why a file is not a valid identity.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// It has another format than [`FORMAT`].
+    /// It has an unknown format.
     #[error("format {0}")]
     Format(i64),
+    /// It needs a higher feature level than this program supports.
+    #[error("level {0}")]
+    Level(i64),
     /// It is damaged.
     #[error("{0}")]
     Damaged(String),
@@ -210,6 +222,8 @@ pub enum IdentityError {
 #[serde(deny_unknown_fields)]
 struct Form {
     format: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    level: Option<u32>,
     #[serde(rename = "standing")]
     membership: MembershipName,
     node_id: String,
@@ -262,8 +276,10 @@ mod tests {
         ]);
         for membership in memberships {
             let identity = Identity { node: NodeId(1), membership };
-            let text = identity.encode();
-            assert_eq!(Identity::decode(&text), Ok(identity), "{text}");
+            for level in [0, LEVEL] {
+                let text = identity.encode(level);
+                assert_eq!(Identity::decode(&text), Ok((identity.clone(), level)), "{text}");
+            }
         }
     }
 
@@ -275,7 +291,7 @@ mod tests {
 
     #[test]
     fn contradictions_are_damage() {
-        let sound = Identity { node: NodeId(1), membership: Membership::Member(plan()) }.encode();
+        let sound = Identity { node: NodeId(1), membership: Membership::Member(plan()) }.encode(0);
         let twice = sound.replace("ffffffffffffffff", "0000000000000001");
         let non_member = sound.replacen("0000000000000001", "0000000000000003", 1);
         let zero = sound.replace("0000000000000001", "0000000000000000");

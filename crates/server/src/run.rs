@@ -350,6 +350,7 @@ fn open_node(
         limits: NodeLimits { free_bytes_floor: config.space.floor_of(disk_bytes), ..node_limits(config, &*log) },
         facts: facts(config, dir, founded)?,
         host: Box::new(Process::new(
+            dir.path().to_owned(),
             log.clone(),
             config.log_segment_bytes as u64,
             founded.secrets.clone(),

@@ -37,6 +37,7 @@ pub mod rollback;
 mod script;
 mod tables;
 pub mod traffic;
+pub mod upgrade;
 pub mod waits;
 
 pub use batch::{

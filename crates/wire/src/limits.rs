@@ -72,6 +72,8 @@ pub struct NodeLimits {
     pub check_interval: Duration,
     /// Whether a cluster that this node founds may be cut into ranges without further consent.
     pub allows_sharding: bool,
+    /// For tests: the node supports no higher feature level than this, like an older program.
+    pub level_max: u32,
     /// Records of the expiry index, of requests and of feeds that a split or a merge moves in one entry.
     pub moved_records_max: usize,
     /// This node's [labels](crate::placement::is_label), from the widest place to the narrowest.
@@ -114,6 +116,7 @@ impl Default for NodeLimits {
             voters_max: 3,
             check_interval: Duration::from_secs(86_400),
             allows_sharding: true,
+            level_max: u32::MAX,
             moved_records_max: 1_000,
             place: Vec::new(),
             free_bytes_floor: 0,

@@ -38,6 +38,7 @@
 //! | 34 | call | [`TESTIFY`](crate::rollback::TESTIFY): a node asks how far a peer has seen its log |
 //! | 35 | message | [`TRAFFIC`](crate::traffic::TRAFFIC): a node tells all others how busy it is, and which of its commands cross ranges |
 //! | 36 | message | [`HISTORY`](crate::history::HISTORY): a node tells all others what its clients have done, for the web console |
+//! | 37 | message | [`FENCED`](crate::upgrade::FENCED): a node tells the leader of the system range that older programs refuse its directory |
 //! | 40 | call | [`INSPECT`](crate::operations::INSPECT): a node asks for another's replicas or transactions in doubt, and directs a recovery |
 //!
 //! Numbers are never used for something else later. A node that does not know one answers so, or passes a message over.
@@ -152,6 +153,9 @@ pub struct Administer {
     /// Note what `dstore backup` has stored.
     #[prost(message, optional, tag = "12")]
     pub backed_up: Option<crate::dates::BackupTimes>,
+    /// Finalize an upgrade, or set the time for that.
+    #[prost(message, optional, tag = "13")]
+    pub finalize: Option<crate::upgrade::Finalize>,
 }
 
 impl Administer {
@@ -350,6 +354,9 @@ pub struct Administered {
     /// For a node that joined: the pass, by which members recognize each other. See `docs/internals/node.md`.
     #[prost(bytes = "bytes", tag = "7")]
     pub pass: bytes::Bytes,
+    /// For a node that joined: the feature level that a program needs for the cluster's data.
+    #[prost(uint32, tag = "20")]
+    pub level: u32,
     /// The node being removed; for a refused join, the member that has the address.
     #[prost(fixed64, tag = "8")]
     pub node: u64,

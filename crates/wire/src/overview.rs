@@ -8,6 +8,7 @@ use crate::dates::{BackupAges, CertificateExpiry};
 use crate::indexes::IndexOverview;
 use crate::placement::{Assignment, Policy};
 use crate::traffic::Traffic;
+use crate::upgrade::UpgradeStatus;
 use crate::waits::Wait;
 
 /// Asks a node for its [`Overview`].
@@ -60,6 +61,9 @@ pub struct Overview {
     /// When its certificates expire.
     #[prost(message, optional, tag = "41")]
     pub certificates: Option<CertificateExpiry>,
+    /// The cluster's upgrade; none from a program below feature level 15.
+    #[prost(message, optional, tag = "50")]
+    pub upgrade: Option<UpgradeStatus>,
     /// Keys in all databases.
     #[prost(uint64, tag = "10")]
     pub keys: u64,

@@ -1,7 +1,7 @@
 //! KV.CLUSTER: an operator's requests about nodes and replicas, for `dstore cluster`. The node answers them.
 //!
 //! ```text
-//!  KV.CLUSTER CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER request
+//!  KV.CLUSTER CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER|UPGRADE request
 //! ```
 //!
 //! The request is the part of [`Administer`] that the word names, so a rule such as `+kv.cluster|check` allows just that. The reply is an
@@ -40,6 +40,7 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         b"RECOVER" => request.recover = Some(decode(&args[2])?),
         b"REMOVE" => request.remove = Some(decode(&args[2])?),
         b"TRANSFER-LEADER" => request.hand_over = Some(decode(&args[2])?),
+        b"UPGRADE" => request.finalize = Some(decode(&args[2])?),
         _ => return fail(SYNTAX),
     }
     if describe_change(&request).is_some() && !session.user().may_write_all(spec, args) {
@@ -82,6 +83,11 @@ fn describe_change(request: &Administer) -> Option<String> {
             format!("RECOVER without {}, may give up the ranges {:?}", nodes.join(" "), wanted.give_up)
         }
         Administer { hand_over: Some(_), .. } => "TRANSFER-LEADER".to_owned(),
+        Administer { finalize: Some(wanted), .. } => match wanted.delay_ms {
+            _ if wanted.is_immediate => "UPGRADE, final now".to_owned(),
+            Some(delay_ms) => format!("UPGRADE, final after {} s", delay_ms / 1000),
+            None => "UPGRADE, kept open".to_owned(),
+        },
         _ => return None,
     })
 }

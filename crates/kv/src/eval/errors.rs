@@ -15,9 +15,9 @@ pub(crate) const NO_USERS: &str =
     "ERR users cannot be changed yet: some node of the cluster runs a version that does not know them";
 pub(crate) const NO_STREAMS: &str =
     "ERR streams cannot be written yet: some node of the cluster runs a version that does not know them";
-/// The error for a command or option of Redis 8 during an upgrade.
-pub const NO_REDIS_8: &str =
-    "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it";
+/// The error for a command or option that needs a higher feature level than the cluster's.
+pub const NO_REDIS_8: &str = "ERR this command or option cannot be used yet: some node of the cluster runs a version that does not know it, \
+    or the upgrade is still open. Upgrade all nodes, then run `dstore cluster upgrade --finalize`";
 pub(crate) const FULL: &str = "OOM command not allowed when used memory > 'maxmemory'.";
 pub(crate) const BAD_FORMAT: &str = "ERR Bad data format";
 pub(crate) const SYNTAX: &str = "ERR syntax error";

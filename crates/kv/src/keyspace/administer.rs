@@ -118,7 +118,9 @@ fn put(evaluation: &mut Evaluation<'_>, user: &User) -> Result<(), Stop> {
     let text = String::from_utf8_lossy(&record);
     let mut words = text.split_ascii_whitespace().map(|word| word.trim_end_matches(')'));
     if let Some(rule) = words.find(|word| is_new_rule(word, &evaluation.context.state.features)) {
-        return Err(refuse(format!("the rule '{rule}' cannot be used until every node is upgraded")));
+        return Err(refuse(format!(
+            "the rule '{rule}' cannot be used until every node is upgraded: see `dstore cluster upgrade`"
+        )));
     }
     if record.len() > RECORD_BYTES_MAX {
         return Err(refuse(format!("the rules of a user may have {RECORD_BYTES_MAX} bytes")));

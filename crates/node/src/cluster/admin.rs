@@ -79,9 +79,7 @@ impl Controller {
                     }
                 })
             }
-            Administer { join: Some(wanted), .. } => {
-                join(now, from, wanted, self.level, &self.membership, host, ranges)
-            }
+            Administer { join: Some(wanted), .. } => join(now, from, wanted, &self.membership, host, ranges),
             Administer { remove: Some(wanted), .. } => self.remove(now, wanted, ranges, out),
             Administer { check: Some(wanted), .. } => check(now, wanted, ranges),
             Administer { invite: Some(wanted), .. } => invite(now, wanted, &self.invitations, ranges),
@@ -91,7 +89,8 @@ impl Controller {
             Administer { operations: Some(wanted), .. } => self.list_operations(now, *wanted, ranges, out),
             Administer { cancel: Some(wanted), .. } => self.cancel(now, wanted, ranges),
             Administer { recover: Some(wanted), .. } => self.recover(now, wanted, ranges, out),
-            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, self.level, ranges),
+            Administer { backed_up: Some(times), .. } => super::backup_times::report(now, times, self.level(), ranges),
+            Administer { finalize: Some(wanted), .. } => self.finalize(now, *wanted, ranges),
             _ => refuse("this version does not know what is asked"),
         };
         answer.or_else(|failure| match failure {
@@ -190,7 +189,6 @@ fn join(
     now: Now,
     from: NodeId,
     wanted: &Join,
-    cluster_level: u32,
     membership: &Membership,
     host: &dyn Host,
     ranges: &mut impl Store,
@@ -199,6 +197,7 @@ fn join(
     let record = NodeRecord { node, incarnation, peer_address, version, level, key, ..NodeRecord::default() };
     let (registry, applied) = (membership.registry(), applied_record(NodeId(node), ranges)?);
     require_served(SYSTEM_RANGE, ranges)?;
+    let cluster_level = super::upgrade::level_to_join(ranges)?;
     validate_join(&record, cluster_level, registry)?;
     let taken = registry.members().find(|known| known.peer_address == record.peer_address && known.node != node);
     if let Some(NodeRecord { node: owner, peer_address, .. }) = taken {
@@ -216,6 +215,7 @@ fn join(
     if applied.is_some() && (token.is_empty() || registry.knows_key(NodeId(node))) {
         return Ok(Administered {
             members: addresses(registry),
+            level: cluster_level,
             // Only the joining node itself is told the pass.
             pass: if from.0 == node { membership.pass() } else { Bytes::new() },
             secrets: if token.is_empty() { Vec::new() } else { host.secrets() },

@@ -95,7 +95,7 @@ impl Controller {
             ..Inspection::default()
         };
         for to in self.registry().peers() {
-            if self.level < ISOLATION && !self.registry().all_support(ISOLATION) {
+            if self.level() < ISOLATION && !self.registry().all_support(ISOLATION) {
                 round.silent.push(to);
                 continue;
             }

@@ -1,45 +1,126 @@
-//! The level of a cluster: which record formats every node can read.
+//! [`FeatureLevel`]: which record formats the cluster may write, as this node knows it.
 //!
-//! A node stops when it reads a record format that its build does not know. So a new format is written only after every
-//! node has reported that it can read it. Then the leader of the system range raises the cluster's level. The level
-//! never falls; a node with an older build can no longer join or start.
+//! A node stops when it reads a record format that its build does not know. So a new format is written only after the leader of the
+//! system range has [raised](super::upgrade) the cluster's level. The level never falls. Before it rises above [`AUTOMATIC_MAX`], each
+//! node *fences* its data directory: it durably marks it so that older programs refuse to open it.
 //!
 //! Each range also stores a level, which its leader writes before it uses a new format. So a later leader with an old
 //! copy of the system range still accepts what the range already holds.
 //!
 //! `docs/internals/node.md` lists the levels.
 
-use dstore_range::{LEVEL, SYSTEM_RANGE, decode_level, encode_level};
-use dstore_storage::Reader;
-use dstore_storage::layout::system;
-use dstore_wire::Now;
-use dstore_wire::messages::NodeRecord;
+use dstore_range::{AUTOMATIC_MAX, LEVEL, SYSTEM_RANGE, decode_level};
+use dstore_storage::layout::{local, system};
+use dstore_wire::upgrade::{FENCED, Fenced, UpgradeRecord, UpgradeState, UpgradeStatus};
+use dstore_wire::{NodeLimits, Now};
 
-use crate::cluster::store::Store;
-use crate::{NodeError, metadata};
+use super::rollback::has_taken_part;
+use super::store::Store;
+use crate::NodeError;
+use crate::host::Host;
+use crate::metadata::{self, USER_RANGE};
+use crate::output::{Outbox, Output};
 
-/// Reads the cluster's level from a copy of the system range. A cluster founded by this node starts at the level of its first leader.
-///
-/// # Errors
-///
-/// [`NodeError::Level`] if this build does not support the level.
-pub(super) fn read(data: &dyn Reader, is_founder: bool) -> Result<u32, NodeError> {
-    let level = match data.get(&system::level_key())? {
-        Some(stored) => decode_level(&stored),
-        // Without descriptors, the system range never had a leader.
-        None if is_founder && metadata::scan(data, system::descriptors_span(), 1, |_, _| Some(()))?.is_empty() => LEVEL,
-        None => 0,
-    };
-    if level > LEVEL { Err(NodeError::Level { level }) } else { Ok(level) }
+/// The highest level that this node supports.
+pub(crate) fn supported(limits: &NodeLimits) -> u32 {
+    limits.level_max.min(LEVEL)
 }
 
-/// Raises the cluster's level to what all nodes support, if this node leads the system range.
-pub(super) fn raise(now: Now, current: u32, records: &[NodeRecord], ranges: &mut impl Store) {
-    let members = records.iter().filter(|record| !record.is_removed());
-    let level = members.map(|record| record.level.min(LEVEL)).min().unwrap_or(0);
-    if level > current && ranges.serves(SYSTEM_RANGE) {
-        mark!(LevelRaised);
-        tracing::info!("all nodes support feature level {level}: it is in use from now on");
-        ranges.write_system(now, encode_level(system::level_key(), level));
+/// See the [module](self).
+#[derive(Debug, Default)]
+pub(crate) struct FeatureLevel {
+    /// The level in this node's copy of the system range; none while that copy is empty.
+    stored: Option<u32>,
+    /// The level until then. After a crash, the copy of an old cluster can be empty too.
+    assumed: u32,
+    /// Whether this node founds its cluster with restored data. The cluster then keeps the level of that data.
+    is_restored: bool,
+    /// The upgrade in this node's copy of the system range.
+    upgrade: UpgradeRecord,
+    /// The level that a program needs to open the data directory.
+    fence: u32,
+}
+
+impl FeatureLevel {
+    /// The level at a start. `founders` is their number, or 0 if this node has joined later.
+    pub(super) fn open(founders: usize, host: &dyn Host, ranges: &impl Store) -> Result<FeatureLevel, NodeError> {
+        let restored = ranges.data().get(&local::level_key(USER_RANGE))?.filter(|_| founders == 1);
+        let assumed = match (founders, &restored) {
+            (0, _) => 0,
+            (_, Some(stored)) => decode_level(stored).max(AUTOMATIC_MAX),
+            (1, None) if !has_taken_part(ranges.log()) => supported(ranges.limits()),
+            (_, None) => AUTOMATIC_MAX,
+        };
+        let mut level = FeatureLevel { assumed, is_restored: restored.is_some(), ..FeatureLevel::default() };
+        level.refresh(ranges)?;
+        level.maybe_fence(host, ranges);
+        Ok(level)
+    }
+
+    /// The cluster's level.
+    #[inline]
+    pub(super) fn current(&self) -> u32 {
+        self.stored.unwrap_or(self.assumed)
+    }
+
+    pub(super) fn is_restored(&self) -> bool {
+        self.is_restored
+    }
+
+    pub(super) fn upgrade(&self) -> UpgradeRecord {
+        self.upgrade
+    }
+
+    pub(super) fn fence(&self) -> u32 {
+        self.fence
+    }
+
+    /// Reads this node's copy of the system range. Fails if this build does not support the cluster's level.
+    pub(super) fn refresh(&mut self, ranges: &impl Store) -> Result<(), NodeError> {
+        let data = ranges.data();
+        self.stored = match data.get(&system::level_key())? {
+            Some(stored) => Some(decode_level(&stored)),
+            // A cluster at level 0 has descriptors, but no level.
+            None => metadata::scan(data, system::descriptors_span(), 1, |_, _| Some(0))?.pop(),
+        };
+        self.upgrade = metadata::decode(data.get(&system::upgrade_key())?).unwrap_or_default();
+        let level = self.current();
+        if level > supported(ranges.limits()) { Err(NodeError::Level { level }) } else { Ok(()) }
+    }
+
+    /// Fences the data directory, if the cluster's level or a finalization calls for it. After a failure, the next call tries again.
+    pub(super) fn maybe_fence(&mut self, host: &dyn Host, ranges: &impl Store) {
+        let wanted = self.current().max(self.upgrade.target);
+        if wanted <= self.fence || wanted > supported(ranges.limits()) {
+            return;
+        }
+        match host.fence(wanted) {
+            Ok(fence) => self.fence = fence,
+            Err(error) => tracing::warn!("cannot record feature level {wanted} in the data directory: {error}"),
+        }
+    }
+
+    /// Tells the system range's leader of the fence, while a finalization waits for it.
+    pub(super) fn report_fence(&self, ranges: &impl Store, out: &mut Outbox) {
+        if self.fence > self.current()
+            && let Some(to) = ranges.leader(SYSTEM_RANGE).filter(|leader| *leader != ranges.me())
+        {
+            let body = FENCED.encode(&Fenced { level: self.fence });
+            out.push_back(Output::Send { to, method: FENCED.number, body });
+        }
+    }
+
+    pub(crate) fn status(&self, now: Now, limits: &NodeLimits) -> UpgradeStatus {
+        let (level, level_max) = (self.current(), supported(limits));
+        let state = if level == level_max || self.stored.is_none() || self.upgrade.is_founding {
+            UpgradeState::None
+        } else if self.upgrade.target.max(self.fence) > level {
+            UpgradeState::Finalizing
+        } else {
+            UpgradeState::Open
+        };
+        let passed_ms = self.upgrade.since_ms.map_or(0, |since_ms| now.wall_ms().saturating_sub(since_ms));
+        let finalizes_in_s = self.upgrade.delay_ms.map(|delay_ms| delay_ms.saturating_sub(passed_ms).div_ceil(1000));
+        UpgradeStatus { state: state.into(), level, level_max, finalizes_in_s }
     }
 }

@@ -11,7 +11,7 @@ mod gossip;
 pub(crate) mod health;
 mod inspections;
 mod invitations;
-mod level;
+pub(crate) mod level;
 mod member_changes;
 pub(crate) mod membership;
 mod moves;
@@ -28,13 +28,14 @@ pub(crate) mod store;
 #[cfg(test)]
 mod testing;
 pub(crate) mod traffic;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::NodeId;
-use dstore_range::{Event, LEVEL, METADATA_RANGE, RangeCommand, SYSTEM_RANGE, encode_level};
+use dstore_range::{Event, METADATA_RANGE, RangeCommand, SYSTEM_RANGE};
 use dstore_storage::layout::system;
 use dstore_storage::{LogIndex, RangeId, WriteOp};
 use dstore_wire::Now;
@@ -47,6 +48,7 @@ use self::gossip::Gossip;
 use self::health::{Health, Space};
 use self::inspections::Inspections;
 use self::invitations::Invitations;
+use self::level::FeatureLevel;
 use self::membership::{Membership, Registry};
 use self::operations::OperationTimers;
 use self::orphans::UnknownCoordinators;
@@ -56,8 +58,10 @@ use self::recovery::OnlineRecovery;
 use self::rollback::RollbackGuard;
 use self::snapshots::SnapshotQueue;
 use self::traffic::TrafficReports;
+use self::upgrade::Fences;
 use crate::NodeError;
 use crate::cluster::store::Store;
+use crate::host::Host;
 use crate::metadata::{self, USER_RANGE};
 use crate::output::{Outbox, Output};
 
@@ -75,6 +79,7 @@ pub(crate) struct Controller {
     pub(crate) database_reports: DatabaseReports,
     pub(crate) traffic: TrafficReports,
     pub(crate) inspections: Inspections,
+    pub(crate) level: FeatureLevel,
     recovery: OnlineRecovery,
     timers: OperationTimers,
     unknown_coordinators: UnknownCoordinators,
@@ -82,8 +87,7 @@ pub(crate) struct Controller {
     placement: Placement,
     invitations: Invitations,
     event_log: EventLog,
-    /// The feature [level](mod@level) that every node supports.
-    level: u32,
+    fences: Fences,
     /// The peers that this node has a connection to.
     connected: BTreeSet<NodeId>,
     /// The nodes that start a new cluster's first elections; empty if this node joined later.
@@ -97,10 +101,11 @@ impl Controller {
         membership: Membership,
         rollback: RollbackGuard,
         founders: Vec<NodeId>,
+        host: &dyn Host,
         ranges: &impl Store,
         out: &mut Outbox,
     ) -> Result<Controller, NodeError> {
-        let level = level::read(ranges.data(), !founders.is_empty())?;
+        let level = FeatureLevel::open(founders.len(), host, ranges)?;
         let mut controller = Controller { membership, rollback, founders, level, ..Controller::default() };
         out.extend(controller.invitations.refresh(ranges.data())?);
         Ok(controller)
@@ -111,7 +116,7 @@ impl Controller {
     }
 
     pub(crate) fn level(&self) -> u32 {
-        self.level
+        self.level.current()
     }
 
     #[cfg(feature = "planted")]
@@ -169,9 +174,9 @@ impl Controller {
                 self.placement.hurry(now.mono);
                 if range == SYSTEM_RANGE {
                     self.rebalancer.begin(now.mono, ranges.limits().election_timeout);
-                    bootstrap(now, self.membership.pass(), ranges)?;
+                    bootstrap(now, self, ranges)?;
                 } else {
-                    ranges.send(now, range, RangeCommand::FollowLevel(self.level));
+                    ranges.send(now, range, RangeCommand::FollowLevel(self.level()));
                 }
             }
             Event::Members => self.gossip.hurry(range),
@@ -207,9 +212,9 @@ impl Controller {
         if let Some(records) = self.placement.begin_round(now, self.gossip.is_informed(now.mono, ranges), ranges)? {
             for range in ranges.served() {
                 self.placement.step(now, range, &records, &mut self.membership, ranges, out)?;
-                ranges.send(now, range, RangeCommand::FollowLevel(self.level));
+                ranges.send(now, range, RangeCommand::FollowLevel(self.level()));
             }
-            level::raise(now, self.level, &records, ranges);
+            self.advance_upgrade(now, &records, ranges)?;
         }
         Ok(())
     }
@@ -278,7 +283,13 @@ impl Controller {
     }
 
     /// The periodic work, once a second.
-    pub(crate) fn tick(&mut self, now: Now, ranges: &mut impl Store, out: &mut Outbox) -> Result<(), NodeError> {
+    pub(crate) fn tick(
+        &mut self,
+        now: Now,
+        host: &dyn Host,
+        ranges: &mut impl Store,
+        out: &mut Outbox,
+    ) -> Result<(), NodeError> {
         self.enforce_deadlines(now, ranges);
         self.finish_drains(now, ranges)?;
 
@@ -286,6 +297,8 @@ impl Controller {
         self.membership.store_lost(now, ranges)?;
         self.membership.announce(now, ranges, out)?;
         self.invitations.expire(now, ranges);
+        self.level.maybe_fence(host, ranges);
+        self.level.report_fence(ranges, out);
         if self.registry().is_removed(ranges.me()) {
             plans::hand_over_sealed(now, ranges);
         }
@@ -296,7 +309,7 @@ impl Controller {
         self.membership.sync_peers(ranges, out);
         self.snapshots.advance(now, self.health.disks(), ranges)?;
         for range in ranges.served() {
-            ranges.send(now, range, RangeCommand::Maintain { level: self.level });
+            ranges.send(now, range, RangeCommand::Maintain { level: self.level() });
         }
         Ok(())
     }
@@ -327,6 +340,7 @@ impl Controller {
     pub(crate) fn end_turn(
         &mut self,
         applied: Option<LogIndex>,
+        host: &dyn Host,
         ranges: &mut impl Store,
         out: &mut Outbox,
     ) -> Result<(), NodeError> {
@@ -335,7 +349,9 @@ impl Controller {
         }
         self.refreshed_at = applied;
         self.membership.refresh(ranges, out)?;
-        self.level = level::read(ranges.data(), !self.founders.is_empty())?;
+        self.level.refresh(ranges)?;
+        self.level.maybe_fence(host, ranges);
+        self.level.report_fence(ranges, out);
         out.extend(self.invitations.refresh(ranges.data())?);
         self.membership.sync_peers(ranges, out);
         Ok(())
@@ -343,7 +359,7 @@ impl Controller {
 }
 
 /// Writes the first records of a cluster, if the system range lacks them: the descriptors, the consent to sharding, the policy, the level and the pass.
-fn bootstrap(now: Now, pass: Bytes, ranges: &mut impl Store) -> Result<(), NodeError> {
+fn bootstrap(now: Now, controller: &Controller, ranges: &mut impl Store) -> Result<(), NodeError> {
     let mut descriptors = Vec::new();
     for replica in ranges.statuses().filter(|replica| replica.id != SYSTEM_RANGE) {
         let span = replica.shape.map(|shape| shape.span.clone()).unwrap_or_default();
@@ -366,11 +382,11 @@ fn bootstrap(now: Now, pass: Bytes, ranges: &mut impl Store) -> Result<(), NodeE
             descriptor.replicas = members.iter().map(|node| node.0).collect();
             ranges.write_system(now, metadata::put(system::descriptor_key(RangeId(descriptor.range)), &descriptor));
         }
-        ranges.write_system(now, encode_level(system::level_key(), LEVEL));
+        controller.write_first_level(now, ranges);
         consent.into_iter().chain(policy).for_each(|op| ranges.write_system(now, op));
     }
     if ranges.read_system(&system::pass_key())?.is_none() {
-        ranges.write_system(now, WriteOp::Put { key: system::pass_key(), value: pass });
+        ranges.write_system(now, WriteOp::Put { key: system::pass_key(), value: controller.membership.pass() });
     }
     Ok(())
 }

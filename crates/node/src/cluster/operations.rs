@@ -133,7 +133,7 @@ impl Controller {
     }
 
     fn check_cancellable(&self, plan: &Plan) -> Result<(), Failure> {
-        if self.level < ISOLATION {
+        if self.level() < ISOLATION {
             refuse("not all nodes run a version that can cancel a split or a merge")
         } else if plan.right == METADATA_RANGE.0 {
             refuse("the step that prepares a cluster's first split cannot be cancelled")

@@ -158,7 +158,7 @@ impl Controller {
     pub(super) fn may_begin_plan(&self, ranges: &impl Store) -> bool {
         let open = || ranges.descriptors().open_plans();
         open().count() < OPEN_PLANS_MAX
-            && open().all(|plan| self.level >= ISOLATION && self.timers.may_pass(plan, ranges))
+            && open().all(|plan| self.level() >= ISOLATION && self.timers.may_pass(plan, ranges))
     }
 }
 

@@ -77,7 +77,7 @@ pub(super) fn assign(now: Now, range: RangeId, assignment: Assignment, ranges: &
 impl Controller {
     /// Whether the cluster places its ranges.
     pub(crate) fn is_placing(&self, ranges: &impl Store) -> bool {
-        self.level >= PLACEMENT && ranges.descriptors().plan.is_some()
+        self.level() >= PLACEMENT && ranges.descriptors().plan.is_some()
     }
 
     /// The cluster as this node sees it: the planner's input.

@@ -68,7 +68,7 @@ impl Controller {
         ranges: &mut impl Store,
     ) -> Result<(), Failure> {
         let node = NodeId(drain.node);
-        let mut may_drain = wanted.id != 0 && !wanted.force && self.level >= ISOLATION && self.is_up(now, node);
+        let mut may_drain = wanted.id != 0 && !wanted.force && self.level() >= ISOLATION && self.is_up(now, node);
         if drain.since_ms.is_none() {
             if !wanted.force {
                 self.check_dispensable(now, node, ranges)?;

@@ -30,7 +30,7 @@ use dstore_cache::{Cached, WriteBufferLimits};
 use dstore_dispatch::{Dispatcher, Event as FromDispatcher};
 use dstore_gateway::{BackupStep, Gateway, GatewayParts, ServerInfo};
 use dstore_raft::Time;
-use dstore_range::{Event, HOMES, LEVEL, NodePool, RangeCommand, SHARED_HISTORY, SYSTEM_RANGE};
+use dstore_range::{Event, HOMES, NodePool, RangeCommand, SHARED_HISTORY, SYSTEM_RANGE};
 use dstore_rpc::{Identity, PublicKey, RequestId};
 use dstore_storage::{Engine, Log, RangeId};
 use dstore_transaction::messages::Answer;
@@ -41,13 +41,13 @@ use crate::NodeError;
 use crate::answers::{Answers, Notes};
 use crate::backups::{Backups, FrozenRange};
 use crate::cache_budget::CacheBudget;
-use crate::cluster::Controller;
 use crate::cluster::database_reports::own_counts;
 use crate::cluster::event_log::log_members;
 use crate::cluster::membership::{Member, Membership};
 use crate::cluster::rollback::{self, History, RollbackGuard};
 use crate::cluster::store::Store;
 use crate::cluster::traffic::Totals;
+use crate::cluster::{Controller, level};
 use crate::console_history::ConsoleHistory;
 use crate::host::{Host, Process};
 use crate::invalidations::{Streams, Subscribers};
@@ -154,7 +154,7 @@ impl<E: Engine> Node<E> {
             peer_address: parts.peer_address,
             client_address: facts.client_address.clone(),
             version: facts.version.to_owned(),
-            level: LEVEL,
+            level: level::supported(&limits),
             place: limits.place.clone(),
             key: Bytes::copy_from_slice(&parts.key.0),
             ..NodeRecord::default()
@@ -164,7 +164,7 @@ impl<E: Engine> Node<E> {
             Membership::open(own, &founders, &contacts, parts.pass, ranges.engine(), ranges.log(), &mut outputs)?;
         let guard = RollbackGuard::new(now.mono, parts.history, is_restart, membership.registry());
         let dispatcher = Dispatcher::new(identity, USER_RANGE, &limits, &ranges.resources().pool, !seed);
-        let mut cluster = Controller::open(membership, guard, voters, &ranges, &mut outputs)?;
+        let mut cluster = Controller::open(membership, guard, voters, &*parts.host, &ranges, &mut outputs)?;
         cluster.health.update_verdicts(now, &mut ranges);
         Ok(Node {
             cluster,
@@ -237,7 +237,7 @@ impl<E: Engine> Node<E> {
             self.outputs.push_back(Output::WriteBack(batch));
         }
         let system_index = self.ranges.get(SYSTEM_RANGE).map(|system| system.applied().position.index);
-        self.cluster.end_turn(system_index, &mut self.ranges, &mut self.outputs)?;
+        self.cluster.end_turn(system_index, self.process.host(), &mut self.ranges, &mut self.outputs)?;
         if let Some(witnessed) = self.cluster.rollback.witness.poll_store(now.mono) {
             self.outputs.push_back(Output::Witnessed(witnessed));
         }
@@ -475,7 +475,7 @@ impl<E: Engine> Node<E> {
             );
             self.ranges.count_stalls();
             self.ranges.open_given_up(now)?;
-            self.cluster.tick(now, &mut self.ranges, &mut self.outputs)?;
+            self.cluster.tick(now, self.process.host(), &mut self.ranges, &mut self.outputs)?;
             self.ranges.age_dropped_logs(self.backups.is_archiving(now.mono));
             self.ranges.collect_garbage()?;
             self.backups.end_forbidden(&self.gateway);

@@ -21,6 +21,7 @@ use dstore_wire::overview::OVERVIEW;
 use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, SUBSCRIPTION};
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
+use dstore_wire::upgrade::FENCED;
 use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
 use prost::Message as _;
 
@@ -101,6 +102,7 @@ impl<E: Engine> Node<E> {
                     &mut self.outputs,
                 )?;
             }
+            number if number == FENCED.number => self.cluster.handle_fenced(now, from, decode(body)),
             number if number == AWAITED.number => self.handle_awaited(now, from, &decode(body)),
             number if number == INTEREST.number => self.backups.handle_interest(now.mono, from, &decode(body)),
             number if number == WORKING.number => self.gateway.dispatcher.sender.prolong(now.mono, &decode(body)),

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_kv::{has_size, size_of_record};
-use dstore_range::{LEVEL, METADATA_RANGE, SYSTEM_RANGE, Shape, encode_level};
+use dstore_range::{AUTOMATIC_MAX, METADATA_RANGE, SYSTEM_RANGE, Shape, encode_level};
 use dstore_storage::layout::{Stamp, key, local, system};
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use dstore_wire::DATABASES;
@@ -35,16 +35,18 @@ impl NewRange {
         let mut ops = begin_restored(self.range, self.node, last);
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
         ops.push(put_number(local::library_version_key(self.range), library_version));
-        ops.push(encode_level(local::level_key(self.range), LEVEL));
+        // Its first leader raises it to the cluster's level.
+        ops.push(encode_level(local::level_key(self.range), AUTOMATIC_MAX));
         ops
     }
 
     /// Its records, once its keys are restored into `data`. Reads them all, to count them. `last` is the last stamp in the cluster.
+    /// `level` is the feature level of the data.
     ///
     /// # Errors
     ///
     /// The data cannot be read.
-    pub fn begin_restored(&self, data: &dyn Reader, last: Stamp) -> Result<Vec<WriteOp>, EngineError> {
+    pub fn begin_restored(&self, data: &dyn Reader, last: Stamp, level: u32) -> Result<Vec<WriteOp>, EngineError> {
         let mut sums = [(0, 0); DATABASES as usize];
         metadata::scan(data, self.shape.span.clone(), usize::MAX, |key, stored| {
             let (keys, bytes) = sums.get_mut(usize::from(*key.get(1).filter(|_| has_size(key))?))?;
@@ -54,6 +56,7 @@ impl NewRange {
         })?;
         // With version 0, it would run commands before its node has the library.
         let mut ops = self.begin(last, 1);
+        ops.push(encode_level(local::level_key(self.range), level));
         for (db, (keys, bytes)) in (0..DATABASES).zip(sums) {
             let numbers = [(local::count_key(self.range, db), keys), (local::size_key(self.range, db), bytes)];
             ops.extend(
@@ -64,13 +67,18 @@ impl NewRange {
     }
 }
 
-/// The system range of a restored cluster with these ranges, for its first node.
+/// The system range of a restored cluster with these ranges and this feature level, for its first node.
 ///
 /// # Errors
 ///
 /// The data cannot be read.
-pub fn begin_system(data: &dyn Reader, node: u64, ranges: &[NewRange]) -> Result<Vec<WriteOp>, EngineError> {
-    let level = vec![encode_level(system::level_key(), LEVEL)];
+pub fn begin_system(
+    data: &dyn Reader,
+    node: u64,
+    ranges: &[NewRange],
+    level: u32,
+) -> Result<Vec<WriteOp>, EngineError> {
+    let level = vec![encode_level(system::level_key(), level)];
     Ok([begin_restored(SYSTEM_RANGE, node, Stamp::ZERO), describe(data, ranges, 0)?, level].concat())
 }
 

@@ -505,9 +505,21 @@ fn keyspace_lines(info: &Info<'_>) -> Vec<String> {
     lines.collect()
 }
 
+fn upgrade_lines(info: &Info<'_>) -> Vec<String> {
+    let upgrade = info.status.upgrade;
+    let mut lines = vec![
+        format!("raft_feature_level:{}", upgrade.level),
+        format!("raft_feature_level_max:{}", upgrade.level_max),
+        format!("raft_upgrade:{}", upgrade.state().name()),
+    ];
+    lines.extend(upgrade.finalizes_in_s.map(|seconds| format!("raft_upgrade_finalizes_in_seconds:{seconds}")));
+    lines
+}
+
 fn raft_lines(info: &Info<'_>) -> Vec<String> {
     let status = &info.status;
     let mut lines = vec![format!("raft_cluster:{}", status.cluster), format!("raft_node:{:016x}", status.node)];
+    lines.extend(upgrade_lines(info));
     let range = &info.first_range;
     let leader = range.leader.map(|leader| format!("{leader:016x}")).unwrap_or_default();
     lines.extend([

@@ -20,6 +20,7 @@ use dstore_wire::DATABASES;
 use dstore_wire::dates::{BackupAges, CertificateExpiry};
 use dstore_wire::indexes::IndexOverview;
 use dstore_wire::overview::Share;
+use dstore_wire::upgrade::UpgradeStatus;
 
 use self::databases::Databases;
 use self::ranges::RangeState;
@@ -78,6 +79,8 @@ pub struct NodeStatus {
     pub backup_ages: BackupAges,
     /// When its certificates expire.
     pub certificates: CertificateExpiry,
+    /// The cluster's feature level, and its upgrade.
+    pub upgrade: UpgradeStatus,
 }
 
 /// A range's replica on this node.

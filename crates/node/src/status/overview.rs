@@ -26,6 +26,7 @@ pub(crate) fn overview(node: &NodeView<'_, impl Engine>, now: Now, status: NodeS
         growth_refused: disk.refuses.unwrap_or_default(),
         backup_ages: Some(status.backup_ages.clone()),
         certificates: Some(status.certificates),
+        upgrade: Some(status.upgrade),
         keys: keys.iter().sum(),
         databases: status.databases.used,
         indexes: status.indexes,

@@ -225,6 +225,7 @@ impl<E: Engine> NodeView<'_, E> {
             backup_ages: crate::cluster::backup_times::read(self.ranges)?.ages(now.wall_ms()),
             certificates: self.process.host().certificates(),
             log: self.process.host().log(),
+            upgrade: self.cluster.level.status(now, self.ranges.limits()),
         })
     }
 

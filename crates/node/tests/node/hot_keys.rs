@@ -116,5 +116,6 @@ fn it_is_refused_until_every_node_is_upgraded() {
     engine.flush().unwrap();
     restart(&mut cluster, node);
     assert_has(&mut cluster, node, "HOTKEYS START METRICS 1 CPU", "cannot be used yet");
+    assert_has(&mut cluster, node, "HOTKEYS START METRICS 1 CPU", "dstore cluster upgrade --finalize");
     assert_eq!(ask(&mut cluster, node, "DELEX k"), ":0");
 }

@@ -40,5 +40,6 @@ mod sweeps;
 mod tenants;
 mod thread_reads;
 mod transactions;
+mod upgrade;
 mod users;
 mod waiting;

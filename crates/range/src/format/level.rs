@@ -15,6 +15,7 @@
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
+//! level 15   data directories that record the level they need
 //! ```
 
 use bytes::Bytes;
@@ -23,7 +24,10 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 14;
+pub const LEVEL: u32 = 15;
+
+/// The highest level that a cluster rises to by itself. A higher one waits until the operator finalizes the upgrade.
+pub const AUTOMATIC_MAX: u32 = 14;
 
 /// The level that adds collections.
 const COLLECTIONS: u32 = 1;

@@ -36,6 +36,7 @@ impl Collector for Metrics {
         let mut page = Page(encoder);
         let snapshot = &self.0;
         process(&mut page, snapshot)?;
+        upgrade(&mut page, snapshot)?;
         clients(&mut page, snapshot)?;
         databases(&mut page, &snapshot.databases)?;
         indexes(&mut page, snapshot)?;
@@ -69,6 +70,11 @@ fn process(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
     let modes =
         [([("mode", "user")], seconds(snapshot.cpu_user_us)), ([("mode", "system")], seconds(snapshot.cpu_system_us))];
     page.counters("cpu", "Processor time of the process", Some(Unit::Seconds), modes)
+}
+
+fn upgrade(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {
+    page.gauge("feature_level", "The feature level of the cluster", None, snapshot.feature_level.into())?;
+    page.gauge("upgrade_open", "1 until an upgrade is final", None, snapshot.upgrade_open.into())
 }
 
 fn clients(page: &mut Page<'_>, snapshot: &Snapshot) -> Result<(), Error> {

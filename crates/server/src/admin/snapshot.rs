@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use dstore_driver::DriverStatus;
 use dstore_node::{
-    CertificateExpiry, Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE, TransactionStatus,
+    CertificateExpiry, Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE,
+    TransactionStatus, UpgradeState,
 };
 use dstore_resp::Kind;
 use dstore_rpc::NodeId;
@@ -22,6 +23,10 @@ const BEHIND_MAX: u64 = 1000;
 pub struct Snapshot {
     /// Version of the binary.
     pub version: &'static str,
+    /// The cluster's feature level.
+    pub feature_level: u32,
+    /// Whether an upgrade is not final yet.
+    pub upgrade_open: bool,
     /// The cluster's id: 32 hexadecimal digits.
     pub cluster: String,
     /// The node's id: 16 hexadecimal digits.
@@ -301,6 +306,8 @@ fn member_of(driver: &DriverStatus, member: &MemberStatus) -> MemberSnapshot {
 fn with_status(own: Snapshot, status: &NodeStatus) -> Snapshot {
     let NodeStatus { stats, usage, log, cache, .. } = status;
     Snapshot {
+        feature_level: status.upgrade.level,
+        upgrade_open: status.upgrade.state() != UpgradeState::None,
         leaving: status.is_leaving,
         users_unconfirmed: status.are_users_unconfirmed,
         cut_off: status.is_cut_off,
@@ -432,6 +439,8 @@ pub fn sample() -> Snapshot {
         databases: sample_databases(),
         indexes: vec![IndexOverview { name: "idx:\"a\"\n".into(), documents: 5, ..IndexOverview::default() }],
         version: "0.1.0",
+        feature_level: 14,
+        upgrade_open: true,
         cluster: "9f0c2b7a51d84e63a7c1e05d2f3b8846".to_owned(),
         node: "0000000000000001".to_owned(),
         incarnation: 3,

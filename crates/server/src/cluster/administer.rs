@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_node::{
-    Administer, Administered, Cancel, Check, HandOver, Invite, ListOperations, Move, NOBODY_LEADS, NodeNames,
+    Administer, Administered, Cancel, Check, Finalize, HandOver, Invite, ListOperations, Move, NOBODY_LEADS, NodeNames,
     Operations, Policy, PolicyChange, Recover, Remove, SYSTEM_RANGE, USER_RANGE,
 };
 use dstore_rpc::Secrets;
@@ -74,6 +74,9 @@ const ELECTION_ROUNDS_MAX: usize = 50;
 
 /// How long a comparison waits for a range to have a leader. Other requests wait twice as long for the system range.
 const LEADERLESS_MAX: Duration = Duration::from_secs(15);
+
+/// How long a finalization is awaited. Each node only writes one small file.
+const FINALIZATION_MAX: Duration = Duration::from_secs(60);
 
 /// Maximum number of redirections in a row.
 const HOPS_MAX: usize = 4;
@@ -272,6 +275,31 @@ impl Operator {
         done(&answer)?.lines().skip(1).for_each(tell);
         let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
         Ok(policy)
+    }
+
+    /// Finalizes the upgrade, and waits until the feature level has risen. Returns a description of the result.
+    ///
+    /// # Errors
+    ///
+    /// A node is down, runs an older version, or cannot write to its disk.
+    pub fn finalize(&mut self) -> anyhow::Result<String> {
+        let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
+        done(&self.until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
+            if began.elapsed() >= FINALIZATION_MAX {
+                bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
+            }
+            Ok(())
+        })?)
+    }
+
+    /// Sets or withdraws the delay after which the upgrade is finalized.
+    ///
+    /// # Errors
+    ///
+    /// No node answers, or no upgrade is open.
+    pub fn finalize_after(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
+        let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
+        done(&self.until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
     }
 
     /// Invites a node to join, which does not know the cluster's secret. Returns the token for it.

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
@@ -18,6 +19,7 @@ use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
 use super::status::{ClusterStatus, Verdict};
+use crate::config::Period;
 use crate::console::{printable, say};
 use crate::exit::complain;
 
@@ -144,6 +146,17 @@ pub enum ClusterCommand {
     #[command(after_help = "Examples:\n  dstore cluster placement --connect 10.0.0.1:6379\n  \
             dstore cluster placement --replicas 5 --leader-place zone=a --connect 10.0.0.1:6379")]
     Placement(SetPolicy),
+
+    /// Show whether an upgrade is open, or make it final
+    #[command(
+        long_about = "Show whether an upgrade is open, or make it final.\n\n\
+            While an upgrade is open, the cluster writes only what the older release can read, so every node can go back. Features that need \
+            a new format wait. The finalization needs all nodes to be up and upgraded, and cannot be undone.",
+        after_help = "Exit codes:\n  0  shown, or done\n  1  refused, or nobody answers\n  2  wrong usage\n\nExamples:\n  \
+            dstore cluster upgrade --connect 10.0.0.1:6379\n  dstore cluster upgrade --finalize --connect 10.0.0.1:6379\n  \
+            dstore cluster upgrade --finalize-after 7d --connect 10.0.0.1:6379"
+    )]
+    Upgrade(UpgradeCluster),
 
     /// Allow splits in a cluster that an older version has founded
     #[command(long_about = format!(
@@ -331,6 +344,29 @@ pub struct SetPolicy {
     changes: PolicyArgs,
 }
 
+/// `dstore cluster upgrade`.
+#[derive(Args)]
+pub struct UpgradeCluster {
+    #[command(flatten)]
+    access: Access,
+
+    /// Make the upgrade final now: no node can go back afterwards
+    #[arg(long, group = "action")]
+    finalize: bool,
+
+    /// Make it final once all nodes have run the new version for this long from now on, such as 12h or 7d
+    #[arg(long, value_name = "TIME", group = "action")]
+    finalize_after: Option<Period>,
+
+    /// Withdraw --finalize-after
+    #[arg(long, group = "action")]
+    keep_open: bool,
+
+    /// Print the state as JSON
+    #[arg(long, group = "action")]
+    json: bool,
+}
+
 /// `dstore cluster churn`.
 #[derive(Args)]
 pub struct RunChurn {
@@ -405,6 +441,7 @@ impl ClusterCommand {
                 let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
             }
+            ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator =
                     (moves || access.cluster_secret_file.is_some()).then(|| access.operator()).transpose()?;
@@ -457,6 +494,28 @@ impl RecoverRanges {
         }
         anyhow::ensure!(self.yes || answer.trim() == "yes", "nothing was changed: to go on, say --yes");
         operator.recover(&self.lost, &self.give_up, true, progress)
+    }
+}
+
+impl UpgradeCluster {
+    fn run(&self) -> anyhow::Result<String> {
+        if self.finalize {
+            return self.access.operator()?.finalize();
+        }
+        if let Some(delay) = self.finalize_after {
+            // A shorter delay could end before the cluster has confirmed it.
+            anyhow::ensure!(delay.0 >= 5000, "--finalize-after takes at least 5s: to finalize now, use --finalize");
+            self.access.operator()?.finalize_after(Some(delay.0))?;
+            return Ok(format!("the upgrade becomes final when all nodes have run the new version for {delay}"));
+        }
+        if self.keep_open {
+            self.access.operator()?.finalize_after(None)?;
+            return Ok("the upgrade stays open until `dstore cluster upgrade --finalize`".to_owned());
+        }
+        let (nodes, credentials) = self.access.connect.resolve()?;
+        let upgrade = Status::gather(&nodes, &credentials)?.upgrade;
+        let upgrade = upgrade.context("all nodes that answer run an older version, which does not report upgrades")?;
+        Ok(if self.json { serde_json::to_string_pretty(&upgrade)? } else { upgrade.text() })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use dstore_node::{PlacementOverview, parse_placement};
+use dstore_node::{PlacementOverview, UpgradeState, UpgradeStatus, parse_placement};
 use serde::Serialize;
 
 use super::access::Credentials;
@@ -50,6 +50,9 @@ pub struct NodeInfo {
     /// Where it believes the cluster's ranges to be; none until sharding is allowed.
     #[serde(skip)]
     pub placement: Option<PlacementOverview>,
+    /// The cluster's upgrade; none from a program below feature level 15.
+    #[serde(skip)]
+    pub upgrade: Option<UpgradeStatus>,
 }
 
 /// A node's replica of one of several ranges.
@@ -186,9 +189,19 @@ impl NodeInfo {
                 .collect::<Option<_>>()
                 .context("tells of a malformed range")?,
             placement: parse_placement(text),
+            upgrade: parse_upgrade(&fields),
             removed: removed.split(',').filter(|id| is_node(id)).map(str::to_owned).collect(),
         })
     }
+}
+
+fn parse_upgrade(fields: &BTreeMap<&str, &str>) -> Option<UpgradeStatus> {
+    Some(UpgradeStatus {
+        state: UpgradeState::named(fields.get("raft_upgrade")?)?.into(),
+        level: fields.get("raft_feature_level")?.parse().ok()?,
+        level_max: fields.get("raft_feature_level_max")?.parse().ok()?,
+        finalizes_in_s: fields.get("raft_upgrade_finalizes_in_seconds").and_then(|seconds| seconds.parse().ok()),
+    })
 }
 
 /// `raft_leader:` may also contain a word for "none".

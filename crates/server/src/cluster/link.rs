@@ -138,6 +138,7 @@ fn refusal(error: &str) -> &str {
         Some(("ERR", why)) if why.starts_with("unknown command") => {
             "the node runs a version without ranges: upgrade it"
         }
+        Some(("ERR", "syntax error")) => "the node runs an older version, which does not know this request: upgrade it",
         Some(("ERR", why)) => why,
         _ => error,
     }

@@ -23,3 +23,4 @@ mod relay;
 pub mod stalls;
 pub mod status;
 mod survey;
+pub mod upgrade;

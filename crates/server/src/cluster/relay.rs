@@ -23,6 +23,7 @@ pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Admin
         Administer { operations: Some(it), .. } => ("OPERATIONS", it.encode_to_vec()),
         Administer { cancel: Some(it), .. } => ("CANCEL", it.encode_to_vec()),
         Administer { recover: Some(it), .. } => ("RECOVER", it.encode_to_vec()),
+        Administer { finalize: Some(it), .. } => ("UPGRADE", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };
     let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_by_itself(request))?;

@@ -15,7 +15,7 @@ use dstore_storage_rocksdb::{RocksOptions, RocksView};
 use super::page::Page;
 use super::{Directory, describe};
 use crate::data_dir::Look;
-use crate::identity::{FORMAT, Membership, node_text};
+use crate::identity::{Membership, format_for, node_text};
 
 /// Memory for the inspection; a scan needs little.
 const MEMORY_BYTES: usize = 64 << 20;
@@ -143,7 +143,7 @@ fn print_identity(page: &mut Page, look: &Look) -> anyhow::Result<bool> {
             return Ok(false);
         }
     };
-    writeln!(page, "node         {}, {start}, format {FORMAT}", node_text(identity.node))?;
+    writeln!(page, "node         {}, {start}, format {}", node_text(identity.node), format_for(look.level()?))?;
     let (plan, membership, part) = match &identity.membership {
         Membership::New => {
             writeln!(page, "standing     new: of no cluster yet")?;

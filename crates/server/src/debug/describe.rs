@@ -85,6 +85,9 @@ pub fn key(bytes: &[u8]) -> String {
     if *bytes == system::backup_times_key()[..] {
         return "the times of the last backup and of the archive".to_owned();
     }
+    if *bytes == system::upgrade_key()[..] {
+        return "the upgrade that is not final".to_owned();
+    }
     if *bytes == system::plan_key()[..] {
         return "the latest split or merge".to_owned();
     }

@@ -184,10 +184,12 @@ impl Demo {
         }
         let (first, last) = (layout.nodes[0].listen.port(), layout.nodes[layout.nodes.len() - 1].listen.port());
         let stays = if layout.keeps() { "" } else { ", removed at the end unless --keep is given" };
+        let upgrade = status.as_ref().and_then(ClusterStatus::unfinished_upgrade);
         format!(
-            "{table}\ndata in {dir}{stays}\n\ntry it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
+            "{table}\ndata in {dir}{stays}\n\n{upgrade}try it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
              redis-cli{cli_tls} -p {last} get greeting\nkill one, watch, and start it again:\n  kill -9 {pid}\n  \
              {program} cluster status --connect {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
+            upgrade = upgrade.map(|upgrade| upgrade.text() + "\n\n").unwrap_or_default(),
             spread = layout.how_to_spread(),
             join = layout.how_to_join(),
             cli_tls = layout.with_tls(" --tls --cacert"),

@@ -104,7 +104,10 @@ pub fn join(
                 report.say(why);
                 std::thread::sleep(ASK_AGAIN);
             }
-            Step::Taken { cluster, founders, pass, secrets } => break (Plan { cluster, founders }, pass, secrets),
+            Step::Taken { cluster, founders, pass, secrets, level } => {
+                DataDir::fence(dir.path(), level)?;
+                break (Plan { cluster, founders }, pass, secrets);
+            }
         }
     };
     if plan.place_of(node).is_none() || plan.twice().is_some() {
@@ -194,8 +197,8 @@ pub(super) enum Step {
     Ask,
     /// Ask again after a delay; with the reason for people.
     Wait(String),
-    /// The node is a member of this cluster, which has told it the pass, and the secrets if it was invited.
-    Taken { cluster: ClusterId, founders: Vec<Founder>, pass: Bytes, secrets: Vec<Bytes> },
+    /// The node is a member of this cluster, which has told it the pass, the feature level, and the secrets if it was invited.
+    Taken { cluster: ClusterId, founders: Vec<Founder>, pass: Bytes, secrets: Vec<Bytes>, level: u32 },
 }
 
 /// Chooses the member to ask next.
@@ -259,7 +262,7 @@ impl Way {
         let member =
             |member: dstore_node::MemberAddress| Founder { node: NodeId(member.node), address: member.peer_address };
         let founders = answer.members.into_iter().map(member).collect();
-        Ok(Step::Taken { cluster, founders, pass: answer.pass, secrets: answer.secrets })
+        Ok(Step::Taken { cluster, founders, pass: answer.pass, secrets: answer.secrets, level: answer.level })
     }
 
     /// Handles a missing answer. A named member is dropped; then the next contact is asked, and after the last one all again.
@@ -326,7 +329,7 @@ mod tests {
         let member = dstore_node::MemberAddress { node: 7, peer_address: "x:1".to_owned() };
         let done = Administered { members: vec![member], pass: "pass".into(), ..Administered::default() };
         let founders = vec![Founder { node: NodeId(7), address: "x:1".to_owned() }];
-        let taken = Step::Taken { cluster: CLUSTER, founders, pass: "pass".into(), secrets: Vec::new() };
+        let taken = Step::Taken { cluster: CLUSTER, founders, pass: "pass".into(), secrets: Vec::new(), level: 0 };
         assert_eq!(way.judge(&peer("a:1"), Ok((CLUSTER, done))).unwrap(), taken);
         let error = way.judge(&peer("b:1"), Ok((ClusterId(6), pending))).unwrap_err().to_string();
         assert!(error.contains("is a member of cluster"), "{error}");

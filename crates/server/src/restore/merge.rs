@@ -12,7 +12,7 @@ use bytes::Bytes;
 use dstore_backup::{Manifest, RangeBackup, Store, in_parallel};
 use dstore_kv::{Change, View, ViewError, Visitor};
 use dstore_node::offline::NewRange;
-use dstore_node::{Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
+use dstore_node::{AUTOMATIC_MAX, Entry, LEVEL, Phase, Shape, USER_RANGE, decode_level};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local, tag};
 use dstore_storage::snapshot::Spans;
@@ -284,6 +284,11 @@ impl<'a> Merged<'a> {
             return Err(Failure::Damaged("its ranges do not cover all keys".to_owned()));
         }
         Ok(self.last)
+    }
+
+    /// The feature level of the restored cluster. A restore does not finalize an upgrade.
+    pub(super) fn level(&self) -> u32 {
+        self.level.as_deref().map_or(0, decode_level).max(AUTOMATIC_MAX)
     }
 
     /// Writes the key counts and the level of the one range.

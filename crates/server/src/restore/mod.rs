@@ -29,7 +29,7 @@ use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in}
 use dstore_storage::date::time;
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::snapshot::Spans;
-use dstore_storage::{Engine, EngineError, RangeId, WriteOp};
+use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
@@ -308,15 +308,18 @@ impl Restore {
             (Membership::Expected(cluster), "with --join and the address of the first node")
         };
         let (restored, keys) = fill(path, Identity { node, membership }, |engine, line| {
-            let restored = choice.restore_ranges(&store, &mut Merged::only(engine, &own), line)?;
-            let begin =
-                |(): &mut (), range: &NewRange, _: &_| write(engine, &range.begin_restored(engine, restored.last)?);
+            let mut merged = Merged::only(engine, &own);
+            let restored = choice.restore_ranges(&store, &mut merged, line)?;
+            let level = merged.level();
+            let begin = |(): &mut (), range: &NewRange, _: &_| {
+                write(engine, &range.begin_restored(engine, restored.last, level)?)
+            };
             in_parallel(&own, begin, || {
                 line.show(|_| "counting the keys".to_owned());
                 Ok(())
             })?;
             if part.is_first() {
-                write(engine, &begin_system(engine, node.0, &all)?)?;
+                write(engine, &begin_system(engine, node.0, &all, level)?)?;
             }
             Ok(restored)
         })?;
@@ -348,6 +351,7 @@ fn fill(
     let (restored, mut keys) = (restore(&engine, &mut Line::new())?, 0);
     for range in ranges_in(&engine)? {
         keys += (0..=u8::MAX).map(|db| key_count(&engine, range, db)).sum::<Result<u64, _>>()?;
+        DataDir::fence(path, engine.get(&local::level_key(range))?.as_deref().map_or(0, decode_level))?;
     }
     engine.flush()?;
     drop(engine);

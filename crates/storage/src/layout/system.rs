@@ -10,6 +10,7 @@
 //! table 0x07 | 0 (u64)                              the policy of placement (the node's format)
 //! table 0x08 | node id (u64)                        the drain of a node (the node's format)
 //! table 0x09 | 0 (u64)                              the times of the last backup and of the archive (the node's format)
+//! table 0x0a | 0 (u64)                              an upgrade that is not final (the node's format)
 //! ```
 
 use std::ops::Range;
@@ -28,6 +29,7 @@ const TABLE_PLAN: u8 = 0x06;
 const TABLE_POLICY: u8 = 0x07;
 const TABLE_DRAIN: u8 = 0x08;
 const TABLE_BACKUP_TIMES: u8 = 0x09;
+const TABLE_UPGRADE: u8 = 0x0a;
 
 fn key(table: u8, id: u64) -> Bytes {
     let mut out = Vec::with_capacity(10);
@@ -81,6 +83,11 @@ pub fn pass_key() -> Bytes {
 /// The key of the cluster's level.
 pub fn level_key() -> Bytes {
     key(TABLE_LEVEL, 0)
+}
+
+/// The key of the record of an upgrade that is not final.
+pub fn upgrade_key() -> Bytes {
+    key(TABLE_UPGRADE, 0)
 }
 
 /// The key of the plan for the latest split or merge.

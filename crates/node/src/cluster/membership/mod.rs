@@ -184,9 +184,13 @@ impl Membership {
         if let Some(known) = known.as_ref().filter(|known| !known.key.is_empty()) {
             record.key.clone_from(&known.key);
         }
+        let changes_program = known.as_ref().is_some_and(|known| known.level != record.level);
         let is_newer =
             |known: NodeRecord| known != record && known.incarnation <= record.incarnation && !known.is_removed();
         if known.map_or(in_a_range && !self.registry.is_removed(record.id()), is_newer) {
+            if changes_program {
+                super::upgrade::restart_delay(now, ranges)?;
+            }
             ranges.write_system(now, metadata::put(key, &record));
         }
         Ok(())

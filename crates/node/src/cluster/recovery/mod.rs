@@ -112,7 +112,7 @@ impl Controller {
     /// The nodes that a request names, in ascending order.
     fn find_lost(&self, wanted: &Recover) -> Result<Vec<NodeId>, Failure> {
         // After a restart, the entry that raised the level may wait for the very majority that is lost.
-        if self.level < ISOLATION && !self.registry().all_support(ISOLATION) {
+        if self.level() < ISOLATION && !self.registry().all_support(ISOLATION) {
             return refuse("not all nodes run a version that can recover while it serves: use `dstore debug recover`");
         }
         let found =

@@ -125,5 +125,5 @@ rows! {
         args("primary-name:string");
     KvCluster "kv.cluster" 3 [ADMIN NOSCRIPT NO_MULTI SKIP_MONITOR SKIP_SLOWLOG] @[]
         in Server("0.1.0", "O(N) in the number of ranges", "Manages nodes and replicas, for `dstore cluster`")
-        args("operation(CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER) request:string");
+        args("operation(CANCEL|CHECK|INVITE|MOVE|OPERATIONS|PLACEMENT|RECOVER|REMOVE|TRANSFER-LEADER|UPGRADE) request:string");
 }

@@ -274,6 +274,7 @@ fn info(cluster: &ClusterOverview, node: NodeId, overview: &Overview) -> NodeInf
         commit,
         applied,
         placement: overview.placement.clone(),
+        upgrade: overview.upgrade,
         log_bytes: 0,
         log_entries: 0,
         archive_gaps: None,

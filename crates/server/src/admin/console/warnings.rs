@@ -113,6 +113,7 @@ pub(super) fn warnings(
     all.extend(status.placement.iter().flat_map(|placement| of_placement(placement, status)));
     all.extend(of_members(status));
     all.extend(of_versions(nodes));
+    all.extend(status.unfinished_upgrade().map(|upgrade| mild(upgrade.summary(), upgrade.advice().join(" "))));
     all
 }
 

@@ -17,6 +17,7 @@ use super::placement::Placement;
 use super::quorum::{Quorum, unreached};
 use super::stalls::{Laggard, STUCK, Stalls};
 use super::survey;
+use super::upgrade::Upgrade;
 use crate::console::aligned;
 use crate::identity::node_text;
 
@@ -44,6 +45,8 @@ pub struct ClusterStatus {
     pub nodes: Vec<NodeStatus>,
     /// Balance, moves and missing copies; none until sharding is allowed.
     pub placement: Option<Placement>,
+    /// The feature level, and whether an upgrade is open; none if no node reports that.
+    pub upgrade: Option<Upgrade>,
     /// Whether some range is judged by what nodes say of others that cannot be reached.
     #[serde(skip)]
     is_hearsay: bool,
@@ -262,6 +265,11 @@ impl ClusterStatus {
         count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
     }
 
+    /// The upgrade, if it is open or being finalized.
+    pub fn unfinished_upgrade(&self) -> Option<&Upgrade> {
+        self.upgrade.as_ref().filter(|upgrade| upgrade.is_unfinished())
+    }
+
     /// The table and the verdict as text.
     pub fn table(&self) -> String {
         let head = ["node", "address", "peers", "part", "role", "term", "commit", "applied", "lag", "state"];
@@ -298,6 +306,7 @@ impl ClusterStatus {
         text.extend(self.placement.as_ref().map(Placement::text));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
         text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::lack_of_nodes));
+        text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.text())));
         text += &self.outage();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
@@ -349,6 +358,7 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
             judge_range(&answers, &Scene { best: scene.best, voters: &voters, ..Scene::of(&answers) }, &heard),
         );
     }
+    status.upgrade = Upgrade::of(&Vec::from_iter(asked.iter().filter(|asked| scene.shows(asked))));
     status.placement = overview.map(Placement::of);
     if let Some(shortage) = status.placement.as_ref().and_then(Placement::shortage)
         && status.verdict == Verdict::Healthy
@@ -475,7 +485,17 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> 
     let laggards = lagging
         .filter_map(|node| Some(Laggard { node: node.node.clone(), range: None, applied: node.info.as_ref()?.applied }))
         .collect();
-    ClusterStatus { verdict, summary, leader, nodes, placement: None, is_hearsay, laggards, down: BTreeSet::new() }
+    ClusterStatus {
+        verdict,
+        summary,
+        leader,
+        nodes,
+        placement: None,
+        upgrade: None,
+        is_hearsay,
+        laggards,
+        down: BTreeSet::new(),
+    }
 }
 
 /// The combined view of all answers.
