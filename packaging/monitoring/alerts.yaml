@@ -212,3 +212,11 @@ groups:
         annotations:
           summary: "nodes have run different versions for a day"
           description: "Finish the upgrade: some commands wait for the last node."
+
+      - alert: DstoreUpgradeOpen
+        expr: min by (job) (dstore_upgrade_open) == 1
+        for: 14d
+        labels: { severity: info }
+        annotations:
+          summary: "an upgrade has been open for two weeks"
+          description: "New features wait for it. If you will not go back, run dstore cluster upgrade --finalize."

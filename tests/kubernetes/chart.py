@@ -31,6 +31,7 @@ def scale_by_either_tool(plane: ControlPlane) -> None:
         wanted = plane.get(SET)
         value = int(wanted["metadata"]["annotations"]["dstore/replicas-value"])
         assert ("was NOT applied" in notes) == (wanted["spec"]["replicas"] != value), notes
+        assert "dstore cluster upgrade --finalize" in notes, notes
         return wanted["spec"]["replicas"]
 
     plane.scale(5)
