@@ -139,7 +139,8 @@ impl Controller {
         };
         match ranges.descriptors().ranges.keys().filter(|id| !ranges.is_everywhere(**id)).find(lacks_majority) {
             Some(range) => refuse(format!(
-                "range {range} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force"
+                "range {range} has no majority, and may need node {node:016x}: bring its nodes back first, or say --force; \
+                 if they are lost or run on old copies of their disks, use `dstore cluster recover`"
             )),
             None => Ok(()),
         }

@@ -178,6 +178,11 @@ impl Registry {
         with_address(node, record.map_or("", |record| record.address_for_client(false)))
     }
 
+    /// The nodes that match one of `names`, including removed ones.
+    pub(crate) fn named(&self, names: &[String]) -> impl Iterator<Item = &NodeRecord> {
+        self.all().filter(move |record| names.iter().any(|name| is_named(record, name)))
+    }
+
     /// Finds a node: `id`, or if that is 0, the only node that matches one of `names`. A removed node is found only if
     /// no member matches.
     ///
@@ -186,8 +191,7 @@ impl Registry {
     /// No node matches, or several do. The text is for the operator.
     pub(crate) fn find(&self, id: NodeId, names: &[String]) -> Result<NodeId, String> {
         let Some(shown) = names.first().filter(|_| id == NodeId(0)) else { return Ok(id) };
-        let fits = |record: &&NodeRecord| names.iter().any(|name| is_named(record, name));
-        let (gone, mut found): (Vec<_>, Vec<_>) = self.all().filter(fits).partition(|record| record.is_removed());
+        let (gone, mut found): (Vec<_>, Vec<_>) = self.named(names).partition(|record| record.is_removed());
         if found.is_empty() {
             found = gone;
         }

@@ -241,7 +241,7 @@ fn shape(of: &RangeShape) -> Option<Shape> {
     Shape::decode(of.shape.as_ref()?)
 }
 
-fn members(replica: &ReplicaReport) -> Configuration {
+pub(super) fn members(replica: &ReplicaReport) -> Configuration {
     Configuration::decode(&replica.members).unwrap_or_default()
 }
 

@@ -4,9 +4,10 @@
 //! [inspections](super::inspections), and begins the next. Every step follows from the reports, so an interrupted recovery can begin again.
 
 mod diagnosis;
+mod named;
 mod preview;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use dstore_raft::{NodeId, Time};
@@ -16,6 +17,7 @@ use dstore_wire::Now;
 use dstore_wire::operations::{Inspect, Recover, Revival};
 
 use self::diagnosis::{Diagnosis, Finding};
+use self::named::NamedNodes;
 use super::Controller;
 use super::admin::{Answer, Failure, done, pending, refuse};
 use super::inspections::{CONTACT_AGE_MAX, Inspection};
@@ -29,6 +31,9 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(300);
 /// The request fails after this time. It can be made again.
 const DURATION_MAX: Duration = Duration::from_secs(120);
 
+/// A node that has joined at the address of a lost one gets so much time to start.
+const START_WAIT: Duration = Duration::from_secs(15);
+
 /// The recovery that this node directs.
 #[derive(Debug, Default)]
 pub(super) struct OnlineRecovery {
@@ -40,6 +45,8 @@ pub(super) struct OnlineRecovery {
     has_objected: bool,
     /// The request that waits for its nodes to fall silent, and since when.
     listening: Option<(u64, Time)>,
+    /// The request that waits for a node to start, that node, and since when.
+    starting: Option<((u64, NodeId), Time)>,
     /// Whether the library continues without a change that other ranges know of.
     loses_library_change: bool,
 }
@@ -47,7 +54,7 @@ pub(super) struct OnlineRecovery {
 impl Controller {
     /// Takes the next step of a recovery.
     pub(super) fn recover(&mut self, now: Now, wanted: &Recover, ranges: &mut impl Store, out: &mut Outbox) -> Answer {
-        let lost = self.find_lost(wanted)?;
+        let candidates = self.find_named(wanted)?;
         if self.inspections.is_running(wanted.id) || now.mono < self.recovery.next_round {
             return Ok(pending(""));
         }
@@ -56,10 +63,10 @@ impl Controller {
             self.inspect_all(now, wanted.id, next, ranges, out)?;
             return Ok(pending(""));
         };
-        self.check_attendance(&round, &lost)?;
-        if !self.are_silent_everywhere(now.mono, &round, &lost)? {
+        let lost = candidates.lost(&round);
+        if let Some(progress) = self.await_nodes(now.mono, &round, &candidates, &lost)? {
             self.inspect_all(now, wanted.id, Inspect { lost: round.request.lost, ..next }, ranges, out)?;
-            return Ok(pending(""));
+            return Ok(pending(progress));
         }
         let diagnosis = Diagnosis::new(&round.replies, &round.descriptors);
         let findings = diagnosis.findings();
@@ -109,20 +116,36 @@ impl Controller {
         Ok(pending(progress))
     }
 
-    /// The nodes that a request names, in ascending order.
-    fn find_lost(&self, wanted: &Recover) -> Result<Vec<NodeId>, Failure> {
+    /// The nodes that a request may mean.
+    fn find_named(&self, wanted: &Recover) -> Result<NamedNodes, Failure> {
         // After a restart, the entry that raised the level may wait for the very majority that is lost.
         if self.level() < ISOLATION && !self.registry().all_support(ISOLATION) {
             return refuse("not all nodes run a version that can recover while it serves: use `dstore debug recover`");
         }
-        let found =
-            wanted.nodes.iter().map(|node| self.registry().find(NodeId(0), &node.names).map_err(Failure::Refused));
-        let lost = found.collect::<Result<BTreeSet<NodeId>, _>>()?;
-        if lost.is_empty() || lost.contains(&NodeId(0)) {
-            refuse("name the lost nodes")
-        } else {
-            Ok(Vec::from_iter(lost))
+        NamedNodes::find(wanted, self.registry()).map_err(Failure::Refused)
+    }
+
+    /// The progress to report if the round must be repeated, because a node has yet to start or to fall silent.
+    fn await_nodes(
+        &mut self,
+        now: Time,
+        round: &Inspection,
+        named: &NamedNodes,
+        lost: &[NodeId],
+    ) -> Result<Option<String>, Failure> {
+        if let Some(node) = named.silent_successor(round) {
+            let wait = (round.id, node);
+            let since = self.recovery.starting.filter(|(other, _)| *other == wait).map_or(now, |(_, since)| since);
+            self.recovery.starting = Some((wait, since));
+            if round.began_at < since + START_WAIT {
+                return Ok(Some(format!(
+                    "waiting for {}, which has replaced a removed node",
+                    self.registry().name_for_operators(node)
+                )));
+            }
         }
+        self.check_attendance(round, lost)?;
+        Ok((!self.are_silent_everywhere(now, round, lost)?).then(String::new))
     }
 
     /// Exactly the lost nodes must be silent. Any other node may have a better replica, and must learn to ignore them.

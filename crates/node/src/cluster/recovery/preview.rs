@@ -16,7 +16,9 @@ use crate::descriptors::cut;
 const OFFLINE: &str = "stop all nodes and use `dstore debug recover`";
 
 const RISKS: &str = "Acknowledged writes that only the lost nodes had are gone, and unacknowledged writes may take effect.\n\
-    A transaction across ranges may stay written in only some of them.";
+    A transaction across ranges may stay written in only some of them.\n\
+    The data directory of a lost node may have later writes, even if it is an old copy: `dstore debug recover DIR` can use it.\n\
+    A node that joins again under a new id keeps that data in DIR/outdated-ID.";
 
 const MAJORITY_NAMED: &str = "These nodes are MOST OF THE CLUSTER. If they are only cut off from here, they still serve their clients.\n\
     They will then stop when they reach this node, and their writes are lost.";
