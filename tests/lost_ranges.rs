@@ -3,28 +3,31 @@
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
 use std::io::{BufRead, BufReader};
+use std::path::Path;
 use std::process::{Command, Stdio};
 
-use dstore_e2e::{ask, connect, refused};
+use dstore_e2e::{ask, call, connect, refused};
 use dstore_testkit::client::Reply;
 use dstore_testkit::cluster::{Cluster, Plan};
-use dstore_testkit::process::{SMALL, run, run_to_end, until};
+use dstore_testkit::ports::free_ports;
+use dstore_testkit::process::{Dstore, SMALL, Starting, run, run_to_end, until};
 use dstore_testkit::{ranges, spread};
 use serde_json::Value;
 
 use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::backup_ranges::{Following, next_point, path, query, restore};
+use crate::space::client;
 
-fn tool(cluster: &Cluster, words: &[&str]) -> Command {
+pub(crate) fn tool(cluster: &Cluster, words: &[&str]) -> Command {
     ranges::command(&[cluster.address(0)], words)
 }
 
-fn value(cluster: &Cluster, key: &str) -> Reply {
+pub(crate) fn value(cluster: &Cluster, key: &str) -> Reply {
     until("the key is served", || Some(ask(cluster, 0, &["GET", key])).filter(|it| !matches!(it, Reply::Error(_))))
 }
 
 /// The keys below `m` are on the nodes 0 to 2, the others on the nodes 2 to 4. Returns the id of that second range too.
-fn five_nodes(name: &str) -> (Cluster, String) {
+pub(crate) fn five_nodes(name: &str) -> (Cluster, String) {
     let mut cluster = spread::start(Plan::new(name).flags(&SMALL), "m");
     spread::join_empty(&mut cluster);
     spread::join_empty(&mut cluster);
@@ -35,6 +38,49 @@ fn five_nodes(name: &str) -> (Cluster, String) {
     ask(&cluster, 0, &["MSET", "a", "1", "z", "1"]);
     cluster.check();
     (cluster, range.to_string())
+}
+
+/// Makes a separate cluster of a lost node's directory, as the manual says, and reads a key from it.
+pub(crate) fn salvage(cluster: &Cluster, dir: &Path, key: &str) -> Reply {
+    let (inventory, secret) = (path(cluster, "inventory"), path(cluster, "secret"));
+    let recover = || dstore(&["debug", "recover", dir.to_str().unwrap()]);
+    run(recover().args(["--inventory", &inventory]), b"");
+    let risks = ["writes-may-be-lost", "two-clusters-will-diverge", "ranges-are-lost", "transactions-are-torn"];
+    run(recover().args(["--with", &inventory]).args(risks.map(|risk| format!("--i-know-that-{risk}"))), b"");
+    let peer = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let node = Dstore::on(dir).flags(&SMALL).flags(&["--peer-listen", &peer, "--cluster-secret-file", &secret]);
+    let node = node.start(cluster.scratch()).unwrap();
+    until("the key is served", || {
+        Some(call(&mut client(&node), &["GET", key])).filter(|it| !matches!(it, Reply::Error(_)))
+    })
+}
+
+#[test]
+fn an_address_means_the_lost_node_although_a_new_one_has_joined_there() {
+    let (mut cluster, _) = five_nodes("lost-addresses");
+    let old_ids = spread::ids(&cluster);
+    [3, 4].into_iter().for_each(|node| cluster.kill(node));
+    for node in [3, 4] {
+        // The removal is final at once, but cannot end without the range.
+        let removal = tool(&cluster, &["remove", &old_ids[node], "--force"]);
+        let _removal = Starting::spawn(removal, cluster.scratch(), "removal");
+        std::fs::remove_dir_all(cluster.data(node)).unwrap();
+        until("the address is free", || cluster.try_restart(node).ok());
+    }
+    let ids = spread::ids(&cluster);
+    until("the status names the way out", || {
+        let said = String::from_utf8(run_to_end(&mut tool(&cluster, &["status"]), b"").stdout).unwrap();
+        said.contains("dstore cluster recover").then_some(())
+    });
+    let [three, four, living] = [cluster.address(3), cluster.peer(4), cluster.address(1)].map(|it| it.to_string());
+    for living in [&living, &ids[3]] {
+        refused(&run_to_end(&mut tool(&cluster, &["recover", &three, &four, living]), b""), "so it is not lost");
+    }
+    let said = run(&mut tool(&cluster, &["recover", &three, &four, "--yes"]), b"");
+    assert!(old_ids[3..].iter().all(|id| said.contains(id)), "{said}");
+    assert_eq!(value(&cluster, "z"), Reply::Bulk("1".into()));
+    run(&mut tool(&cluster, &["status", "--wait=30"]), b"");
+    assert_eq!(spread::ids(&cluster), ids);
 }
 
 #[test]
@@ -70,8 +116,11 @@ fn a_stuck_split_is_listed_and_cancelled_and_its_range_is_recovered() {
     spread::wait(&cluster, 0, "the replicas are replaced", |ranges| {
         ranges.len() == 3 && ranges.iter().all(|range| range.has_three_of(&ids[..3]))
     });
-    let returned = run_to_end(&mut cluster.dstore(3).command(), b"");
-    assert_eq!(returned.status.code(), Some(4), "{returned:?}");
+    for _ in 0..2 {
+        let returned = run_to_end(&mut cluster.dstore(3).command(), b"");
+        assert_eq!(returned.status.code(), Some(4), "{returned:?}");
+    }
+    assert_eq!(salvage(&cluster, cluster.data(3), "z"), Reply::Bulk("1".into()));
     run(&mut tool(&cluster, &["status", "--wait=30"]), b"");
 }
 

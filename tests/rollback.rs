@@ -11,12 +11,15 @@ use dstore_testkit::client::{Client, Reply};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, dstore_program, run};
+use dstore_testkit::spread;
+
+use crate::lost_ranges::{five_nodes, salvage, tool, value};
 
 const WRITES: usize = 50;
 
 /// Copies the directory of a node.
 fn copy(cluster: &Cluster, node: usize) -> PathBuf {
-    let copy = cluster.scratch().path().join("copy");
+    let copy = cluster.scratch().path().join(format!("copy-{node}"));
     run(Command::new("cp").arg("-a").arg(cluster.data(node)).arg(&copy), b"");
     copy
 }
@@ -186,4 +189,57 @@ fn a_node_that_its_cluster_cannot_spare_ends_and_can_be_recovered() {
     let alone = alone.start(cluster.scratch()).unwrap();
     let mut client = Client::connect(alone.address(), PATIENCE).unwrap();
     assert_eq!(call(&mut client, &["EXISTS", "before"]), Reply::Integer(1));
+}
+
+/// Kills two nodes, and starts them on snapshots that have the key `z-late`. The third replica of that key's range lacks it.
+fn roll_back_two(cluster: &mut Cluster, nodes: [usize; 2], third: usize) {
+    cluster.kill(third);
+    write(cluster, nodes[0], "z-late");
+    let copies = nodes.map(|node| {
+        cluster.kill(node);
+        copy(cluster, node)
+    });
+    nodes.into_iter().for_each(|node| cluster.restart(node));
+    // Every node logs a change of users, so a leader that stays up sees both logs grow.
+    for user in ["first", "second", "third"] {
+        let is_ok = |reply: &Reply| *reply == Reply::Simple("OK".to_owned());
+        cluster.wait("a new user", |cluster| try_ask(cluster, nodes[0], &["ACL", "SETUSER", user]).filter(is_ok));
+        nodes.into_iter().for_each(|node| cluster.wait_caught_up(node));
+    }
+    for (node, copy) in nodes.into_iter().zip(copies) {
+        cluster.kill(node);
+        restore(cluster, node, copy);
+    }
+    cluster.restart(third);
+    for node in nodes {
+        cluster.restart(node);
+        wait_until_found_out(cluster, node);
+    }
+}
+
+#[test]
+fn two_nodes_on_snapshots_are_recovered_by_address_and_their_old_data_stays_usable() {
+    let (mut cluster, _) = five_nodes("two-snapshots");
+    let old_ids = spread::ids(&cluster);
+    roll_back_two(&mut cluster, [3, 4], 2);
+    let [three, four] = [cluster.address(3), cluster.peer(4)].map(|address| address.to_string());
+    let mut recover = tool(&cluster, &["recover", &three, &four, "--yes"]);
+    let said = run(&mut recover, b"");
+    assert!(
+        said.contains("outdated-ID") && cluster.stderr(4).contains(&format!("cluster recover` with {four}")),
+        "{said}"
+    );
+    for node in [3, 4] {
+        cluster.wait("a new id", |cluster| cluster.raft(node).filter(|info| info.id != old_ids[node]));
+        assert!(cluster.stderr(node).contains("may have writes that the cluster has lost"));
+    }
+    assert!(run(&mut recover, b"").contains("already removed"));
+    run(&mut tool(&cluster, &["status", "--wait=30"]), b"");
+    assert_eq!(value(&cluster, "z"), Reply::Bulk("1".into()));
+    assert_eq!(ask(&cluster, 0, &["EXISTS", "z-late"]), Reply::Integer(0));
+
+    let old = cluster.data(3).join(format!("outdated-{}", old_ids[3]));
+    let refusal = Dstore::on(&old).flags(&SMALL).start(cluster.scratch()).unwrap_err();
+    assert!(refusal.stderr.contains("dstore debug recover"), "{refusal:?}");
+    assert_eq!(salvage(&cluster, &old, "z-late"), Reply::Bulk("1".into()));
 }

@@ -56,6 +56,11 @@ class Release:
     def scale(self, replicas: int) -> None:
         self.plane.scale(replicas)
 
+    def directory(self, ordinal: int) -> Path:
+        """A pod's data directory, as seen from outside."""
+        uid: str = self.plane.get(f"{CORE}/persistentvolumeclaims/data-dstore-{ordinal}")["metadata"]["uid"]
+        return self.plane.scratch / "volumes" / uid / "node"
+
     def tool(self, command: str) -> str:
         return self.pods[0].execute("dstore", "cluster", *command.split())
 
@@ -229,6 +234,46 @@ def lose_volumes(release: Release) -> None:
             release.pods[ordinal].signal(signal.SIGCONT)
 
 
+def roll_back_volumes(release: Release) -> None:
+    def stop(ordinal: int) -> None:
+        pod = release.pods[ordinal]
+        release.kubelet.held.add(ordinal)
+        release.kubelet.crash(ordinal)
+        until("the process has ended", lambda: not pod.is_running())
+
+    def roll_back(ordinal: int, *also_down: int) -> None:
+        directory = release.directory(ordinal)
+        stop(ordinal)
+        run("cp", "-a", directory, f"{directory}.copy")
+        release.kubelet.held.clear()
+        until("the pod runs again", lambda: not release.pods[ordinal].is_gone)
+        release.settle()
+        # Pod 0 acknowledges all writes from now on, so a recovery from it loses none.
+        stop(ordinal)
+        release.load.goes_on()
+        for other in also_down:
+            stop(other)
+        run("rm", "-r", directory)
+        run("mv", f"{directory}.copy", directory)
+        release.kubelet.held.remove(ordinal)
+        release.logs(ordinal, "It asks the cluster to remove it")
+
+    with release.step("pod 1 starts on an old copy of its volume, and deletes it", keeps_majority=False):
+        roll_back(1)
+    assert not any(release.directory(1).glob("outdated-*"))
+    old = {ordinal: release.status(ordinal)["node"] for ordinal in (1, 2)}
+    addresses = [member["peer_address"] for member in release.status(0)["members"] if member["node"] in old.values()]
+    with release.step("it does so while pod 2 is down, and both keep their data in a recovery", keeps_majority=False):
+        roll_back(1, 2)
+        access = f"--peer dstore-0.dstore-peers.{DOMAIN}:7379 --cluster-secret-file /secrets/cluster-secret"
+        release.tool(f"recover {' '.join(addresses)} {access} --yes")
+        release.kubelet.held.clear()
+    for ordinal, node in old.items():
+        kept = release.directory(ordinal) / f"outdated-{node}"
+        run(release.program, "debug", "recover", kept, "--inventory", kept / "inventory")
+        run("rm", "-r", kept)
+
+
 def lose_all_volumes(release: Release) -> None:
     print("all volumes are lost: the pods wait")
     release.kubelet.crash(0, 1, 2, loses_volume=True)
@@ -280,8 +325,7 @@ def restore(release: Release, program: Path) -> None:
     plane.call("DELETE", RECORD)
     run("rm", "-r", *plane.scratch.glob("volumes/*/node"))
     [backups] = plane.scratch.glob("volumes/*/dstore")
-    uid = plane.get(f"{CORE}/persistentvolumeclaims/data-dstore-0")["metadata"]["uid"]
-    directory = plane.scratch / "volumes" / uid / "node"
+    directory = release.directory(0)
     run(program, "restore", backups, "--data-dir", directory)
     run("chown", "-R", "999", directory)
     release.scale(3)
@@ -297,7 +341,7 @@ def begin_anew(release: Release) -> None:
     restore(release, release.program)
 
 
-ORDER = (scale, restart, repair, expire_token, lose_volumes, change_platform, uninstall, begin_anew)
+ORDER = (scale, restart, repair, expire_token, lose_volumes, roll_back_volumes, change_platform, uninstall, begin_anew)
 PARTS = {part.__name__: part for part in ORDER}
 
 

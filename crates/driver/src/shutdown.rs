@@ -24,7 +24,8 @@ const LINGER: Duration = Duration::from_secs(1);
 pub(crate) struct Shutdown {
     /// The current phase, and its deadline.
     phase: Option<(Phase, Instant)>,
-    removed_from: Option<ClusterId>,
+    /// Set once the node is no member any more.
+    removal: Option<Fatal>,
     /// The first fatal error. After it, nothing is answered any more.
     fatal: Option<Fatal>,
 }
@@ -67,9 +68,9 @@ impl Shutdown {
     }
 
     /// The node was removed from `cluster`. Its data directory is marked after the loop has ended.
-    pub(crate) fn set_removed(&mut self, cluster: ClusterId) {
+    pub(crate) fn set_removed(&mut self, cluster: ClusterId, is_lost: bool) {
         tracing::warn!("this node was removed from its cluster and stops");
-        self.removed_from = Some(cluster);
+        self.removal = Some(if is_lost { Fatal::Lost { cluster } } else { Fatal::Removed { cluster } });
     }
 
     pub(crate) fn fail(&mut self, fatal: Fatal) {
@@ -87,7 +88,7 @@ impl Shutdown {
 
     /// Why the node stopped, unless it was asked to.
     pub(crate) fn into_reason(self) -> Option<Fatal> {
-        self.fatal.or(self.removed_from.map(|cluster| Fatal::Removed { cluster }))
+        self.fatal.or(self.removal)
     }
 }
 
@@ -134,6 +135,15 @@ pub enum Fatal {
         "this node was removed from cluster {cluster} and does not serve any more; to join again it needs a new data directory"
     )]
     Removed {
+        /// The cluster that it belonged to.
+        cluster: ClusterId,
+    },
+    /// A recovery has declared the node lost.
+    #[error(
+        "this node was removed from cluster {cluster} by a recovery and does not serve any more; to join again it needs a new data \
+         directory. This one may have writes that the cluster has lost: `dstore debug recover` makes a separate cluster of it"
+    )]
+    Lost {
         /// The cluster that it belonged to.
         cluster: ClusterId,
     },

@@ -6,7 +6,8 @@
 //! DIR/INCARNATION   the number of the last process that used the directory, in decimal; see next_incarnation
 //! DIR/STARTS        the latest starts; see crate::history
 //! DIR/WITNESSED     how far the logs of its peers were seen
-//! DIR/OUTDATED      only if the directory went back in time, until its node has joined again
+//! DIR/OUTDATED      only if the directory went back in time or was declared lost, until its node has joined again
+//! DIR/outdated-ID/  the data directory of that former node, after it has joined again
 //! DIR/SECRET        the cluster's secret, if the node was invited and no other file was named for it
 //! DIR/ZONE          in a pod: its zone at the last start
 //! DIR/LOCK          locked while a process uses the directory
@@ -237,7 +238,8 @@ impl DataDir {
         self.make_rooms()
     }
 
-    /// Durably moves the log and the data into the directory `name`, before they are opened. Returns its path.
+    /// Durably moves the log and the data into the directory `name`, before they are opened. It gets a copy of the identity, so
+    /// that `dstore debug` takes it for a data directory. Returns its path.
     ///
     /// # Errors
     ///
@@ -246,6 +248,9 @@ impl DataDir {
         let aside = self.path.join(name);
         let io = |error| DataDirError::Io { path: aside.clone(), error };
         fs::create_dir_all(&aside).map_err(io)?;
+        for file in [IDENTITY, INCARNATION] {
+            fs::read_to_string(self.path.join(file)).and_then(|text| write_beside(&aside, file, text)).map_err(io)?;
+        }
         for room in ["log", "data"] {
             // An interrupted start may have moved it already. This one is then new and empty.
             if !aside.join(room).exists() {

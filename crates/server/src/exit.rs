@@ -41,7 +41,7 @@ pub fn exit_code(cause: &(dyn std::error::Error + 'static)) -> Option<u8> {
     use dstore_storage::{EngineError, LogError};
     if let Some(fatal) = cause.downcast_ref::<Fatal>() {
         return Some(match fatal {
-            Fatal::Removed { .. } | Fatal::Duplicate { .. } | Fatal::RolledBack(_) => EXIT_REMOVED,
+            Fatal::Removed { .. } | Fatal::Lost { .. } | Fatal::Duplicate { .. } | Fatal::RolledBack(_) => EXIT_REMOVED,
             // The node never served, as after any other refusal to start.
             Fatal::Foreign { .. } => EXIT_REFUSED,
             _ => EXIT_FATAL,

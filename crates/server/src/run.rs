@@ -150,6 +150,8 @@ fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut
     engine.stop_waiting();
     if let Some(Fatal::Removed { cluster }) = fatal {
         founding::note_removed(dir, cluster)?;
+    } else if let Some(Fatal::Lost { cluster }) = fatal {
+        founding::note_lost(dir, cluster)?;
     }
     match &fatal {
         Some(fatal) => end_soon(fatal),

@@ -384,6 +384,9 @@ pub struct Administered {
     /// A warning about the result, for people; empty if there is none.
     #[prost(string, tag = "16")]
     pub note: String,
+    /// For a complete removal: whether the other nodes are known to have all writes that the removed node may have.
+    #[prost(bool, tag = "21")]
+    pub is_data_redundant: bool,
     /// The unfinished operations, if those were asked for.
     #[prost(message, optional, tag = "17")]
     pub operations: Option<crate::operations::Operations>,

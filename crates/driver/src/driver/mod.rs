@@ -291,7 +291,7 @@ impl<P: Platform> Driver<P> {
                 Output::Refuted { node, incarnation } => self.peers.rpc().disown(node, incarnation),
                 Output::RolledBack(finding) => return self.fail(net, Fatal::RolledBack(finding)),
                 Output::Removed => {
-                    self.shutdown.set_removed(self.peers.identity().cluster);
+                    self.shutdown.set_removed(self.peers.identity().cluster, self.node.is_lost());
                     self.begin_shutdown(net);
                 }
             }

@@ -117,7 +117,9 @@ impl Controller {
         let is_operator = wanted.accepts_fewer_copies.is_some();
         if left == 0 {
             let note = if is_operator { self.shortage_of_nodes(ranges)? } else { String::new() };
-            return Ok(Administered { note, ..done(format!("node {node:016x} is removed")) });
+            // An old copy of the node's disk may hold any range, also one that has moved away since.
+            let is_data_redundant = !self.registry().is_lost(node) && !ranges.known().any(|id| ranges.is_stalled(id));
+            return Ok(Administered { note, is_data_redundant, ..done(format!("node {node:016x} is removed")) });
         }
         if let Some(range) =
             obstacle_to_removal(node, ranges).filter(|range| is_operator && ranges.is_long_stalled(*range))

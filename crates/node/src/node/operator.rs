@@ -34,6 +34,12 @@ impl<E: Engine> Node<E> {
         self.gateway.set_client_address(address);
     }
 
+    /// Whether a recovery has gone on without this node. Its data may then have writes that the cluster has lost.
+    pub fn is_lost(&self) -> bool {
+        let registry = self.cluster.membership.registry();
+        registry.is_lost(registry.own().id())
+    }
+
     /// Sets the Unix socket that clients connect to, on a node that has no port for them. Tools on its machine find it by this.
     pub fn set_client_socket(&mut self, path: &str) {
         self.cluster.membership.change_own_record(|own| own.client_address = format!("unix:{path}"));

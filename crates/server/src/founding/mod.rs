@@ -68,7 +68,7 @@ pub use self::founded::Founded;
 use self::founded::members;
 pub use self::joining::join;
 use self::outdated::Outdated;
-pub use self::outdated::{CannotRejoin, note_rollback};
+pub use self::outdated::{CannotRejoin, note_lost, note_rollback, set_aside_if_lost};
 pub use self::place::listen_at_name;
 use self::place::{Place, own_address, own_place, read_secrets};
 pub use self::report::Report;

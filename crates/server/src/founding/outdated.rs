@@ -5,7 +5,10 @@
 //! ```
 //!
 //! The file `OUTDATED` keeps every later start from using the old id. The removal is never forced, so it is complete only when the
-//! other nodes have all data. Until then the directory stays as it is, and `dstore debug recover` can use it.
+//! other nodes have all data, or when `dstore cluster recover` declares the node lost. Until then the directory stays as it is.
+//!
+//! The data of a lost node may be the newest copy of a range, so it is never deleted, and `dstore debug recover` can use it. A lost node
+//! that returns with its present disk gets the file `OUTDATED` too. Only a pod then joins again by itself.
 
 use std::path::Path;
 use std::time::Duration;
@@ -28,6 +31,9 @@ use crate::random;
 
 const OUTDATED: &str = "OUTDATED";
 
+const MAY_BE_NEWEST: &str =
+    "This data may have writes that the cluster has lost: `dstore debug recover` makes a separate cluster of it";
+
 /// Interval between requests for the removal.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
@@ -40,7 +46,7 @@ pub struct CannotRejoin {
 }
 
 /// The content of `OUTDATED`.
-#[derive(Debug, Deserialize, Serialize)]
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub(super) struct Outdated {
     cluster_id: String,
     node_id: String,
@@ -49,6 +55,9 @@ pub(super) struct Outdated {
     obstacle: Option<String>,
     peer_address: String,
     contacts: Vec<String>,
+    /// Whether the cluster has already gone on without the node.
+    #[serde(default)]
+    is_lost: bool,
 }
 
 /// Durably marks the directory of a node that went back in time.
@@ -64,11 +73,34 @@ pub fn note_rollback(dir: &DataDir, identity: dstore_rpc::Identity, finding: &Ro
         obstacle: obstacle(identity.node, finding),
         peer_address: finding.peer_address.clone(),
         contacts: finding.contacts.clone(),
+        is_lost: false,
     };
-    let text = format!("# This directory went back in time. Do not edit.\n{}", toml::to_string(&outdated)?);
-    let failed = |error| DataDirError::Io { path: dir.path().join(OUTDATED), error };
-    write_beside(dir.path(), OUTDATED, text).map_err(failed).with_context(|| outdated.finding.clone())?;
+    outdated.write(dir.path())?;
     Ok(outdated.check()?)
+}
+
+/// Durably marks the directory of a node that a recovery has declared lost. Its identity stays, for `dstore debug recover`.
+///
+/// # Errors
+///
+/// The write failed.
+pub fn note_lost(dir: &DataDir, cluster: ClusterId) -> anyhow::Result<()> {
+    let node = dir.identity().context("a member has an identity")?.node;
+    Outdated::lost(node_text(node), cluster).write(dir.path())
+}
+
+/// Makes the directory of a lost node that of a new node without a cluster, and keeps the old data in it.
+///
+/// # Errors
+///
+/// The directory cannot be read or changed.
+pub fn set_aside_if_lost(dir: &mut DataDir) -> anyhow::Result<()> {
+    if let Some((outdated, cluster)) = Outdated::read(dir)?.filter(|(outdated, _)| outdated.is_lost) {
+        outdated.set_aside(dir, cluster, false)?;
+        dir.draw_node()?;
+        remove_mark(dir.path())?;
+    }
+    Ok(())
 }
 
 fn obstacle(node: NodeId, finding: &RolledBack) -> Option<String> {
@@ -89,6 +121,35 @@ fn obstacle(node: NodeId, finding: &RolledBack) -> Option<String> {
 }
 
 impl Outdated {
+    fn lost(node_id: String, cluster: ClusterId) -> Outdated {
+        Outdated {
+            cluster_id: cluster.to_string(),
+            node_id,
+            finding: format!(
+                "this node was removed from cluster {cluster}; to join again it needs a new data directory"
+            ),
+            obstacle: Some(MAY_BE_NEWEST.to_owned()),
+            is_lost: true,
+            ..Outdated::default()
+        }
+    }
+
+    fn write(&self, dir: &Path) -> anyhow::Result<()> {
+        let text =
+            format!("# This directory must not start under its old id. Do not edit.\n{}", toml::to_string(self)?);
+        let failed = |error| DataDirError::Io { path: dir.join(OUTDATED), error };
+        write_beside(dir, OUTDATED, text).map_err(failed).with_context(|| self.finding.clone())
+    }
+
+    /// Moves the old data into a data directory of its own, on which no node starts until it is recovered.
+    fn set_aside(&self, dir: &mut DataDir, cluster: ClusterId, is_redundant: bool) -> anyhow::Result<()> {
+        let aside = dir.set_data_aside(&format!("outdated-{}", self.node_id))?;
+        Outdated::lost(self.node_id.clone(), cluster).write(&aside)?;
+        let advice = if is_redundant { "Delete it when you like" } else { MAY_BE_NEWEST };
+        tracing::warn!("the old data is in {}, and is no longer used. {advice}", aside.display());
+        Ok(())
+    }
+
     /// The mark of a directory, unless the directory has got another node or cluster since.
     pub(super) fn read(dir: &DataDir) -> anyhow::Result<Option<(Outdated, ClusterId)>> {
         let path = dir.path().join(OUTDATED);
@@ -128,19 +189,17 @@ impl Outdated {
         if let Some(old) = dir.identity().map(|it| it.node).filter(|node| node_text(*node) == self.node_id) {
             tracing::warn!(
                 "{}. It asks the cluster to remove it, and then joins as a new member. For that, each of its ranges needs a \
-                 majority of its replicas on other nodes. If there is none for good, stop this node and see `dstore debug recover`",
-                self.finding
+                 majority of its replicas on other nodes. If there is none for good, run `dstore cluster recover` with {} and the \
+                 addresses of the other lost nodes. This node then keeps its old data",
+                self.finding,
+                self.peer_address
             );
-            await_removal(old, cluster, &config)?;
-            if config.pod.is_some() {
+            let is_redundant = await_removal(old, cluster, &config)?;
+            if is_redundant && config.pod.is_some() {
                 // Nobody would clear a pod's volume of the old data.
                 dir.delete_data()?;
             } else {
-                let aside = dir.set_data_aside(&format!("outdated-{}", self.node_id))?;
-                tracing::warn!(
-                    "the old data is in {}, and is no longer used: delete it when you like",
-                    aside.display()
-                );
+                self.set_aside(&mut dir, cluster, is_redundant)?;
             }
             let node = NodeId(random::nonzero_u64()?);
             dir.set_identity(Identity { node, membership: Membership::Expected(cluster) })?;
@@ -156,7 +215,8 @@ fn remove_mark(dir: &Path) -> anyhow::Result<()> {
 }
 
 /// Asks for the removal of a node until it is complete. A refusal means to wait: the cluster cannot spare the node yet.
-fn await_removal(node: NodeId, cluster: ClusterId, config: &ClusterConfig) -> anyhow::Result<()> {
+/// Returns whether the other nodes are known to have all of its writes.
+fn await_removal(node: NodeId, cluster: ClusterId, config: &ClusterConfig) -> anyhow::Result<bool> {
     anyhow::ensure!(!config.join.is_empty(), "{OUTDATED} names no other node");
     let request = Administer { remove: Some(Remove { node: node.0, ..Remove::default() }), ..Administer::default() };
     let mut non_member = NonMember::new(read_secrets(config)?)?;
@@ -171,10 +231,11 @@ fn await_removal(node: NodeId, cluster: ClusterId, config: &ClusterConfig) -> an
         {
             (refusal.pending, refusal.done) = (true, std::mem::take(&mut refusal.error));
         }
+        let is_redundant = answer.as_ref().is_ok_and(|(_, answer)| answer.is_data_redundant);
         match way.judge(&peer, answer)? {
             Step::Ask => {}
             Step::Wait(why) => report.say(why),
-            Step::Taken { .. } => return Ok(()),
+            Step::Taken { .. } => return Ok(is_redundant),
         }
         std::thread::sleep(ASK_AGAIN);
     }

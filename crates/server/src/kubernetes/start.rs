@@ -28,6 +28,7 @@ pub(super) fn become_member(
     mut dir: DataDir,
     config: &ClusterConfig,
 ) -> anyhow::Result<(DataDir, Founded)> {
+    founding::set_aside_if_lost(&mut dir)?;
     match dir.identity().map(|identity| identity.membership.clone()) {
         Some(Membership::Member(Plan { cluster, .. }) | Membership::Joined(Plan { cluster, .. })) => {
             match confirm(api, cluster) {
