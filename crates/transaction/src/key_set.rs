@@ -6,6 +6,7 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use dstore_kv::Change;
 use dstore_storage::WriteOp;
+use dstore_storage::layout::library::{self, Table, catalog};
 use dstore_storage::layout::{key, tag};
 
 /// Maximum number of single keys.
@@ -25,6 +26,31 @@ impl KeySet {
     pub fn everything() -> KeySet {
         let all = Bytes::from_static(&[tag::USER])..Bytes::from_static(&[tag::LIBRARY + 1]);
         KeySet { keys: BTreeSet::new(), spans: vec![all] }
+    }
+
+    /// The records of all scripts, and the texts of functions.
+    pub fn scripts() -> KeySet {
+        (library::key(Table::Counts, b"")..library::key(Table::Libraries, b"")).into()
+    }
+
+    /// The definitions of all indexes, their aliases, and the dictionaries.
+    pub fn indexes() -> KeySet {
+        let mut set = KeySet::default();
+        set.add_span(&catalog::SPAN.start, &catalog::DICTIONARY_SPAN.end);
+        set
+    }
+
+    /// All scripts, functions and indexes.
+    pub fn code() -> KeySet {
+        let mut set = KeySet::indexes();
+        set.add_span(&library::key(Table::Counts, b""), &library::key(Table::Settings, b""));
+        set
+    }
+
+    /// Stands for the version of the library. Every change of the library locks it in all its ranges, so that two changes exclude each other.
+    pub fn library_version() -> KeySet {
+        let Range { start, end } = library::span(Table::UserChanges);
+        (Bytes::from(start)..Bytes::from(end)).into()
     }
 
     /// The keys that these records belong to. It shares their bytes.
@@ -287,7 +313,6 @@ fn behind(head: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    use dstore_storage::layout::library::{self, Table};
 
     use super::*;
 

@@ -22,9 +22,19 @@ impl Locks {
         Locks { reads, writes: KeySet::default() }
     }
 
-    /// The locks of a part.
+    /// The locks that a part needs to be prepared.
     pub fn of(part: &Part) -> Locks {
         Locks::from(&part.locks)
+    }
+
+    /// The locks that a prepared part holds until its Finish.
+    pub fn held_by(part: &Part) -> Locks {
+        Locks::from(part.held_locks())
+    }
+
+    /// Whether these are locks of a change of the library.
+    pub fn change_library(&self) -> bool {
+        !self.writes.spans().is_empty() && self.writes.covers(&KeySet::library_version())
     }
 
     /// Adds the keys of other locks.
@@ -46,6 +56,13 @@ impl Locks {
     /// Whether two owners cannot have these locks at the same time.
     pub fn conflict_with(&self, other: &Locks) -> bool {
         self.writes.meets(&other.writes) || self.writes.meets(&other.reads) || self.reads.meets(&other.writes)
+    }
+}
+
+impl Part {
+    /// The locks that the part holds from its Prepare to its Finish.
+    pub fn held_locks(&self) -> &WireLocks {
+        self.held.as_deref().unwrap_or(&self.locks)
     }
 }
 

@@ -268,6 +268,10 @@ FinishWithoutJournal,
     NeverRevoke,
     /// A node uses a committed change of the library only after its Finish in the metadata range.
     AwaitLibraryFinish,
+    /// A prepared change of the library keeps all keys of its ranges locked.
+    HoldAllKeysForLibrary,
+    /// A node counts a range by its own replica, although the leader has reported a later size.
+    CountStaleReplica,
     /// Recovery commits a transaction without confirming its parts.
     CommitUnconfirmed,
     /// A leader lets a part be revoked that recovery has confirmed.

@@ -190,9 +190,10 @@ impl Commits {
             part.is_revocable = outbox.has_isolation && commit.participants.len() > 1;
             commit.vote_time = part.is_revocable.then(|| Duration::from_millis(part.timeout_ms));
             (commit.is_awaited, commit.is_batch) = (part.is_awaited, part.assumptions.is_batch);
+            let held = part.held.as_deref().map_or_else(|| locks.clone(), Locks::from);
             outbox.send(*participant, (id, name), Action::Prepare(std::mem::take(part).into()));
-            self.locked.add(locks);
-            commit.locks.push(locks.clone());
+            self.locked.add(&held);
+            commit.locks.push(held);
         }
         self.all.insert(id, commit);
         id

@@ -22,7 +22,8 @@ use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
 use super::filled::Filled;
-use super::sources::{HAVE_ALL_KEYS, LibraryUse, Sources, guest_of, needs_library_version};
+use super::library::{LibraryUse, needs_library_version};
+use super::sources::{HAVE_ALL_KEYS, Sources, guest_of};
 use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
 
 /// A batch takes no further member once its changes and replies have this size.
@@ -113,7 +114,7 @@ impl Sources {
         }
         let results = results.into_iter().chain(of_woken).collect();
         let evaluation = Box::new(Evaluation { results, woken, messages, ends, ..Evaluation::default() });
-        Ok(self.with_parts(evaluation, shares, &assumptions, library.is_needed(), data))
+        Ok(self.with_parts(evaluation, shares, &assumptions, library.extent(), data))
     }
 
     /// Adds what the leaders must know about single keys to their shares.

@@ -7,11 +7,13 @@ use dstore_kv::ViewError;
 use dstore_range::eval::{IoMode, OverlayView};
 use dstore_range::metadata_span;
 use dstore_storage::{Caching, Engine};
+use dstore_transaction::KeySet;
 use dstore_transaction::messages::{Assumptions, TransactionName};
 
 use super::FrozenEngine;
 use super::data::AllData;
 use super::job::Pass;
+use super::library::Extent;
 use super::remote::fetches::Fetches;
 use super::sources::{HAVE_ALL_KEYS, Sources};
 use crate::evaluation::{Evaluated, EvaluationRequest, Moment};
@@ -52,9 +54,12 @@ impl FrozenMoments {
         let data = AllData::new(&local, &sources);
         // The searches may find keys expired.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
-        let shares = sources.share(&moment.keys, Vec::new()).expect(HAVE_ALL_KEYS);
-        let needs_library = moment.keys.meets(&metadata_span().into());
-        let pass = data.judge(Ok(sources.with_parts(Box::default(), shares, &assumptions, needs_library, &data)), 0)?;
+        // Any search or script may join the moment.
+        let mut reads = KeySet::code();
+        reads.join(&moment.keys);
+        let shares = sources.share(&reads, Vec::new()).expect(HAVE_ALL_KEYS);
+        let extent = if moment.keys.meets(&metadata_span().into()) { Extent::All } else { Extent::Nothing };
+        let pass = data.judge(Ok(sources.with_parts(Box::default(), shares, &assumptions, extent, &data)), 0)?;
         if matches!(pass, Pass::Evaluated(Evaluated::Done(_))) {
             let (users, data) = (Arc::downgrade(moment), engine.freeze(Caching::Keep).into());
             self.0.insert(moment.number, FrozenMoment { users, name: request.name, sources: bare, data });

@@ -1,22 +1,20 @@
 //! [`Sources`]: one applied state of each range. A batch is evaluated over them, and divided into a part for each range.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_cache::Cached;
-use dstore_kv::{Change, Cursors, Meter, Need, Outcome, RemoteRanges, View, ViewError, Visitor};
+use dstore_kv::{Change, Cursors, Meter, Need, Outcome, View, ViewError};
 use dstore_range::eval::{
-    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, is_of_code, is_of_script,
-    nothing_done, why_too_long,
+    CHANGES_TOO_LARGE, Evaluator, NewRecords, Settings, conclude_calls, done_of, encoded_for, nothing_done,
+    why_too_long,
 };
 use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_span};
 use dstore_resp::Group;
-use dstore_storage::layout::library::{self, Table};
-use dstore_storage::layout::{Stamp, key, tag};
-use dstore_storage::{Direction, Engine, RangeId};
+use dstore_storage::layout::{Stamp, key};
+use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::Guest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
@@ -26,6 +24,7 @@ use prost::Message as _;
 use super::data::AllData;
 use super::feeds::{self, MergedFeeds};
 use super::job::Pass;
+use super::library::{Extent, LibraryUse, lock_for_change, needs_library_version, removed_code, used_code};
 use super::point;
 use super::remote::fetches::Fetches;
 use super::source::{Source, tile};
@@ -249,13 +248,10 @@ impl Sources {
         }
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
         let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
-        let needs_all = self.skipped.is_empty() || assumptions.shows_versions || removes_code(&changes, all_data)?;
-        let skipped = if needs_all { &[][..] } else { &self.skipped };
+        let removed = removed_code(&changes, all_data)?;
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
-        for (source, (locks, _)) in self.all.iter().zip(&mut shares).filter(|_| changes_library) {
-            if source.range().is_none_or(|range| !skipped.contains(&range)) || *locks != Locks::default() {
-                locks.writes = KeySet::everything();
-            }
+        if changes_library {
+            self.share_library_change(&removed, &assumptions, &mut shares);
         }
         if let Some((home, member)) = guest {
             let Some(home) = self.place_of(*home) else { return Ok(Evaluated::Unavailable) };
@@ -265,7 +261,21 @@ impl Sources {
         self.share_named_key(first.work.commands().iter(), &mut shares);
         evaluation.staged =
             assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
-        Ok(self.with_parts(evaluation, shares, &assumptions, all.is_needed(), all_data))
+        Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
+    }
+
+    /// Gives every range a part in a change of the library. Ranges that are down are left out if they can catch up later.
+    fn share_library_change(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
+        let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
+        for (source, share) in self.all.iter().zip(shares) {
+            let is_unused = share.0 == Locks::default() && share.1.changes.is_empty();
+            if !is_unused || source.range().is_none_or(|range| !skipped.contains(&range)) {
+                lock_for_change(share, removed);
+                if planted!(self, HoldAllKeysForLibrary) {
+                    share.1.held = None;
+                }
+            }
+        }
     }
 
     /// Adds a part for each share that is not empty.
@@ -274,21 +284,22 @@ impl Sources {
         mut evaluation: Box<Evaluation>,
         shares: Vec<(Locks, Part)>,
         assumptions: &Assumptions,
-        needs_library: bool,
+        extent: Extent,
         data: &AllData<'a>,
     ) -> Evaluated {
-        for (source, (mut locks, part)) in self.all.iter().zip(shares) {
+        let code = used_code(&shares.last().expect(HAVE_ALL_KEYS).0.reads);
+        for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
-                // The metadata range is locked as a whole. Mostly the other parts can confirm its version instead.
-                let whole = |is_needed: bool| if is_needed { metadata_span().into() } else { KeySet::default() };
-                let writes = !part.changes.is_empty();
-                locks = Locks {
-                    reads: whole(writes || needs_library || evaluation.parts.is_empty()),
-                    writes: whole(writes),
+                // Without another part, the metadata range must confirm the version.
+                let least = match (evaluation.parts.is_empty(), code.is_empty()) {
+                    (false, _) => Extent::Nothing,
+                    (true, false) => Extent::Scripts,
+                    (true, true) => Extent::All,
                 };
-                if assumptions.changes_library {
-                    locks.writes = KeySet::everything();
-                }
+                locks = match assumptions.changes_library {
+                    true => Locks { reads: metadata_span().into(), ..locks },
+                    false => extent.max(least).locks(&part),
+                };
             }
             if locks != Locks::default() || !part.guests.is_empty() {
                 let Some(range) = data.need_state(source) else { continue };
@@ -299,6 +310,7 @@ impl Sources {
                 if !after.is_empty() {
                     mark!(DraftAfterBatch);
                 }
+                part.used_code = Some((&code).into());
                 let part = Part { assumptions: assumptions.clone(), since, after, locks: (&locks).into(), ..part };
                 if part.encoded_len() > self.limits().entry_bytes_max {
                     return if assumptions.is_batch {
@@ -428,71 +440,4 @@ fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewErro
         }
     }
     Ok(keys == Some(0))
-}
-
-/// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
-pub(super) fn needs_library_version(change: &Change) -> bool {
-    let Change::Sub { key, record } = change else { return false };
-    let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
-    key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
-}
-
-/// Whether changes flush the scripts, or remove or replace a function or an index. A range that missed this would go on using the old one.
-fn removes_code(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
-    for change in changes.iter().filter(|change| needs_library_version(change)) {
-        if let Change::Sub { key, record } = change
-            && is_of_code(key)
-            && (record.is_none() || view.get(key)?.is_some())
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// A view that watches the reads of the library.
-pub(super) struct LibraryUse<'a> {
-    data: &'a dyn View,
-    /// Whether something was read that the version of the library does not cover.
-    needs_library: Cell<bool>,
-}
-
-impl<'a> LibraryUse<'a> {
-    pub(super) fn new(data: &'a dyn View) -> LibraryUse<'a> {
-        LibraryUse { data, needs_library: Cell::new(false) }
-    }
-
-    /// Whether the evaluation needs a part in the metadata range.
-    pub(super) fn is_needed(&self) -> bool {
-        self.needs_library.get()
-    }
-}
-
-impl View for LibraryUse<'_> {
-    fn announce(&self, need: Need) {
-        self.data.announce(need);
-    }
-
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        let found = self.data.get(key)?;
-        self.needs_library.update(|needs| needs || (found.is_none() && is_of_code(key)));
-        Ok(found)
-    }
-
-    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        self.data.read_indexed(span, changed)
-    }
-
-    fn remote(&self) -> Option<&dyn RemoteRanges> {
-        self.data.remote()
-    }
-
-    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.needs_library.update(|needs| needs || is_of_code(span.start));
-        self.data.scan(span, direction, visit)
-    }
-
-    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
-        self.data.key_count(db)
-    }
 }

@@ -24,7 +24,7 @@ pub(super) fn parts_in_doubt(now: Time, ranges: &Ranges<impl Engine>) -> Inspect
     overdue.sort_by_key(|(_, part)| part.overdue_at);
     let mut report = Inspected { in_doubt_count: overdue.len() as u64, ..Inspected::default() };
     for (range, prepared) in overdue.into_iter().take(PARTS_MAX) {
-        let Locks { reads, writes } = Locks::of(prepared.part);
+        let Locks { reads, writes } = Locks::held_by(prepared.part);
         let locked = BTreeSet::from_iter(reads.keys().chain(writes.keys()));
         let named = locked.iter().filter(|it| key::is_users(it)).filter_map(|it| key::decode(it).ok());
         let keys = Vec::from_iter(named.take(KEYS_MAX).map(|it| Cut {

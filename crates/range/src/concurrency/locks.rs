@@ -107,7 +107,7 @@ impl LockTable {
         self.of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
             LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
-                held.writes.covers(&locks.writes)
+                held.change_library()
             }
             _ => held.conflict_with(locks),
         })
@@ -117,6 +117,12 @@ impl LockTable {
     pub(super) fn set_in_doubt(&mut self, in_doubt: Vec<Id>) {
         self.has_released |= self.in_doubt != in_doubt;
         self.in_doubt = in_doubt;
+    }
+
+    /// Whether a change of the library has locks, and is not in doubt.
+    pub(super) fn awaits_library_change(&self) -> bool {
+        let is_in_doubt = |owner: &LockOwner| matches!(owner, LockOwner::Prepared(id) if self.in_doubt.contains(id));
+        self.owners.iter().any(|(owner, held)| held.change_library() && !is_in_doubt(owner))
     }
 
     /// A part in doubt that these locks would wait for.

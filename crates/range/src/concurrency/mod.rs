@@ -372,6 +372,11 @@ impl ConcurrencyManager {
         self.unreplicated.need_more_than(stamp)
     }
 
+    /// Whether a change of the library is under way, and not in doubt.
+    pub(crate) fn awaits_library_change(&self) -> bool {
+        self.locks.awaits_library_change()
+    }
+
     pub(crate) fn is_locked_by_long_write(&self) -> bool {
         self.locks.has_long_write()
     }

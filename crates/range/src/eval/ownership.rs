@@ -28,6 +28,8 @@ use crate::format::transaction_record;
 pub struct Ownership {
     shape: Shape,
     library_version: u64,
+    /// The prepared change of the library. There is at most one.
+    library_change: Option<Id>,
     prepared: BTreeMap<Id, Arc<Prepared>>,
     locked: KeyBag,
     /// The first version in feeds of each prepared part that changes watched keys.
@@ -169,8 +171,8 @@ impl Ownership {
     }
 
     /// Whether a change of the library is prepared.
-    pub(crate) fn is_library_locked(&self) -> bool {
-        self.locked.has(&library::key(Table::UserChanges, b""))
+    pub(crate) fn is_library_changing(&self) -> bool {
+        self.library_change.is_some()
     }
 
     /// The keys that nobody may read.
@@ -215,9 +217,13 @@ impl Ownership {
     fn set(&mut self, id: Id, record: Option<Record>) {
         self.prepared.remove(&id).iter().for_each(|prepared| self.locked.remove(&prepared.keys));
         self.feed_versions.remove(&id);
+        self.library_change.take_if(|change| *change == id);
         if let Some(record) = record.filter(|record| !record.is_committed) {
+            if record.part.assumptions.changes_library {
+                self.library_change = Some(id);
+            }
             self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
-            let (keys, changes) = ((&record.part.locks.writes).into(), record.part.changes);
+            let (keys, changes) = ((&record.part.held_locks().writes).into(), record.part.changes);
             self.locked.add(&keys);
             self.prepared
                 .insert(id, Arc::new(Prepared { keys, changes: record.part.assumptions.is_batch.then_some(changes) }));

@@ -98,7 +98,7 @@ fn grant(
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Grant {
-    // A change of the library that is left in doubt locks all ranges. Its coordinator waits for a new entry, which proves a quorum.
+    // A change of the library that is left in doubt blocks all later ones. Its coordinator waits for a new entry, which proves a quorum.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
         proposals.keep_time(now, replica);
         proposals.stamp(now, replica)

@@ -73,7 +73,7 @@ impl ParticipantState {
         for (id, record) in stored_transactions(replica.id(), replica.state().engine())? {
             if !record.is_committed && !planted!(replica, ForgetPrepared) {
                 mark!(PreparedInherited);
-                concurrency.lock_prepared(id, Locks::of(&record.part));
+                concurrency.lock_prepared(id, Locks::held_by(&record.part));
             }
             self.insert(now, id, record);
         }

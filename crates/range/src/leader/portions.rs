@@ -218,7 +218,9 @@ pub(super) fn write_changes(
         }
     }
     if part.assumptions.changes_library {
-        let (key, value) = (local::library_version_key(replica.id()), local::encode_count(part.assumptions.stamp));
+        // The range may have followed a later change, which skipped it.
+        let version = part.assumptions.stamp.max(proposals.shard().library_version());
+        let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
         proposals.put(now, WriteOp::Put { key, value }, replica);
     }
     Ok(true)

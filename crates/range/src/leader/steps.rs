@@ -91,7 +91,9 @@ impl Leader {
             Action::Finish(commits) => self.finish_and_wake((from, subject), commits, context)?,
             Action::Forget(()) => participant.forget_record(now, id, proposals, context.replica),
             _ if term < proposals.term().0 || from != id.node => Response::Now(Verdict::NotLeader(())),
-            Action::Validate(part) => validation::validate(now, id, &part, proposals, concurrency, context.replica)?,
+            Action::Validate(part) => {
+                validation::validate(now, id, &part, participant, proposals, concurrency, context.replica)?
+            }
             Action::Prepare(part) => {
                 proposals.set_writer(Some(author_of(subject)));
                 let response = self.prepare(id, Part { feed_version: 0, ..*part }, context)?;
@@ -214,7 +216,7 @@ impl Leader {
             || reshaper.refuses(&locks)
             || validation::has_expired(now, &part.assumptions, proposals, context.replica)
         {
-            return Ok(validation::conflict(&part, &locks, proposals, concurrency));
+            return Ok(validation::conflict(&part, &locks, participant, proposals, concurrency));
         }
         if let Some(refusal) = guests.check_members(id, &part, concurrency, context.replica) {
             return Ok(refusal);
@@ -246,6 +248,9 @@ impl Leader {
         if proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
             proposals.seal(context.replica);
         }
+        if let Some(held) = record.part.held.as_deref() {
+            locks = held.into();
+        }
         if planted!(context.replica, SkipReadLocks) {
             locks.reads = KeySet::default();
         }
@@ -260,9 +265,9 @@ impl Leader {
 
 /// The record of a part that is prepared. It lacks what only the vote has needed.
 fn record_of(part: Part, continues_chain: bool) -> Record {
-    let (watched, after, reused, served, home) = Default::default();
+    let (watched, after, reused, served, home, used_code) = Default::default();
     let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);
     let (has_woken, is_awaited) = (continues_chain, part.is_awaited || continues_chain);
-    let part = Part { watched, after, reused, served, home, timeout_ms, has_woken, is_awaited, ..part };
+    let part = Part { watched, after, reused, served, home, used_code, timeout_ms, has_woken, is_awaited, ..part };
     Record { part, is_committed: false, is_confirmed: false }
 }

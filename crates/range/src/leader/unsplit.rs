@@ -13,7 +13,7 @@ use dstore_wire::planted;
 use super::Leader;
 use super::eviction::Eviction;
 use super::proposals::Proposals;
-use crate::concurrency::History;
+use crate::concurrency::{ConcurrencyManager, History};
 use crate::context::Context;
 use crate::eval::view::IoMode;
 use crate::executor::Executor;
@@ -73,10 +73,18 @@ pub(super) fn data_size(
     size
 }
 
-/// Whether the settings in use have the quotas that the log asks for. Older ones may evict keys that must now stay.
-pub(super) fn has_logged_quotas(proposals: &Proposals, context: &Context<'_, impl Engine>) -> Result<bool, ViewError> {
+/// Whether the settings in use have the latest quotas that this leader knows of. Older ones may evict keys that must now stay.
+pub(super) fn has_latest_quotas(
+    proposals: &Proposals,
+    concurrency: &ConcurrencyManager,
+    context: &Context<'_, impl Engine>,
+) -> Result<bool, ViewError> {
     match proposals.ownership() {
-        Some(ownership) => Ok(context.executor.has_library(ownership.library_version())),
+        Some(ownership) => {
+            // A change may have skipped this range while it was down.
+            let version = ownership.library_version().max(context.executor.pool().latest_library());
+            Ok(context.executor.has_library(version) && !concurrency.awaits_library_change())
+        }
         None => {
             context.executor.settings().state.shared.has_quotas_of(&proposals.view(IoMode::Blocking, context.replica))
         }

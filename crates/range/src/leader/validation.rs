@@ -9,10 +9,11 @@ use dstore_transaction::messages::{Assumptions, Id, Part, Verdict, Versions, Wat
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Now, planted};
 
+use super::participant::ParticipantState;
 use super::proposals::Proposals;
 use super::steps::{CONFLICT, Response, refusal};
 use super::{feeds, watch};
-use crate::concurrency::{ConcurrencyManager, Validation};
+use crate::concurrency::{Blocker, ConcurrencyManager, Validation};
 use crate::eval::unmetered;
 use crate::eval::view::IoMode;
 use crate::replica::Replica;
@@ -52,6 +53,7 @@ pub(super) fn check_reads(
         && assumptions.end() < STAMP_MAX
         && u32::try_from(assumptions.versions).is_ok()
         && assumptions.library_version == ownership.library_version()
+        && !(ownership.is_library_changing() && ownership.locked().meets(&used_code(part)))
         && KeySet::from(ownership.span().clone()).covers(reads)
         && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
@@ -61,13 +63,24 @@ pub(super) fn check_reads(
     is_current.then_some(was_locked)
 }
 
+/// The records of the library that a part relies on, and that no prepared change may have locked.
+fn used_code(part: &Part) -> KeySet {
+    part.used_code.as_ref().map_or_else(KeySet::library_version, KeySet::from)
+}
+
 /// The No after a conflict. For a batch it names the keys that are locked or have changed.
 pub(super) fn conflict(
     part: &Part,
     locks: &Locks,
+    participant: &ParticipantState,
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Response {
+    if proposals.shard().is_library_changing()
+        && let Some(Blocker::InDoubt(change)) = concurrency.blocker(&Locks::shared(used_code(part)))
+    {
+        return refusal(participant.in_doubt(change), []);
+    }
     if !part.assumptions.is_batch && !part.assumptions.is_pipeline {
         return CONFLICT;
     }
@@ -124,6 +137,7 @@ pub(super) fn validate(
     now: Now,
     id: Id,
     part: &Part,
+    participant: &ParticipantState,
     proposals: &mut Proposals,
     concurrency: &mut ConcurrencyManager,
     replica: &mut Replica<impl Engine>,
@@ -136,7 +150,7 @@ pub(super) fn validate(
     };
     // Under an unreplicated lock, the read takes effect at the time of its evaluation.
     if checked.is_none_or(|was_locked| !was_locked && has_expired(now, &part.assumptions, proposals, replica)) {
-        return Ok(conflict(part, &locks, proposals, concurrency));
+        return Ok(conflict(part, &locks, participant, proposals, concurrency));
     }
     feeds::keep_feeds(now, part, proposals, concurrency, replica)?;
     if part.assumptions.needs_time {

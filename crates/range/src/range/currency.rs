@@ -27,13 +27,11 @@ impl<E: Engine> Range<E> {
     }
 
     /// Whether a replica of the metadata range has every change of users that this range has taken part in. Such a change is a transaction over all
-    /// ranges, so each of them knows the latest one, unless it is sealed, has one in doubt, or was down.
+    /// ranges, so each of them knows the latest one, unless it is sealed or was down. A change that is only prepared here does not count: its client
+    /// gets no OK before this range has finished it.
     pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
-            !own.is_library_locked()
-                && !own.shape().is_sealed()
-                && library.span().is_some()
-                && library.executor.has_library(own.library_version())
+            !own.shape().is_sealed() && library.span().is_some() && library.executor.has_library(own.library_version())
         })
     }
 }

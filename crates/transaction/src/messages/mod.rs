@@ -250,6 +250,12 @@ pub struct Part {
     /// Whether the part's evaluation has served a blocked client.
     #[prost(bool, tag = "24")]
     pub has_woken: bool,
+    /// In a change of the library: the locks that stay after Prepare, which needs all keys. Older releases ignore it, and keep all keys locked.
+    #[prost(message, optional, boxed, tag = "25")]
+    pub held: Option<Box<WireLocks>>,
+    /// The scripts, functions and indexes that the evaluation has used. Without it, the part conflicts with any prepared change of the library.
+    #[prost(message, optional, tag = "26")]
+    pub used_code: Option<WireKeys>,
 }
 
 /// Asks for an unreplicated lock. To a node below feature level 10 it looks like [`WireLocks`].

@@ -33,6 +33,7 @@ use super::context::Context;
 use super::locking::{Awaits, Locking};
 use super::outbox::Output;
 use super::staging::Staging;
+use crate::evaluate::library::usable_code;
 use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 
 /// The delay of the next attempt while a range or a key is unavailable.
@@ -341,12 +342,20 @@ impl Transaction {
         mark!(TransactionFrozen);
         let changed_at = self.locking.changed_at();
         self.frozen_at = assumptions.stamp;
+        let code = usable_code(self.item().work.commands());
         let parts = self.locking.wanted().iter().map(|(range, locks)| {
             let (assumptions, since) =
                 (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
             Some((
                 context.outbox.ranges.participant(*range)?,
-                Part { assumptions, since, locks: locks.into(), lock_number, ..Part::default() },
+                Part {
+                    assumptions,
+                    since,
+                    locks: locks.into(),
+                    lock_number,
+                    used_code: Some((&code).into()),
+                    ..Part::default()
+                },
             ))
         });
         if let Some((participants, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
@@ -367,7 +376,7 @@ impl Transaction {
             return self.begin_staging(evaluation, context);
         }
         let lock_number = self.locking.number();
-        // If the transaction were left in doubt, it would lock all keys. Unreplicated locks show first that all leaders answer.
+        // If the transaction were left in doubt, the library could not change. Unreplicated locks show first that all leaders answer.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_library);
         self.changes_library = locks_all;
         if let Some(keys) =

@@ -130,7 +130,10 @@ impl Eviction {
             let quota = self.evictors[place].quota;
             let excess = quota.excess(&size.bytes, 0);
             let bytes = self.evictors[place].bytes_wanted(excess);
-            if bytes > 0 && !is_held && !self.prefetches.is_running() && unsplit::has_logged_quotas(proposals, context)?
+            if bytes > 0
+                && !is_held
+                && !self.prefetches.is_running()
+                && unsplit::has_latest_quotas(proposals, concurrency, context)?
             {
                 self.evict_some(place, bytes, proposals, concurrency, context)?;
             }

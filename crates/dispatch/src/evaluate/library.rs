@@ -1,0 +1,150 @@
+//! What an evaluation reads and changes in the library (scripts, functions, indexes, users and settings), and the locks that follow from that.
+//!
+//! A change of the library has a part in every range. That part needs all keys of its range at Prepare, so that no older transaction is under way.
+//! Afterwards it holds only the keys that it uses itself, and the code that it removes. So a change that is left in doubt stops no other work.
+
+use std::cell::Cell;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_kv::{Change, Need, RemoteRanges, View, ViewError, Visitor};
+use dstore_range::eval::{is_of_code, is_of_script};
+use dstore_range::metadata_span;
+use dstore_resp::Group;
+use dstore_storage::Direction;
+use dstore_storage::layout::library::{self, Table};
+use dstore_storage::layout::tag;
+use dstore_transaction::messages::Part;
+use dstore_transaction::{KeySet, Locks};
+use dstore_wire::Command;
+
+/// How much of the metadata range an evaluation locks. For the rest, any range can confirm the version of the library.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Extent {
+    Nothing,
+    /// Scripts come without a new version, so they can be stored while another change is in doubt.
+    Scripts,
+    All,
+}
+
+impl Extent {
+    /// The extent that confirms the absence of a record.
+    fn of_missing(key: &[u8]) -> Extent {
+        match (is_of_code(key), is_of_script(key)) {
+            (false, _) => Extent::Nothing,
+            (true, true) => Extent::Scripts,
+            (true, false) => Extent::All,
+        }
+    }
+
+    /// The locks of a part in the metadata range that changes no version. Its changes can only be new scripts.
+    pub(super) fn locks(self, part: &Part) -> Locks {
+        let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
+        let reads = match self {
+            Extent::Nothing => writes.clone(),
+            Extent::Scripts => KeySet::scripts(),
+            Extent::All => metadata_span().into(),
+        };
+        Locks { reads, writes }
+    }
+}
+
+/// Turns a range's share of an evaluation into its part of a change of the library, which removes or replaces the code `removed`.
+pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySet) {
+    locks.writes.join(removed);
+    locks.writes.join(&KeySet::library_version());
+    part.held = Some(Box::new((&*locks).into()));
+    locks.writes = KeySet::everything();
+}
+
+/// The scripts, functions and indexes among the records that an evaluation has read in the library.
+pub(super) fn used_code(reads: &KeySet) -> KeySet {
+    let mut code = KeySet::default();
+    if !reads.is_empty() {
+        for span in KeySet::code().spans() {
+            code.join(&reads.within(span));
+        }
+    }
+    code
+}
+
+/// The scripts, functions and indexes that commands may use, before they are evaluated.
+pub(crate) fn usable_code(commands: &[Command]) -> KeySet {
+    if commands.iter().any(|command| command.spec.group == Group::Scripting) {
+        KeySet::code()
+    } else if commands.iter().any(|command| command.spec.full_name.starts_with("ft.")) {
+        KeySet::indexes()
+    } else {
+        KeySet::default()
+    }
+}
+
+/// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
+pub(super) fn needs_library_version(change: &Change) -> bool {
+    let Change::Sub { key, record } = change else { return false };
+    let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
+    key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
+}
+
+/// The scripts, functions and indexes that changes remove or replace. A range that missed this would go on using the old ones.
+pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
+    let mut removed = KeySet::default();
+    for change in changes.iter().filter(|change| needs_library_version(change)) {
+        let Change::Sub { key, record } = change else { continue };
+        if is_of_script(key) {
+            removed.join(&KeySet::scripts());
+        } else if is_of_code(key) && (record.is_none() || view.get(key)?.is_some()) {
+            removed.add_record(key);
+        }
+    }
+    Ok(removed)
+}
+
+/// A view that watches the reads of the library.
+pub(super) struct LibraryUse<'a> {
+    data: &'a dyn View,
+    /// Covers the reads that the version of the library cannot confirm.
+    extent: Cell<Extent>,
+}
+
+impl<'a> LibraryUse<'a> {
+    pub(super) fn new(data: &'a dyn View) -> LibraryUse<'a> {
+        LibraryUse { data, extent: Cell::new(Extent::Nothing) }
+    }
+
+    /// What the evaluation must lock in the metadata range.
+    pub(super) fn extent(&self) -> Extent {
+        self.extent.get()
+    }
+}
+
+impl View for LibraryUse<'_> {
+    fn announce(&self, need: Need) {
+        self.data.announce(need);
+    }
+
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.data.get(key)?;
+        if found.is_none() {
+            self.extent.update(|extent| extent.max(Extent::of_missing(key)));
+        }
+        Ok(found)
+    }
+
+    fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
+        self.data.read_indexed(span, changed)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.data.remote()
+    }
+
+    fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        self.extent.update(|extent| extent.max(Extent::of_missing(span.start)));
+        self.data.scan(span, direction, visit)
+    }
+
+    fn key_count(&self, db: u8) -> Result<u64, ViewError> {
+        self.data.key_count(db)
+    }
+}
