@@ -83,7 +83,7 @@ pub use dstore_placement::MERGE_PIN_MS;
 pub use dstore_range::{
     AUTOMATIC_MAX, Absorbed, Applied, CheckStatus, Divided, Entry, EntryError, FLUSHES_MAX, JobPurpose, LEVEL,
     METADATA_RANGE, MemoryScratch, NodeError, Phase, SYSTEM_RANGE, Scratch, ScratchFile, Seal, Shape, Tombstone,
-    decode_level, departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span,
+    decode_level, departed_at, is_prepared, metadata_span, spans_of, stored_shape, stored_span, transaction_of,
 };
 #[cfg(feature = "planted")]
 pub use dstore_wire::Planted;

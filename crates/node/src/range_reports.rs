@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use dstore_kv::PerDatabase;
 use dstore_raft::{EntryId, NodeId, Time};
-use dstore_range::{SYSTEM_RANGE, Shape};
-use dstore_storage::{LogIndex, RangeId, Term};
+use dstore_range::{Range, SYSTEM_RANGE, Shape};
+use dstore_storage::{Engine, LogIndex, RangeId, Term};
 use dstore_wire::placement::RangeReport;
 
 /// More ranges than any cluster has: a peer that tells of more is faulty.
@@ -38,6 +38,12 @@ impl ReportedRange {
     /// The committed entry that the report describes.
     pub(crate) fn entry(&self) -> EntryId {
         EntryId::new(Term(self.report.term), LogIndex(self.report.index))
+    }
+
+    /// Whether a replica of the range has yet to apply the reported entry.
+    pub(crate) fn is_ahead_of(&self, replica: &Range<impl Engine>) -> bool {
+        let applied = replica.applied().position;
+        EntryId::new(applied.term, applied.index) < self.entry()
     }
 
     pub(crate) fn generation(&self) -> u64 {

@@ -40,7 +40,8 @@ struct Heard {
     /// When that was, or when it was first expected.
     at: Time,
     free_bytes: Option<u64>,
-    system_index: LogIndex,
+    /// None until its first report.
+    system_index: Option<LogIndex>,
 }
 
 impl Gossip {
@@ -98,7 +99,7 @@ impl Gossip {
     pub(super) fn hear(&mut self, now: Now, from: NodeId, report: NodeReport, ranges: &mut impl Store) {
         self.heard.insert(
             from,
-            Heard { at: now.mono, free_bytes: report.free_bytes, system_index: LogIndex(report.system_index) },
+            Heard { at: now.mono, free_bytes: report.free_bytes, system_index: Some(LogIndex(report.system_index)) },
         );
         ranges.hear_library(now, from, report.library.unwrap_or_default());
         if report.is_complete {
@@ -117,11 +118,17 @@ impl Gossip {
         self.heard.get(&node).map_or((Duration::ZERO, None), |heard| (now.since(heard.at), heard.free_bytes))
     }
 
-    /// Whether no peer is known to have later assignments than this node.
+    /// Whether this node has the latest assignments. Silence proves nothing, so it must have heard lately from the leader of the system range, or
+    /// from more than half of its voters; and no peer may be ahead of it.
     pub(super) fn is_informed(&self, now: Time, ranges: &impl Store) -> bool {
-        self.heard
-            .values()
-            .all(|heard| heard.system_index <= system_index(ranges) || now.since(heard.at) > super::SILENT_AFTER)
+        let told = |heard: &Heard| heard.system_index.filter(|_| now.since(heard.at) <= super::SILENT_AFTER);
+        let is_heard = |node: &NodeId| *node == ranges.me() || self.heard.get(node).and_then(told).is_some();
+        let hears_voters = ranges.status(SYSTEM_RANGE).is_some_and(|system| {
+            let voters = system.members.voters();
+            2 * voters.iter().filter(|voter| is_heard(voter)).count() > voters.len()
+        });
+        (hears_voters || ranges.leader(SYSTEM_RANGE).as_ref().is_some_and(is_heard))
+            && self.heard.values().filter_map(told).all(|index| index <= system_index(ranges))
     }
 }
 

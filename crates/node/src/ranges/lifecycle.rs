@@ -159,7 +159,7 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// Whether another replica here has a range's first key: that one will create it, or shrink.
-    pub(super) fn is_covered(&self, id: RangeId) -> bool {
+    fn is_covered(&self, id: RangeId) -> bool {
         let Some(start) = self.descriptors().start_of(id) else { return false };
         let mut spans = self.user_ranges().filter(|replica| replica.has_data()).map(Range::span);
         spans.any(|span| span.map_or(id != USER_RANGE, |span| span.start < start && *start < span.end))

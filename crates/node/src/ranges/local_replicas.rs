@@ -5,7 +5,7 @@
 //!  assigned ──> empty ──ReplicaReservation──> learner ──snapshot──> voter ──report without this node──> tombstone ──flush──> log deleted
 //! ```
 
-use dstore_raft::NodeId;
+use dstore_raft::{NodeId, Time};
 use dstore_range::{NodeError, Range};
 use dstore_storage::{Engine, RangeId, Term};
 use dstore_wire::placement::ReplicaReservation;
@@ -21,6 +21,11 @@ impl<E: Engine> Ranges<E> {
     #[inline]
     pub(crate) fn local(&self, id: RangeId) -> Option<&Range<E>> {
         self.get(id).filter(|replica| self.is_local(replica))
+    }
+
+    /// A range's local replica, unless its leader has reported newer figures.
+    pub(crate) fn up_to_date(&self, id: RangeId) -> Option<&Range<E>> {
+        self.local(id).filter(|replica| self.reports.get(id).is_none_or(|reported| !reported.is_ahead_of(replica)))
     }
 
     /// The local replicas of the user ranges and the library.
@@ -89,12 +94,12 @@ impl<E: Engine> Ranges<E> {
 
     /// Adds the ranges that were reshaped or have a new report.
     #[cold]
-    pub(super) fn take_changed(&mut self, changed: &mut Vec<RangeId>) {
+    pub(super) fn take_changed(&mut self, now: Time, changed: &mut Vec<RangeId>) {
         changed.extend(self.reshaped.drain(..).chain(self.reports.take_changed()));
         if changed.iter().any(|id| self.shape(*id).is_some()) {
             self.key_space.note_split();
         }
-        self.count_remote_size();
+        self.count_sizes(now);
     }
 
     /// A job of a range goes to another thread.

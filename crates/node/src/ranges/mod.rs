@@ -8,6 +8,7 @@ mod quotas;
 mod replica_gc;
 pub(crate) mod reporting;
 mod revival;
+pub(crate) mod sizes;
 pub(crate) mod snapshots;
 mod stalls;
 mod store;
@@ -36,6 +37,7 @@ use self::quotas::Quotas;
 use self::replica_gc::ReplicaGc;
 
 use self::revival::Revivals;
+use self::sizes::RangeSizes;
 use self::stalls::Leaderless;
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
@@ -74,8 +76,7 @@ pub(crate) struct Ranges<E> {
     lifecycle: Lifecycle,
     /// How many reads and checksums of each range run on other threads. A later replica must not get their results.
     jobs: BTreeMap<RangeId, usize>,
-    /// The size of the ranges that have no data here.
-    remote_size: PerDatabase,
+    sizes: RangeSizes,
     gc: ReplicaGc,
     quotas: Quotas,
     stalls: Leaderless,
@@ -192,7 +193,7 @@ impl<E: Engine> Ranges<E> {
             failure: None,
             lifecycle: Lifecycle::default(),
             jobs: BTreeMap::new(),
-            remote_size: PerDatabase::default(),
+            sizes: RangeSizes::default(),
             gc: ReplicaGc::default(),
             quotas: Quotas::default(),
             stalls: Leaderless::default(),
@@ -247,13 +248,12 @@ impl<E: Engine> Ranges<E> {
 
     /// Takes a replica out of all tables.
     fn remove(&mut self, id: RangeId) -> Option<Range<E>> {
-        let Resident { range, deadline, load, size, .. } = self.all.remove(id)?;
+        let Resident { range, deadline, load, .. } = self.all.remove(id)?;
         self.summary.deadlines.remove(&(deadline, id));
         self.summary.load.replace(load, Load::default());
         self.summary.behind.remove(&id);
         self.touched.retain(|touched| *touched != id);
         self.reshaped.push(id);
-        self.update_size(|total| total.replace(&size, &PerDatabase::default()));
         Some(range)
     }
 
@@ -362,11 +362,13 @@ impl<E: Engine> Ranges<E> {
         let output = resident.range.poll_output();
         if output.is_none() {
             self.summary.update(id, resident);
-            if let Some(&size) =
-                resident.range.stored_size().filter(|size| **size != resident.size || id == METADATA_RANGE)
-            {
-                let before = std::mem::replace(&mut resident.size, size);
-                self.update_size(|total| total.replace(&before, &size));
+            if let Some(&size) = resident.range.stored_size().filter(|size| **size != resident.size) {
+                resident.size = size;
+                self.follow_size(id);
+            }
+            if id == METADATA_RANGE {
+                // The limits may have changed.
+                self.update_size(|_| {});
             }
         }
         output
@@ -430,7 +432,7 @@ impl<E: Engine> Ranges<E> {
             self.reshape(now)?;
         }
         if self.reports().has_changed() || !self.reshaped.is_empty() {
-            self.take_changed(&mut visited);
+            self.take_changed(now.mono, &mut visited);
         }
         Ok(visited)
     }

@@ -1,4 +1,4 @@
-//! [`Quotas`]: a node's part in keeping the limits of a cluster with cuts. It adds up the sizes of all ranges, and gives those that it
+//! [`Quotas`]: a node's part in keeping the limits of a cluster with cuts. It gives the ranges that it
 //! leads their shares of what must be evicted. See `docs/internals/eviction.md`.
 
 use std::time::Duration;
@@ -17,9 +17,6 @@ use crate::range_reports::ReportedRange;
 /// The time between two looks at the shares; and what each range of the cluster adds to it, since a look visits them all.
 const LOOK_INTERVAL: Duration = Duration::from_millis(10);
 const INTERVAL_PER_RANGE: Duration = Duration::from_micros(250);
-
-/// Other ranges wait so many election timeouts for one without a leader, whose keys may be the worst. Then they evict their own.
-const SILENT_TIMEOUTS_MAX: u32 = 8;
 
 /// The table of uses takes at most this share of the record cache's size, and this much.
 const USES_SHARE: usize = 8;
@@ -92,7 +89,7 @@ fn is_misleading(told: Option<&Scores>, now: Option<&Scores>, ceiling: u64) -> b
 }
 
 impl<E: Engine> Ranges<E> {
-    /// Changes the total size that the ranges see. The library's turn calls it too, since that may have changed the limits.
+    /// Changes the total size that the ranges see.
     pub(super) fn update_size(&mut self, change: impl FnOnce(&mut DataSize)) {
         let has_changed = match self.library() {
             Some(library) => self.resources.pool.size.update(library.shared(), change),
@@ -103,22 +100,6 @@ impl<E: Engine> Ranges<E> {
                 self.get_mut(id);
             }
         }
-    }
-
-    /// Adds the ranges without data here to the size of the cluster.
-    pub(super) fn count_remote_size(&mut self) {
-        let mut size = DataSize::default();
-        for reported in self.reports.iter() {
-            // A parent that has yet to split here counts the keys of its child.
-            let id = RangeId(reported.report.range);
-            let is_unborn =
-                self.descriptors().plan_of(id).is_some_and(|plan| plan.right == id.0) && self.is_covered(id);
-            if !self.get(id).is_some_and(Range::has_data) && !is_unborn {
-                size.replace(&PerDatabase::default(), &reported.size());
-            }
-        }
-        let before = std::mem::replace(&mut self.remote_size, size.bytes);
-        self.update_size(|total| total.replace(&before, &size.bytes));
     }
 
     /// Gives the ranges that are led here their shares of eviction, if it is time. Returns those whose report cannot wait.
@@ -133,6 +114,8 @@ impl<E: Engine> Ranges<E> {
 
     #[inline(never)]
     fn look_at_quotas(&mut self, now: Now) -> Vec<RangeId> {
+        // Reports grow old without any event.
+        self.count_sizes(now.mono);
         let size = self.resources.pool.size.get().bytes;
         let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_SHARE) > 0;
         let near = Vec::from_iter(self.library().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
@@ -161,13 +144,19 @@ impl<E: Engine> Ranges<E> {
 
     /// Divides one quota's excess, and a little more for the writes until the next look. False if no range has a key to evict.
     fn divide_quota(&mut self, now: Now, quota: &Quota, led: &[Led], urgent: &mut Vec<RangeId>) -> bool {
-        let silence_max = SILENT_TIMEOUTS_MAX * self.resources.limits.election_timeout;
+        // A leader reports at least once in each election timeout.
+        let age_max = self.resources.limits.election_timeout * 3 / 2;
         let mut offers = Offers::default();
         led.iter().for_each(|led| offers.add(quota, &led.size, &led.scores));
         let is_led =
             |reported: &ReportedRange| led.binary_search_by_key(&reported.report.range, |led| led.range.0).is_ok();
-        for reported in self.reports().iter().filter(|it| !is_led(it) && now.mono.since(it.heard_at) < silence_max) {
-            offers.add_told(quota, reported);
+        for reported in self.reports().iter().filter(|it| !is_led(it) && self.sizes.has(RangeId(it.report.range))) {
+            if reported.is_current && now.mono.since(reported.heard_at) <= age_max {
+                offers.add_told(quota, reported);
+            } else {
+                // The range may have shrunk since, so no other range evicts for it.
+                offers.add(quota, &reported.size(), &[]);
+            }
         }
         // A node that has just started has not heard of all ranges yet.
         let is_unheard = |id: &RangeId| !self.is_everywhere(*id) && self.reports().get(*id).is_none();

@@ -253,11 +253,12 @@ fn count_expires(
 ) -> Result<[Expires; DATABASES as usize], NodeError> {
     let mut sums = [Expires::default(); DATABASES as usize];
     let mut budget = expires::Budget::for_ranges(ranges.locals().count());
+    let is_told = |range| ranges.up_to_date(range).is_none() && clients.told.contains_key(&range);
     let mut add = |counts: &[Expires]| sums.iter_mut().zip(counts).for_each(|(sum, more)| expires::add(sum, *more));
-    for replica in ranges.locals() {
+    for replica in ranges.locals().filter(|replica| !is_told(replica.id())) {
         add(&expires::count(now, ranges.engine(), replica, &mut budget)?);
     }
-    clients.told.iter().filter(|(range, _)| ranges.local(**range).is_none()).for_each(|(_, told)| add(&told.expires));
+    clients.told.iter().filter(|(range, _)| is_told(**range)).for_each(|(_, told)| add(&told.expires));
     Ok(sums)
 }
 

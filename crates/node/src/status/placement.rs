@@ -73,7 +73,7 @@ fn placed_range(descriptor: &Descriptor, ranges: &Ranges<impl Engine>) -> Result
         (None, Some(assignment)) => (assignment.voters.clone(), assignment.learners.clone()),
         (None, None) => (descriptor.replicas.clone(), Vec::new()),
     };
-    let (shape, figures) = match ranges.local(id) {
+    let (shape, figures) = match ranges.up_to_date(id) {
         Some(replica) => (replica.shape(), share(replica, ranges)?),
         None => {
             let figures = report.map(|report| Share {

@@ -1,4 +1,4 @@
-//! [`Totals`]: sums over all ranges of the cluster. Local replicas give exact figures; those of other ranges are as old as their reports.
+//! [`Totals`]: sums over all ranges of the cluster. Each range counts by its local replica or its leader's report, whichever is newer.
 
 use dstore_kv::PerDatabase;
 use dstore_range::Range;
@@ -10,6 +10,7 @@ use crate::NodeError;
 use crate::cluster::store::Store;
 use crate::range_reports::ReportedRange;
 use crate::ranges::Ranges;
+use crate::ranges::sizes::without_overlaps;
 
 /// See the [module](self).
 #[derive(Default)]
@@ -27,20 +28,14 @@ pub(crate) struct Totals {
 impl Totals {
     pub(crate) fn of(ranges: &Ranges<impl Engine>) -> Result<Totals, NodeError> {
         let mut parts = Vec::new();
-        for replica in ranges.locals() {
+        for replica in ranges.locals().filter(|replica| ranges.up_to_date(replica.id()).is_some()) {
             parts.push((replica.span(), Totals::of_replica(replica)?));
         }
-        for reported in ranges.reports().iter().filter(|it| ranges.local(RangeId(it.report.range)).is_none()) {
+        for reported in ranges.reports().iter().filter(|it| ranges.up_to_date(RangeId(it.report.range)).is_none()) {
             parts.push((reported.shape.as_ref().map(|shape| &shape.span), Totals::of_reported(reported)));
         }
-        parts.sort_by_key(|(span, _)| span.map(|span| &span.start));
-        let (mut totals, mut end) = (Totals::default(), None);
-        for (span, part) in parts {
-            // Around a split or a merge, a range may be known both by itself and as a part of its left neighbour.
-            if span.map(|span| &span.start) < end {
-                continue;
-            }
-            end = span.map(|span| &span.end);
+        let mut totals = Totals::default();
+        for part in without_overlaps(parts) {
             add(&mut totals.keys, &part.keys);
             add(&mut totals.expiring_keys, &part.expiring_keys);
             if let Some(bytes) = &part.database_bytes {
@@ -78,7 +73,8 @@ impl Totals {
         Totals {
             keys: per_database(&report.keys),
             expiring_keys: per_database(&report.expiring_keys),
-            bytes: report.bytes,
+            // The only range reports an estimate, for the planner.
+            bytes: if reported.shape.is_some() { report.bytes } else { 0 },
             database_bytes: reported.database_bytes(),
             applied: report.index,
         }

@@ -113,7 +113,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
 
     fn lacking_figures(&self) -> BTreeMap<RangeId, u64> {
         let known = self.ranges.reports().iter().map(|reported| RangeId(reported.report.range));
-        let remote = known.filter(|range| self.ranges.local(*range).is_none());
+        let remote = known.filter(|range| self.ranges.up_to_date(*range).is_none());
         // Without cuts only the leader measures the data.
         let has_limit = self.ranges.library().is_some_and(|it| it.shared().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));

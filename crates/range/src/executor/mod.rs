@@ -205,7 +205,9 @@ impl Executor {
             self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version());
             self.read_shared(replica)?;
         }
-        self.set_full_by(|pool| pool.size.get());
+        // Outdated settings may have a lower limit than the cluster has now.
+        let own = self.library_version;
+        self.set_full_by(|pool| if own < pool.latest_library() { DataSize::default() } else { pool.size.get() });
         Ok(self.library_version >= version)
     }
 

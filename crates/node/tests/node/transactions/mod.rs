@@ -31,6 +31,7 @@ mod homes;
 mod indexes;
 mod isolation;
 mod large;
+mod library_in_doubt;
 mod memory;
 mod moments;
 mod outlasting;
@@ -41,6 +42,7 @@ mod search;
 mod shares;
 mod slow_requests;
 mod spread;
+mod stale_replicas;
 mod surveys;
 mod tracking;
 
