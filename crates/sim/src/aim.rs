@@ -80,6 +80,8 @@ impl Bug {
     pub(crate) fn trouble(self) -> Option<Trouble> {
         match self {
             Bug::Core(CoreBug::KeepHoldsWhileQueued) => Some(Trouble::LongWork),
+            Bug::Core(CoreBug::HoldAllKeysForLibrary) => Some(Trouble::CoordinatorCrash),
+            Bug::Core(CoreBug::CountStaleReplica) => Some(Trouble::Lag),
             Bug::Core(CoreBug::NeverRevoke | CoreBug::NeverForgetLeader | CoreBug::AwaitLibraryFinish) => {
                 Some(Trouble::Mute)
             }

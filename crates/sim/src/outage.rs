@@ -1,6 +1,7 @@
 //! [`Outage`]: the plan of a seed with one long fault that spares some ranges. Everything else is quick, so that answers can be timed.
 
 use dstore_node::NodeLimits;
+use dstore_storage::layout::key;
 
 use crate::availability::GRACE;
 use crate::machine::ClusterSettings;
@@ -9,16 +10,23 @@ use crate::nemesis::{KINDS, Kind, Temper};
 use crate::network::{Machine, Quality};
 use crate::random::Random;
 use crate::time::{MICRO, MILLI, Moment, SECOND};
-use crate::workload::{Habits, Probe, Reach};
+use crate::workload::{Habits, Probe, Reach, Tenancy, tenant};
 
 /// The node whose background jobs do not end.
 pub(crate) const SLOW_MACHINE: Machine = 0;
+
+/// [`Trouble::CoordinatorCrash`] waits so long for a change of the library.
+pub(crate) const CHANGE_WAIT_MAX: Moment = 2 * SECOND;
 
 /// What happens to a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
     /// Two of its voters are killed, or lose power.
     Crash,
+    /// Two of its voters are killed just when one of them has prepared a change of the library, as its coordinator.
+    CoordinatorCrash,
+    /// One follower gets none of its consensus messages, while the tenant deletes its keys there. That node may lead other ranges.
+    Lag,
     /// Two of its voters are paused.
     Pause,
     /// Two of its voters reach only each other.
@@ -36,7 +44,7 @@ pub(crate) enum Trouble {
 impl Trouble {
     /// Whether ranges keep their leaders.
     pub(crate) fn is_slowness(self) -> bool {
-        matches!(self, Trouble::Stall | Trouble::SlowJobs | Trouble::LongWork)
+        matches!(self, Trouble::Stall | Trouble::Lag | Trouble::SlowJobs | Trouble::LongWork)
     }
 }
 
@@ -53,14 +61,30 @@ pub(crate) struct Outage {
     pub(crate) begins_silently: bool,
     pub(crate) nodes: usize,
     pub(crate) has_wardens: bool,
+    pub(crate) has_searchers: bool,
+    pub(crate) has_tenant: bool,
     /// An outage of the library waits until its leader has applied so many more entries. So it strikes between the steps of a change.
     pub(crate) after_entries: u64,
 }
 
 impl Outage {
     pub(crate) fn draw(random: &mut Random) -> Outage {
-        use Trouble::{Crash, LongWork, Mute, Partition, Pause, SlowJobs, Stall};
-        let trouble = *random.pick(&[Crash, Crash, Crash, Pause, Partition, Stall, Mute, Mute, SlowJobs, LongWork]);
+        use Trouble::{CoordinatorCrash, Crash, Lag, LongWork, Mute, Partition, Pause, SlowJobs, Stall};
+        let trouble = *random.pick(&[
+            Crash,
+            Crash,
+            Crash,
+            Pause,
+            Partition,
+            Stall,
+            Mute,
+            Mute,
+            SlowJobs,
+            LongWork,
+            CoordinatorCrash,
+            CoordinatorCrash,
+            Lag,
+        ]);
         let begins = random.between(3500 * MILLI, 5 * SECOND);
         Outage {
             trouble,
@@ -71,13 +95,19 @@ impl Outage {
             has_wardens: random.one_in(3),
             begins_silently: random.one_in(2),
             after_entries: random.below(5),
+            has_searchers: random.one_in(2),
+            has_tenant: trouble == Lag || (trouble != LongWork && random.one_in(3)),
         }
     }
 
     /// Leaves out the other faults, and makes links and disks quick.
     pub(crate) fn adjust_temper(&self, temper: &mut Temper) {
         temper.weights = KINDS.map(|kind| (kind == Kind::Flush).into());
-        let length = if self.trouble == Trouble::LongWork { SECOND } else { GRACE } + 4 * SECOND;
+        let length = match self.trouble {
+            Trouble::LongWork => 5 * SECOND,
+            Trouble::CoordinatorCrash => CHANGE_WAIT_MAX + GRACE + 4 * SECOND,
+            _ => GRACE + 4 * SECOND,
+        };
         temper.faults_until = self.restart.unwrap_or(self.begins) + length;
         temper.quality = Quality {
             delay_min: temper.quality.delay_min.min(MILLI),
@@ -97,7 +127,13 @@ impl Outage {
         settings.lossy_until = 0;
         settings.cuts.truncate(2);
         settings.cuts.extend(Probe::cuts());
+        if self.has_tenant {
+            settings.cuts.push(key::encode_prefix(tenant::DB, tenant::GROUPS[1].as_bytes()).into());
+            habits.tenant = Some(Tenancy::deleting_at(self.begins + SECOND));
+            (habits.flooders, habits.clear_permille) = (0, 0);
+        }
         settings.cuts.sort();
+        settings.cuts.dedup();
         settings.ranges = dstore_node::first_ranges(&settings.cuts).into();
         let (limits, usual) = (&mut settings.limits, NodeLimits::default());
         limits.request_timeout = usual.request_timeout;
@@ -106,7 +142,7 @@ impl Outage {
         limits.answer_part_bytes = usual.answer_part_bytes;
         limits.portion_bytes_max = limits.portion_bytes_max.max(5_000);
         limits.read_bytes_max = limits.read_bytes_max.max(20_000);
-        (habits.trimmers, habits.searchers) = (0, habits.searchers.min(2));
+        (habits.trimmers, habits.searchers) = (0, if self.has_searchers { 2 } else { habits.searchers.min(2) });
         habits.seekers = 0;
         habits.wardens = if self.has_wardens { 3 } else { 0 };
         // These seeds are long, so they have fewer of the other clients.
@@ -126,6 +162,7 @@ impl Outage {
             // Their work on all keys could become the long one.
             (habits.clear_permille, habits.bankers, habits.searchers) = (0, 0, 0);
             (habits.wardens, habits.flooders, habits.contenders) = (0, 0, 0);
+            habits.tenant = None;
             habits.probes.retain(|probe| probe.machine != SLOW_MACHINE);
             habits.probes.push(Probe::new(SLOW_MACHINE, Reach::LargeSet(self.begins)));
         }

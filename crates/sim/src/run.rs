@@ -23,7 +23,7 @@ use crate::nemesis::{Kind, Temper};
 use crate::outage::Outage;
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::{Habits, ListSearches, Role, all_places, draw_cuts};
+use crate::workload::{Habits, ListSearches, Role, Tenancy, all_places, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -266,6 +266,8 @@ fn draw_outage(options: &Options) -> Option<Outage> {
         return bug.trouble().map(|trouble| Outage {
             trouble,
             restart: None,
+            has_searchers: false,
+            has_tenant: trouble == crate::outage::Trouble::Lag,
             hits_library: drawn.hits_library || bug.needs_lost_library(),
             ..drawn
         });
@@ -302,6 +304,8 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
     habits.trimmers = usize::from(options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 5 | 6));
     habits.contenders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 7 | 8) { 4 } else { 0 };
     habits.flooders = if options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 12..=15) { 4 } else { 0 };
+    let has_tenant = options.seed >= CUTS_SEED_MIN && options.seed % 23 < 5 && habits.clear_permille == 0;
+    habits.tenant = has_tenant.then(Tenancy::default);
     let has_searchers = options.seed >= CUTS_SEED_MIN && matches!(options.seed % 23, 16..=19);
     habits.searchers = if options.narrow.searchers.unwrap_or(has_searchers) { 3 } else { 0 };
     let has_seekers = has_searchers && options.seed % 23 >= 18;

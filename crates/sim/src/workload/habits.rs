@@ -76,6 +76,8 @@ pub struct Habits {
     pub wardens: usize,
     /// Number of clients that overfill a cache database.
     pub flooders: usize,
+    /// The client that stays below its quota. Flooders would replace that quota, and FLUSHALL would delete its keys.
+    pub tenant: Option<super::Tenancy>,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// The clients that time their requests during an outage.
@@ -85,6 +87,11 @@ pub struct Habits {
 }
 
 impl Habits {
+    /// The number of pollers, probers and tenants.
+    pub(crate) fn clients_with_tasks(&self) -> usize {
+        self.pollers.len() + self.probes.len() + usize::from(self.tenant.is_some())
+    }
+
     /// Draws habits from a seed.
     pub fn draw(random: &mut Random) -> Habits {
         let mut habits = Habits::draw_freely(random);
@@ -147,6 +154,7 @@ impl Habits {
             contenders: 0,
             wardens: 0,
             flooders: 0,
+            tenant: None,
             pollers: Vec::new(),
             probes: Vec::new(),
             transactions_max: usize::MAX,

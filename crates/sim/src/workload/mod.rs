@@ -7,7 +7,8 @@
 //!
 //! [`Worker`]s exchange jobs and wait for them; [`Watcher`]s follow changes; [`Cacher`]s keep copies; [`Publisher`]s send messages.
 //! [`Banker`]s move money between ranges; [`Poller`]s keep I/O threads reading; [`Trimmer`]s remove in bulk; [`Contender`]s compete for a lock.
-//! [`Flooder`]s overfill a cache database. [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
+//! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
+//! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
 //! Their results are checked separately.
 //!
@@ -34,6 +35,7 @@ mod scan;
 mod searcher;
 mod seeker;
 mod sightings;
+pub(crate) mod tenant;
 mod tenures;
 mod trimmer;
 mod values;
@@ -59,6 +61,7 @@ pub use recorder::Recorder;
 pub use searcher::{Search, Searcher};
 pub use seeker::{ListSearches, Seek, Seeker};
 pub use sightings::Sightings;
+pub use tenant::{Tenancy, Tenant};
 pub use trimmer::{Trim, Trimmer};
 pub use values::Values;
 pub use visitor::{ClientAction, Visitor};

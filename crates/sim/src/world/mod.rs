@@ -37,8 +37,8 @@ use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
     Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller, Probe,
-    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Trim, Trimmer, Visitor,
-    Ward, Warden, Watch, Watcher, Work, Worker,
+    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Tenant, Trim, Trimmer,
+    Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -212,6 +212,17 @@ fn visitors(
     others
 }
 
+/// The clients whose tasks the habits name one by one.
+fn clients_with_tasks(habits: &Habits, founders: &[MachineId], random: &mut Random) -> Vec<Connected> {
+    let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.to_vec(), Poll::new(*role)));
+    let mut clients = Vec::from_iter(habits.pollers.iter().map(poller));
+    let prober = |it: &Probe| Connected::new(Prober::new(random.fork(), vec![it.machine], it.clone()));
+    clients.extend(habits.probes.iter().map(prober));
+    let tenant = |task| Connected::new(Tenant::new(random.fork(), founders.to_vec(), task));
+    clients.extend(habits.tenant.clone().map(tenant));
+    clients
+}
+
 impl World {
     /// Creates a cluster that is about to start, with clients that are about to work.
     pub fn new(
@@ -228,7 +239,7 @@ impl World {
         let readers = machines + 1;
         let mut network = Network::new(
             random.fork(),
-            machines + clients + others.iter().sum::<usize>() + habits.pollers.len() + habits.probes.len() + readers,
+            machines + clients + others.iter().sum::<usize>() + habits.clients_with_tasks() + readers,
         );
         for from in 0..machines {
             for to in (0..machines).filter(|to| *to != from) {
@@ -248,10 +259,7 @@ impl World {
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
         let cache = if settings.has_moves { Cache::roaming } else { Cache::blank };
         clients.extend(visitors(others, &founders, cache, random));
-        let poller = |role: &_| Connected::new(Poller::new(random.fork(), founders.clone(), Poll::new(*role)));
-        clients.extend(habits.pollers.iter().map(poller));
-        let prober = |it: &Probe| Connected::new(Prober::new(random.fork(), vec![it.machine], it.clone()));
-        clients.extend(habits.probes.iter().map(prober));
+        clients.extend(clients_with_tasks(habits, &founders, random));
         let mut world = World {
             now: 0,
             recorder: Recorder::default(),

@@ -1,0 +1,143 @@
+//! [`Tenant`]: a client whose database stays well below its quota. So no key of it may be evicted, and no write may get OOM.
+//!
+//! It has two groups of keys, which may lie in different ranges. Either both fit, which shows keys that count twice; or only one
+//! fits, and the tenant deletes the first before it writes the second. That shows a node that counts a stale replica.
+
+use dstore_resp::Reply;
+
+use super::caller::{Caller, Errand, refusal};
+use super::recorder::Recorder;
+use super::request::{encode, select};
+use crate::random::Random;
+use crate::time::{MILLI, Moment, SECOND};
+
+/// No other client uses this database.
+pub(crate) const DB: u8 = 14;
+pub(crate) const GROUPS: [&str; 2] = ["early:", "late:"];
+
+const KEYS_IN_GROUP: usize = 4;
+const VALUE_BYTES: usize = 400;
+/// A group takes about four fifths of this.
+const GROUP_LIMIT_BYTES: usize = 2_400;
+
+/// After so long, no node counts a report from before a deletion, if the links are quick.
+const REPORTS_EXPIRE: Moment = 3 * SECOND;
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Asked {
+    #[default]
+    Quota,
+    Write(usize),
+    Read(usize),
+    Deletion,
+}
+
+/// The task of a tenant.
+#[derive(Clone, Debug, Default)]
+pub struct Tenancy {
+    /// If only one group fits: when to delete the first.
+    deletes_at: Option<Moment>,
+    deleted_at: Option<Moment>,
+    asked: Asked,
+    /// Number of replies that are still due.
+    owed: usize,
+    has_quota: bool,
+    /// The groups that must exist.
+    is_written: [bool; 2],
+    /// Writes of the first group without an OK. Such a write may still take effect after the deletion.
+    unconfirmed: usize,
+    is_recovering: bool,
+    is_done: bool,
+}
+
+/// See [`Tenancy`].
+pub type Tenant = Caller<Tenancy>;
+
+impl Tenancy {
+    /// A task with room for one group, which deletes the first at this time.
+    pub(crate) fn deleting_at(at: Moment) -> Tenancy {
+        Tenancy { deletes_at: Some(at), ..Tenancy::default() }
+    }
+
+    fn draw(&self, now: Moment, random: &mut Random) -> Asked {
+        let group = match (self.deletes_at, self.deleted_at) {
+            _ if !self.has_quota => return Asked::Quota,
+            (None, _) => random.below(2) as usize,
+            (Some(_), Some(at)) if now >= at + REPORTS_EXPIRE => 1,
+            (Some(_), Some(_)) => return Asked::Read(1),
+            (Some(at), None) if now >= at && self.unconfirmed == 0 => return Asked::Deletion,
+            (Some(_), None) if self.is_written[0] => return Asked::Read(0),
+            (Some(_), None) => 0,
+        };
+        if random.one_in(3) { Asked::Write(group) } else { Asked::Read(group) }
+    }
+}
+
+impl Errand for Tenancy {
+    const THINK_MEAN: Moment = 150 * MILLI;
+
+    fn ask(&mut self, now: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
+        let names = |group: usize| (0..KEYS_IN_GROUP).map(move |number| format!("{}{number}", GROUPS[group]));
+        let on_group =
+            |command: &str, group| encode(&Vec::from_iter([command.to_owned()].into_iter().chain(names(group))));
+        self.asked = self.draw(now, random);
+        let requests = match self.asked {
+            Asked::Quota => {
+                let bytes = GROUP_LIMIT_BYTES * if self.deletes_at.is_some() { 1 } else { 2 };
+                let quota = format!("{DB} {bytes} {}", random.pick(&["allkeys-lru", "allkeys-random", "noeviction"]));
+                vec![encode(&["CONFIG", "SET", "maxmemory-db", &quota])]
+            }
+            Asked::Write(group) => {
+                self.unconfirmed += usize::from(group == 0);
+                // The client's own node may refuse a command in a MULTI too.
+                let sets = names(group).map(|name| encode(&["SET", &name, &".".repeat(VALUE_BYTES)]));
+                [encode(&["MULTI"])].into_iter().chain(sets).chain([encode(&["EXEC"])]).collect()
+            }
+            Asked::Read(group) => vec![on_group("EXISTS", group)],
+            Asked::Deletion => vec![on_group("DEL", 0)],
+        };
+        self.owed = 1 + requests.len();
+        ([select(DB), requests.concat()].concat(), 0)
+    }
+
+    fn answered(&mut self, now: Moment, reply: &Reply, _: &mut Recorder) -> Result<(), String> {
+        self.owed -= 1;
+        match (self.asked, reply) {
+            (_, Reply::Error(text)) if String::from_utf8_lossy(text).contains("'maxmemory'") => {
+                return Err(format!("a write got OOM below the limit\n    {reply:?}"));
+            }
+            (_, Reply::Error(text)) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => {}
+            // The cluster has not reached the feature level yet.
+            (Asked::Quota, Reply::Error(text)) if text == dstore_kv::NO_REDIS_8 => {}
+            (_, Reply::Status(_)) if self.owed > 0 => {}
+            (Asked::Quota, Reply::Status(_)) => self.has_quota = true,
+            (Asked::Write(group), Reply::Array(replies)) if replies.iter().all(|it| matches!(it, Reply::Status(_))) => {
+                self.is_written[group] = true;
+                self.unconfirmed -= usize::from(group == 0);
+            }
+            (Asked::Read(group), Reply::Integer(keys)) if self.is_written[group] && *keys != KEYS_IN_GROUP as i64 => {
+                return Err(format!("keys were evicted below the limit\n    {keys} of {} are left", GROUPS[group]));
+            }
+            (Asked::Read(_), Reply::Integer(_)) => self.is_done = self.is_recovering,
+            (Asked::Deletion, Reply::Integer(_)) => self.deleted_at = Some(now),
+            _ => return Err(format!("a tenant got an invalid reply\n    {:?}: {reply:?}", self.asked)),
+        }
+        Ok(())
+    }
+
+    fn awaits_more(&self) -> bool {
+        self.owed > 0
+    }
+
+    fn recover(&mut self, _: Moment) {
+        self.is_recovering = true;
+    }
+
+    fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    fn may_leave(&self) -> bool {
+        false
+    }
+}
