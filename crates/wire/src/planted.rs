@@ -48,6 +48,8 @@ planted_bugs! {
     KeepOverlay,
     /// The commands of a batch take effect last to first.
     ReorderConnection,
+    /// The timeout of a request runs while its client does not read earlier replies.
+    CountClientPause,
     /// A client is told that a batch was not executed, although another node may have executed it.
     CallUncertainNotExecuted,
     /// The client of a large answer that cannot be fetched is told that nothing was executed.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use dstore_raft::{NodeId, Time};
 use dstore_resp::Reply;
 use dstore_wire::messages::{AWAITED, Awaited};
-use dstore_wire::{Done, SessionLane, planted};
+use dstore_wire::{Done, SessionId, SessionLane, planted};
 
 use super::queue::Place;
 use super::{Finished, Sender, Target, send_unblock, sub_batches};
@@ -65,6 +65,16 @@ impl Sender {
                 mark!(BatchProlonged);
                 sub_batch.deadline = sub_batch.deadline.max(now + self.timeout);
             }
+        }
+    }
+
+    /// A client has caught up with its replies. Its unsent items have waited only for the client, so their timeouts and latencies start now.
+    pub fn restart_timeouts(&mut self, now: Time, id: SessionId) {
+        if planted!(self, CountClientPause) {
+            return;
+        }
+        for queue in self.queues.of_session(id) {
+            queue.restamp_unsent(now);
         }
     }
 

@@ -93,6 +93,12 @@ impl Queues {
         self.own.iter_mut().map(|(id, queue)| (id.first_lane(), queue)).chain(lanes)
     }
 
+    /// The queues of all lanes of a session.
+    pub(super) fn of_session(&mut self, id: SessionId) -> impl Iterator<Item = &mut Queue> {
+        let lanes = self.lanes.get_mut(id).into_iter().flat_map(|lanes| lanes.all.values_mut());
+        self.own.get_mut(id).into_iter().chain(lanes.map(|lane| &mut lane.queue))
+    }
+
     /// Drops the outcomes of a session's wave. Returns its lanes, whose work must be dropped too.
     pub(super) fn end_wave(&mut self, id: SessionId) -> Vec<SessionLane> {
         let Some(lanes) = self.lanes.get_mut(id) else { return Vec::new() };

@@ -137,6 +137,13 @@ impl Queue {
         self.sub_batch.is_none() && !self.unsent.is_empty()
     }
 
+    /// Lets the unsent items count as having arrived at `now`.
+    pub(super) fn restamp_unsent(&mut self, now: Time) {
+        for (item, _) in &mut self.unsent {
+            item.arrived = now;
+        }
+    }
+
     /// Sets the order of the items that are pushed from now on.
     pub(super) fn order_by_key(&mut self, is_on: bool) {
         let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());

@@ -62,7 +62,10 @@ impl<P: Platform> Driver<P> {
             ClientEvent::EndAnnounced => self.io.announce_end(key),
             ClientEvent::Output { encoded, is_high } => match self.io.note_output(key, encoded, is_high) {
                 Some((session, true)) => self.node.stall(session),
-                Some((session, false)) => self.drive(net, |node| node.go_on(session)),
+                Some((session, false)) => {
+                    let now = self.platform.now();
+                    self.drive(net, |node| node.go_on(now, session));
+                }
                 None => {}
             },
             ClientEvent::Closed => {

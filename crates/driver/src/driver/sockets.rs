@@ -131,7 +131,8 @@ impl<P: Platform> Protocol<Driver<P>> for RedisConnection {
     /// The client has caught up with its replies.
     fn on_output_low(&mut self, driver: &mut Driver<P>, cx: &mut Context<'_, Driver<P>>) {
         let Some(session) = self.session() else { return };
-        driver.drive(cx.net, |node| node.go_on(session));
+        let now = driver.platform.now();
+        driver.drive(cx.net, |node| node.go_on(now, session));
         driver.wake(cx.net);
     }
 

@@ -229,9 +229,12 @@ impl Gateway {
     }
 
     /// The client has caught up with its replies.
-    pub fn go_on(&mut self, id: SessionId) {
-        if let Some(session) = self.sessions.get_mut(id) {
+    pub fn go_on(&mut self, now: Now, id: SessionId) {
+        if let Some(session) = self.sessions.get_mut(id).filter(|session| session.client.is_slow) {
             session.client.is_slow = false;
+            // As in Redis, a client that reads is not idle.
+            session.client.active_us = now.wall_us;
+            self.dispatcher.sender.restart_timeouts(now.mono, id);
         }
         self.schedule(id);
     }

@@ -68,8 +68,8 @@ impl<E: Engine> Node<E> {
     }
 
     /// The client has caught up with its replies.
-    pub fn go_on(&mut self, id: SessionId) {
-        self.gateway.go_on(id);
+    pub fn go_on(&mut self, now: Now, id: SessionId) {
+        self.gateway.go_on(now, id);
     }
 
     /// Whether the client may send commands: it has authenticated, or no password is required.

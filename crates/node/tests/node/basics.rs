@@ -422,7 +422,7 @@ fn long_replies_leave_in_shares_and_only_while_the_client_reads() {
     driver.node.stall(client);
     driver.end_turn();
     assert_eq!(count(&mut driver), 0);
-    driver.node.go_on(client);
+    driver.node.go_on(driver.now, client);
     driver.end_turn();
     driver.end_turn();
     assert_eq!(count(&mut driver), 6);

@@ -35,6 +35,7 @@ mod recovery;
 mod removals;
 mod scripts;
 mod settings;
+mod slow_clients;
 mod stale_users;
 mod sweeps;
 mod tenants;
