@@ -163,6 +163,17 @@ fn every_command_tells_the_announced_names_and_ports() {
     }
 }
 
+#[test]
+fn a_node_tells_its_zone_as_valkey_does() {
+    for (place, zone) in [("region=eu,zone=a", "a"), ("rack=1", "")] {
+        let cluster = Plan::new("zone").nodes(1).flags(&["--place", place]).start();
+        assert!(told(&cluster, 0, "INFO server").contains(&format!("\navailability_zone:{zone}\r")));
+        assert_eq!(told(&cluster, 0, "CONFIG GET availability-zone"), format!("availability-zone {zone}"));
+        let hello = told(&cluster, 0, "HELLO");
+        assert_eq!(hello.split(" availability_zone ").nth(1), (!zone.is_empty()).then_some(zone));
+    }
+}
+
 /// A CA, and a certificate for the name `localhost` alone with its key. The last two begin with `mark`.
 fn certificates(scratch: &Scratch, mark: &str) -> [String; 3] {
     let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());

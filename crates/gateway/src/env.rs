@@ -276,3 +276,10 @@ pub struct ServerInfo {
     /// Random and secret: passwords of ACL GENPASS are derived from it. Must differ at every start.
     pub secret: [u8; 32],
 }
+
+impl ServerInfo {
+    /// The value of the node's label `zone`; empty if it has none. Valkey's clients prefer nodes of their own zone for reads.
+    pub fn availability_zone(&self) -> &str {
+        self.settings.iter().find(|(name, _)| *name == "availability-zone").map_or("", |(_, zone)| zone)
+    }
+}

@@ -492,6 +492,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         AuthClients::Optional => "optional",
         AuthClients::Yes => "yes",
     };
+    let zone = config.cluster.place.iter().find_map(|label| label.strip_prefix("zone="));
     Ok(ServerInfo {
         node_id: node_text(founded.identity.node),
         pid: std::process::id(),
@@ -501,6 +502,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         settings: vec![
             ("appendfsync", "always".to_owned()),
             ("appendonly", "yes".to_owned()),
+            ("availability-zone", zone.unwrap_or_default().to_owned()),
             ("bind", config.client_address().map(|address| address.ip().to_string()).unwrap_or_default()),
             ("client-query-buffer-limit", bytes(config.request_bytes_max)),
             ("databases", "16".to_owned()),

@@ -78,6 +78,7 @@ pub(crate) fn authenticate(
     auth: &mut Auth,
     command: &Command,
     is_replica: bool,
+    zone: &str,
 ) -> (OrError, Option<Refusal>) {
     let (args, default, mut refusal) = (&command.args[..], auth.default_user().clone(), None);
     let needs_no_password = default.takes_any_password() && !auth.is_in_doubt(env.now.mono);
@@ -90,7 +91,7 @@ pub(crate) fn authenticate(
         Ok(Reply::OK)
     };
     let reply = match args {
-        _ if command.spec.id == CommandId::Hello => hello(session, args, env, is_replica, log_in),
+        _ if command.spec.id == CommandId::Hello => hello(session, args, env, is_replica, zone, log_in),
         [_, _] if needs_no_password => fail(
             "ERR AUTH <password> called without any password configured for the default user. \
              Are you sure your configuration is correct?",
@@ -111,6 +112,7 @@ fn hello(
     args: &[Bytes],
     env: Env<'_>,
     is_replica: bool,
+    zone: &str,
     mut log_in: impl FnMut(&mut Session, &Bytes, &Bytes) -> OrError,
 ) -> OrError {
     let mut wanted = session.client.resp;
@@ -148,7 +150,7 @@ fn hello(
     // StackExchange.Redis tells its name only after HELLO. Without INFO it would keep this role, and send no writes to a replica.
     let is_replica = is_replica && session.may_see_info();
     let field = |name: &'static str, value: Reply| (Reply::bulk_static(name), value);
-    Ok(Reply::Map(vec![
+    let mut fields = vec![
         field("server", Reply::bulk_static("redis")),
         field("version", Reply::bulk_static(redis_version(env))),
         field("proto", Reply::Integer(if wanted == ProtocolVersion::Resp3 { 3 } else { 2 })),
@@ -156,7 +158,11 @@ fn hello(
         field("mode", Reply::bulk_static("standalone")),
         field("role", Reply::bulk_static(if is_replica { "replica" } else { "master" })),
         field("modules", module_list(env)),
-    ]))
+    ];
+    if !zone.is_empty() {
+        fields.push(field("availability_zone", Reply::Bulk(zone.to_owned().into())));
+    }
+    Ok(Reply::Map(fields))
 }
 
 /// Validates and copies a name. Names appear in CLIENT LIST, which separates fields by spaces and lines by newlines.

@@ -141,7 +141,9 @@ impl Gateway {
             }
             CommandId::Auth | CommandId::Hello => {
                 let is_replica = spec.id == CommandId::Hello && topology().replica_of(&session.client).is_some();
-                let (reply, refusal) = connection::authenticate(env, session, &mut self.auth, command, is_replica);
+                let zone = settings.info().availability_zone();
+                let (reply, refusal) =
+                    connection::authenticate(env, session, &mut self.auth, command, is_replica, zone);
                 refusal.into_iter().for_each(|refusal| self.log_refusal(env.now, id, refusal));
                 reply?
             }

@@ -310,6 +310,7 @@ fn server_lines(info: &Info<'_>) -> Vec<String> {
         "executable:".to_owned(),
         "config_file:".to_owned(),
         format!("io_threads_active:{}", u8::from(facts.io_threads > 0)),
+        format!("availability_zone:{}", facts.availability_zone()),
     ];
     lines.extend(facts.listeners.iter().enumerate().map(|(place, (name, address))| {
         format!("listener{place}:name={name},bind={},port={}", address.ip(), address.port())
