@@ -94,6 +94,11 @@ impl Bug {
         self == Bug::Core(CoreBug::AwaitLibraryFinish)
     }
 
+    /// Whether it shows only if clients pause their reading.
+    pub(crate) fn needs_pausers(self) -> bool {
+        self == Bug::Core(CoreBug::CountClientPause)
+    }
+
     /// Whether it shows only if rights are revoked.
     pub(crate) fn needs_wardens(self) -> bool {
         self == Bug::Core(CoreBug::TrustStoredUsers)
@@ -135,6 +140,7 @@ impl Bug {
             Bug::Core(CoreBug::ThreadSeesHalfEntry | CoreBug::ThreadKeepsRights | CoreBug::ThreadOvertakes) => &[],
             Bug::Core(CoreBug::ThreadReadsAfterLease) => &[Kind::Pause],
             Bug::Core(CoreBug::ThreadKeepsLease | CoreBug::ForgetSections) => &[Kind::HandOver],
+            Bug::Core(CoreBug::CountClientPause) => &[],
             Bug::Core(CoreBug::AcceptStale) => &[Kind::Stray],
             Bug::Core(CoreBug::TrustOldDisk | CoreBug::CountStarts) => &[Kind::RollBack],
             Bug::Core(CoreBug::HearStrangers | CoreBug::BelieveGreetings | CoreBug::TrustAnyKey) => &[Kind::Stranger],

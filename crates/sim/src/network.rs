@@ -145,6 +145,8 @@ pub struct Network {
     names: BTreeMap<String, Machine>,
     /// The streams on which a node has told a client `NOQUORUM`, whether that has arrived or not.
     pub(crate) refusing: BTreeSet<StreamId>,
+    /// Until when the client of a stream reads nothing. Its replies stay in the node's socket meanwhile.
+    pub(crate) paused_until: BTreeMap<StreamId, Moment>,
 }
 
 impl Network {
@@ -155,6 +157,7 @@ impl Network {
             machines,
             names: BTreeMap::new(),
             refusing: BTreeSet::new(),
+            paused_until: BTreeMap::new(),
             window_bytes: *random.pick(&WINDOWS_BYTES),
             random,
             links: vec![Link::default(); machines * machines],

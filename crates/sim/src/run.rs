@@ -23,7 +23,7 @@ use crate::nemesis::{Kind, Temper};
 use crate::outage::Outage;
 use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND, Stopped};
-use crate::workload::{Habits, ListSearches, Role, Tenancy, all_places, draw_cuts};
+use crate::workload::{Habits, ListSearches, Pause, Role, Tenancy, all_places, draw_cuts};
 use crate::world::World;
 
 /// After the faults, every client must succeed within this time: several consecutive timeouts for elections, calls and
@@ -206,6 +206,8 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     }
     if let Some(outage) = &outage {
         outage.adjust_cluster(&mut settings, &mut habits);
+    } else {
+        habits.pausers = draw_pausers(&options, &temper, &settings.limits);
     }
     let faults_until = temper.faults_until;
     let request_timeout = settings.limits.request_timeout.as_nanos() as Moment;
@@ -321,6 +323,17 @@ fn draw_habits(options: &Options, temper: &Temper, random: &mut Random) -> Habit
         habits.pollers.extend([Role::Admin, Role::Guest, Role::Guest].into_iter().filter(|_| temper.is_calm()));
     }
     habits
+}
+
+/// The clients that read their replies late: in all seeds without faults, and in a tenth of the others.
+fn draw_pausers(options: &Options, temper: &Temper, limits: &NodeLimits) -> Vec<Pause> {
+    #[cfg(feature = "planted")]
+    if options.planted.is_some_and(|bug| !bug.needs_pausers()) {
+        return Vec::new();
+    }
+    let has_pausers = temper.is_calm() || Random::new(!options.seed.rotate_left(43)).one_in(10);
+    let count = if has_pausers { options.narrow.clients_max.min(2) } else { 0 };
+    vec![Pause::new(limits.request_timeout.as_nanos() as Moment, temper.is_calm()); count]
 }
 
 /// Whether workers wait on queues in several ranges, which other clients fill.

@@ -171,7 +171,8 @@ impl Sockets {
             return self.part(peer);
         }
         while self.world.unsent(peer) > 0 {
-            if !wire.network.has_room(stream, end) {
+            let is_paused = wire.network.paused_until.get(&stream).is_some_and(|until| wire.now < *until);
+            if is_paused || !wire.network.has_room(stream, end) {
                 self.waiting.insert(peer);
                 return;
             }

@@ -22,6 +22,9 @@ pub trait Errand {
     /// Whether it connects only to the nodes that it was created with.
     const KEEPS_NODE: bool = false;
 
+    /// Whether the caller itself spends the waiting time of a request, by not reading.
+    const PAUSES: bool = false;
+
     /// The next encoded request, and how long it asks the store to wait.
     fn ask(&mut self, now: Moment, random: &mut Random, recorder: &mut Recorder) -> (Vec<u8>, Moment);
 
@@ -164,6 +167,9 @@ impl<T: Errand> Visitor for Caller<T> {
             });
         }
         self.actions.push_back(ClientAction::Send(request.into()));
+        if T::PAUSES {
+            self.actions.push_back(ClientAction::PauseUntil(now + wait));
+        }
         self.connection.iter_mut().for_each(|connection| connection.is_asked = true);
         self.due = now + 2 * wait + TIMEOUT;
         if self.errand.may_leave() && self.random.one_in(50) {

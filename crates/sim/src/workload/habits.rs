@@ -78,6 +78,8 @@ pub struct Habits {
     pub flooders: usize,
     /// The client that stays below its quota. Flooders would replace that quota, and FLUSHALL would delete its keys.
     pub tenant: Option<super::Tenancy>,
+    /// The clients that read their replies late.
+    pub pausers: Vec<super::Pause>,
     /// The clients that check the reads of I/O threads.
     pub pollers: Vec<super::Role>,
     /// The clients that time their requests during an outage.
@@ -87,9 +89,9 @@ pub struct Habits {
 }
 
 impl Habits {
-    /// The number of pollers, probers and tenants.
+    /// The number of pollers, probers, pausers and tenants.
     pub(crate) fn clients_with_tasks(&self) -> usize {
-        self.pollers.len() + self.probes.len() + usize::from(self.tenant.is_some())
+        self.pollers.len() + self.probes.len() + self.pausers.len() + usize::from(self.tenant.is_some())
     }
 
     /// Draws habits from a seed.
@@ -155,6 +157,7 @@ impl Habits {
             wardens: 0,
             flooders: 0,
             tenant: None,
+            pausers: Vec::new(),
             pollers: Vec::new(),
             probes: Vec::new(),
             transactions_max: usize::MAX,

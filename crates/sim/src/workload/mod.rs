@@ -10,7 +10,7 @@
 //! [`Flooder`]s overfill a cache database, and a [`Tenant`] stays below its quota.
 //! [`Warden`]s revoke rights, and try to get in by them. [`Producer`]s push jobs across ranges.
 //! [`Prober`]s time their requests during an outage. [`Searcher`]s search for documents that move between tags, and [`Seeker`]s for near vectors.
-//! Their results are checked separately.
+//! [`Pauser`]s read their replies late. Their results are checked separately.
 //!
 //! A client records exactly what it knows: a command without a reply has an unknown outcome, also after `-UNCERTAIN`.
 //! After `-NOQUORUM not executed` a command must not have had any effect, and the checker verifies that.
@@ -25,6 +25,7 @@ mod cuts;
 mod flooder;
 mod habits;
 mod jobs;
+mod pauser;
 mod poller;
 mod prober;
 mod producer;
@@ -53,6 +54,7 @@ pub(crate) use flooder::DB as FLOODED_DB;
 pub use flooder::{Flood, Flooder};
 pub use habits::Habits;
 pub use jobs::Jobs;
+pub use pauser::{Pause, Pauser};
 pub use poller::{Poll, Poller, Role};
 pub use prober::{Probe, Prober, Reach};
 pub use producer::{Produce, Producer};

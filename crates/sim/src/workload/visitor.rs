@@ -13,6 +13,8 @@ pub enum ClientAction {
     Connect(Machine),
     /// Send bytes.
     Send(Bytes),
+    /// Read nothing from the connection until this time.
+    PauseUntil(Moment),
     /// Close the connection.
     Close,
 }

@@ -36,9 +36,9 @@ use crate::random::Random;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::trace::{Text, Trace};
 use crate::workload::{
-    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Poll, Poller, Probe,
-    Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Tenant, Trim, Trimmer,
-    Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
+    Bank, Banker, Cache, Cacher, Client, ClientAction, Contend, Contender, Flood, Flooder, Habits, Pause, Pauser, Poll,
+    Poller, Probe, Prober, Produce, Producer, Publish, Publisher, Recorder, Search, Searcher, Seek, Seeker, Tenant,
+    Trim, Trimmer, Visitor, Ward, Warden, Watch, Watcher, Work, Worker,
 };
 use event::{Ending, Event};
 use members::Operator;
@@ -220,6 +220,8 @@ fn clients_with_tasks(habits: &Habits, founders: &[MachineId], random: &mut Rand
     clients.extend(habits.probes.iter().map(prober));
     let tenant = |task| Connected::new(Tenant::new(random.fork(), founders.to_vec(), task));
     clients.extend(habits.tenant.clone().map(tenant));
+    let pauser = |it: &Pause| Connected::new(Pauser::new(random.fork(), founders.to_vec(), it.clone()));
+    clients.extend(habits.pausers.iter().map(pauser));
     clients
 }
 
@@ -647,6 +649,9 @@ impl World {
                 ClientAction::Send(bytes) => {
                     self.trace.note(self.now, format_args!("c{number} sends {}", Text(&bytes)));
                     client.pending.push(bytes);
+                }
+                ClientAction::PauseUntil(until) => {
+                    self.network.paused_until.extend(client.stream.map(|it| (it, until)))
                 }
                 ClientAction::Close => {
                     self.trace.note(self.now, format_args!("c{number} closes"));

@@ -566,7 +566,7 @@ mod tests {
                         let reply: &[u8] = if hello { b"%0\r\n_\r\n" } else { b"$-1\r\n" };
                         client.handle_bytes(now, reply, &mut recorder);
                     }
-                    ClientAction::Close => {}
+                    ClientAction::PauseUntil(_) | ClientAction::Close => {}
                 }
             }
             now = client.due().max(now + 1);
