@@ -58,12 +58,14 @@ fn any_node_sets_and_reads() {
         }
     }
     // Every node takes writes, also those that call themselves replicas.
+    let mut primaries = 0;
     for node in cluster.nodes() {
         let mut connection = connect(cluster.address(node));
         let info: String = redis::cmd("INFO").arg("replication").query(&mut connection).unwrap();
-        let leads = cluster.raft(node).unwrap().role == "leader";
-        assert!(info.contains(if leads { "role:master" } else { "slave_read_only:0" }), "{info}");
+        assert!(info.contains("role:master") || info.contains("slave_read_only:0"), "{info}");
+        primaries += usize::from(info.contains("role:master"));
     }
+    assert_eq!(primaries, 1);
     let leaders = cluster.nodes().filter(|node| cluster.raft(*node).unwrap().role == "leader").count();
     assert_eq!(leaders, 1, "{}", cluster.describe());
     cluster.wait_all_equal();

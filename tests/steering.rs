@@ -81,7 +81,8 @@ fn a_node_without_keys_tells_of_the_whole_cluster_and_takes_a_replica_by_hand() 
     let leader = cluster.leader();
     assert_eq!((&status["leader"], &status["placement"]["paused"]), (&json!(ids[leader]), &json!(true)));
     let primary: (String, u16) = query(address, "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster");
-    assert_eq!(primary.1, cluster.address(leader).port());
+    assert_ne!(primary.1, address.port());
+    assert_eq!(primary, query::<(String, u16)>(cluster.address(leader), "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"));
     assert!(administer(&cluster, empty, &["check"]).ends_with("all replicas agree\n"));
     administer(&cluster, empty, &["transfer-leader", "--to", &ids[(leader + 1) % 3]]);
     assert_eq!(cluster.leader_besides(leader), (leader + 1) % 3);

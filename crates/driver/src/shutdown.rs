@@ -1,6 +1,6 @@
 //! [`Shutdown`]: how a node stops.
 //!
-//! In an orderly shutdown the node first transfers its leadership, so that the cluster keeps working. Then it finishes its clients'
+//! In an orderly shutdown the node first transfers its leadership and its role as the primary, so that the cluster keeps working. Then it finishes its clients'
 //! requests, and finally it closes the connections to peers. After a [`Fatal`] error it stops at once.
 
 use std::time::{Duration, Instant};

@@ -236,7 +236,7 @@ impl<'a> Round<'a> {
         if nodes.iter().any(|node| self.nodes[*node].has_changed) { rate } else { rate * SETTLED_PERCENT / 100 }
     }
 
-    /// Whether this is the first range and its leader. Sentinel clients take that node for the primary, and reconnect if it changes.
+    /// Whether this is the first range and its leader. That node is usually the primary, whose clients pay an extra hop if another node leads.
     pub(crate) fn is_primary(&self, at: usize, node: usize) -> bool {
         at == 0 && self.ranges[at].leader == Some(node)
     }

@@ -21,6 +21,20 @@ pub const FENCE_OPEN: MessageMethod<Fence> = MessageMethod::new(15, "fence-open"
 /// Acts on the clients of another node, or asks for figures of its ranges: see the gateway's modules `client_query` and `leaders`.
 pub const CLIENTS: CallMethod<ClientsAsked, ClientsTold> = CallMethod::new(19, "clients");
 
+/// The node that clients are told as the primary: see the gateway's module `primary`.
+pub const APPOINTMENT: MessageMethod<Appointment> = MessageMethod::new(39, "appointment");
+
+/// The choice of a primary. Of two appointments, the greater one holds.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+pub struct Appointment {
+    /// The date of the choice in milliseconds, and above the epoch that it replaces. 0 if the sender knows no primary.
+    #[prost(uint64, tag = "1")]
+    pub epoch: u64,
+    /// The primary.
+    #[prost(fixed64, tag = "2")]
+    pub node: u64,
+}
+
 /// The subscriptions of a node's clients, or changes to them.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Wants {

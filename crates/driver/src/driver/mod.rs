@@ -399,6 +399,7 @@ impl<P: Platform> Driver<P> {
     fn begin_shutdown(&mut self, net: &mut Net<Self>) {
         if !self.shutdown.has_begun() {
             self.submit_writes(net);
+            self.node.hand_over_clients(self.platform.now());
             self.shutdown.begin(net.now(), self.node.hand_over(self.platform.now()));
             self.snapshots.cancel_all(self.peers.rpc(), net.now());
             self.advance_snapshots(net);
@@ -567,7 +568,7 @@ impl<P: Platform> Application for Driver<P> {
         }
         self.log.report_replay(net.now(), |range| self.node.reach(range));
         self.arm_timer(net);
-        if self.shutdown.has_begun() {
+        if self.shutdown.has_begun() && !self.node.is_handing_over_clients() {
             match self.shutdown.advance(net.now(), self.node.leads(), !self.clients.is_empty()) {
                 Some(ShutdownStep::DrainClients) => {
                     self.node.hang_up_all();

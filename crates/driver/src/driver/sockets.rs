@@ -64,11 +64,11 @@ pub fn listen_for_clients<P: Platform>(
     let id = if event_loop.app().io.are_used() {
         let tls = config.tls.clone();
         event_loop.net().listen_to_delegate(address, config, move |driver, _| {
-            (!driver.shutdown.has_begun()).then(|| Stub::new(tls.clone()))
+            driver.accepts_clients().then(|| Stub::new(tls.clone()))
         })?
     } else {
         event_loop.net().listen(address, config, |driver, peer| {
-            (!driver.shutdown.has_begun()).then(|| RedisConnection::new(&driver.clients, peer.to_string()))
+            driver.accepts_clients().then(|| RedisConnection::new(&driver.clients, peer.to_string()))
         })?
     };
     let local = event_loop.net().listener_address(id).and_then(Address::tcp);
@@ -83,6 +83,13 @@ pub fn listen_for_clients<P: Platform>(
         _ => {}
     }
     Ok(local)
+}
+
+impl<P: Platform> Driver<P> {
+    /// A node that stops accepts clients for as long as other nodes may name it as the primary.
+    fn accepts_clients(&self) -> bool {
+        !self.shutdown.has_begun() || self.node.is_handing_over_clients()
+    }
 }
 
 impl<P: Platform> Protocol<Driver<P>> for RedisConnection {

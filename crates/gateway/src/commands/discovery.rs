@@ -12,7 +12,7 @@ use super::topology::{Endpoint, Roles, id_of, text};
 pub(crate) fn answer(roles: &Roles, sentinel: &mut Sentinel, command: CommandId, args: &[Bytes]) -> Reply {
     let name = args.get(2).map_or(PRIMARY.into(), |name| String::from_utf8_lossy(name));
     let mut primary = || {
-        sentinel.note_answer(&name, (!roles.has_leader && !roles.is_cut_off).then_some(roles.me));
+        sentinel.note_answer(&name, roles.is_stand_in.then_some(roles.me));
         &roles.primary
     };
     match command {

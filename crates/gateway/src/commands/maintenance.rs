@@ -3,7 +3,7 @@
 //! The message is the push `MOVING id seconds host:port`, as Redis Enterprise sends it. A client that cannot reach that address may never
 //! come back. So in doubt it gets no message, and reconnects by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -81,11 +81,17 @@ impl Maintenance {
         self.requests.remove(&id);
     }
 
-    /// Sends the messages, and hangs up on the clients that get none.
+    /// Whether a client has asked for the message.
+    pub(super) fn notifies(&self, id: SessionId) -> bool {
+        self.requests.contains_key(&id)
+    }
+
+    /// Sends the messages, and hangs up on the clients that get none, unless they are `spared`.
     pub(crate) fn begin(
         &mut self,
         now: Time,
         mut messages: BTreeMap<SessionId, Reply>,
+        spared: &BTreeSet<SessionId>,
         sessions: &mut Sessions,
         out: &mut Outbox,
     ) {
@@ -93,6 +99,7 @@ impl Maintenance {
         for session in sessions.iter_mut() {
             match messages.remove(&session.id()) {
                 Some(message) => session.push(message, out),
+                None if spared.contains(&session.id()) => {}
                 None => session.hang_up(out),
             }
         }

@@ -21,7 +21,7 @@ pub(crate) struct Instance {
     /// For clients of the first port, and for those of a port with TLS beside it.
     pub(crate) addresses: [String; 2],
     pub(crate) is_up: bool,
-    pub(crate) leads: bool,
+    pub(crate) is_primary: bool,
 }
 
 /// A message for subscribers.
@@ -55,14 +55,14 @@ impl Event {
 pub(crate) struct Sentinel {
     /// The names that clients have asked for, the latest last.
     names: VecDeque<String>,
-    /// The nodes when a leader was last known.
+    /// The nodes when a primary was last known.
     known: Vec<Instance>,
-    /// The node that clients were sent to since then, for lack of a leader.
+    /// The node that clients were sent to since then, for lack of a primary.
     stand_in: Option<u64>,
 }
 
 impl Sentinel {
-    /// A client was told the primary of this name: the leader, or else `stand_in`.
+    /// A client was told the primary of this name: the appointed one, or else `stand_in`.
     pub(crate) fn note_answer(&mut self, name: &str, stand_in: Option<u64>) {
         self.stand_in = self.stand_in.or(stand_in);
         // Subscribers split messages at spaces, and would take a part of such a name for an address.
@@ -76,10 +76,10 @@ impl Sentinel {
         self.names.push_back(name.to_owned());
     }
 
-    /// Takes in the nodes as they are now. Returns what has changed, once a leader is known.
+    /// Takes in the nodes as they are now. Returns what has changed, once a primary is known.
     pub(crate) fn observe(&mut self, now: Vec<Instance>) -> Vec<Event> {
         let mut events = Vec::new();
-        let Some(primary) = now.iter().find(|instance| instance.leads && instance.is_up) else { return events };
+        let Some(primary) = now.iter().find(|instance| instance.is_primary && instance.is_up) else { return events };
         let mut tell = |channel, subject: &Instance| {
             // Events about replicas are left out until a client asks: they would only disturb subscribers of all channels.
             let usual = (channel == SWITCH && !self.names.iter().any(|name| name == PRIMARY)).then_some(PRIMARY);
@@ -89,15 +89,15 @@ impl Sentinel {
             }
         };
         let stand_in = now.iter().filter(|instance| Some(instance.node) == self.stand_in);
-        let mut believed = self.known.iter().filter(|instance| instance.leads).chain(stand_in);
+        let mut believed = self.known.iter().filter(|instance| instance.is_primary).chain(stand_in);
         if let Some(former) =
             believed.find(|former| former.node != primary.node || former.addresses != primary.addresses)
         {
             tell(SWITCH, former);
         }
-        for replica in now.iter().filter(|instance| !instance.leads) {
+        for replica in now.iter().filter(|instance| !instance.is_primary) {
             let before = self.known.iter().find(|known| known.node == replica.node);
-            if before.is_none_or(|before| before.leads || before.addresses != replica.addresses) {
+            if before.is_none_or(|before| before.is_primary || before.addresses != replica.addresses) {
                 tell("+slave", replica);
             }
             if before.is_none_or(|before| before.is_up) != replica.is_up {
@@ -115,17 +115,21 @@ impl Sentinel {
 mod tests {
     use super::*;
 
-    /// The messages for nodes 1, 2 and so on, each of which leads (`L`), follows (`f`) or is down (`-`).
+    /// The messages for nodes 1, 2 and so on, each of which is the primary (`L`), a replica (`f`) or is down (`-`).
     fn observe(sentinel: &mut Sentinel, nodes: &str) -> Vec<String> {
-        let instance =
-            |(state, node)| Instance { node, addresses: Default::default(), is_up: state != '-', leads: state == 'L' };
+        let instance = |(state, node)| Instance {
+            node,
+            addresses: Default::default(),
+            is_up: state != '-',
+            is_primary: state == 'L',
+        };
         let events = sentinel.observe(nodes.chars().zip(1..).map(instance).collect());
         let place = |instance: &Instance| Some((format!("n{}", instance.node), 1));
         events.iter().map(|event| format!("{} {}", event.channel, event.payload(place).unwrap())).collect()
     }
 
     #[test]
-    fn a_new_leader_is_told_once_and_a_reelected_one_not_at_all() {
+    fn a_new_primary_is_told_once_and_a_returning_one_not_at_all() {
         let sentinel = &mut Sentinel::default();
         assert!(["Lff", "fff", "Lff", "-ff"].iter().all(|nodes| observe(sentinel, nodes).is_empty()));
         assert_eq!(observe(sentinel, "-fL"), ["+switch-master mymaster n1 1 n3 1"]);
@@ -133,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_asked_during_an_election_is_sent_on_to_the_leader() {
+    fn a_client_that_asked_during_an_election_is_sent_on_to_the_primary() {
         let sentinel = &mut Sentinel::default();
         observe(sentinel, "Lff");
         sentinel.note_answer("shop", Some(2));

@@ -1,6 +1,6 @@
 //! [`Topology`]: the addresses and roles that clients are told. ROLE, INFO, HELLO, CLUSTER and SENTINEL all take them from here.
 //!
-//! The leader of the first range is the primary, and the other nodes are its replicas. These are only names: every node accepts every command.
+//! One node is the [`Primary`], and the other nodes are its replicas. These are only names: every node accepts every command.
 
 use std::net::SocketAddr;
 
@@ -10,6 +10,7 @@ use dstore_storage::RangeId;
 use dstore_wire::SessionId;
 
 use super::contact::{CutOff, is_up};
+use super::primary::{Primary, has_port};
 use super::sentinel::{Instance, Sentinel};
 use crate::env::{ClusterNode, Env, LocalNode};
 use crate::output::Outbox;
@@ -27,8 +28,10 @@ pub(super) struct Endpoint {
 /// The nodes that are up, as one client is told them.
 pub(crate) struct Roles {
     pub(super) me: u64,
-    /// The leader. During an election, this node stands in. A node that is cut off names another one, and calls it down.
+    /// While no primary is known, this node stands in. A node that is cut off names another one, and calls it down.
     pub(super) primary: Endpoint,
+    pub(super) is_stand_in: bool,
+    /// Whether this node reaches a leader of the first range.
     pub(super) has_leader: bool,
     pub(super) is_cut_off: bool,
     /// Ordered by id. A node that is cut off lists all members: its clients may reach them.
@@ -64,6 +67,7 @@ pub(crate) struct Topology<'a> {
     me: u64,
     settings: &'a Settings,
     pubsub: &'a PubSub,
+    primary: &'a Primary,
     cut_off: Option<CutOff>,
 }
 
@@ -72,9 +76,10 @@ impl<'a> Topology<'a> {
         env: Env<'a>,
         settings: &'a Settings,
         pubsub: &'a PubSub,
+        primary: &'a Primary,
         cut_off: Option<CutOff>,
     ) -> Topology<'a> {
-        Topology { node: env.node, me: settings.identity().node.0, settings, pubsub, cut_off }
+        Topology { node: env.node, me: settings.identity().node.0, settings, pubsub, primary, cut_off }
     }
 
     fn is_up(&self, node: u64) -> bool {
@@ -83,8 +88,7 @@ impl<'a> Topology<'a> {
 
     /// The host and the port that a client is told for a node with this address.
     fn host_and_port(&self, client: &Client, node: u64, address: &str) -> Option<(String, u16)> {
-        // The Unix socket of a node without a port is of no use to the clients of other nodes.
-        let address = if address.starts_with("unix:") && address.contains('/') { "" } else { address };
+        let address = if has_port(address) { address } else { "" };
         let is_vague = address.is_empty() || address.parse::<SocketAddr>().is_ok_and(|all| all.ip().is_unspecified());
         let address = if is_vague && node == self.me { &client.address.local } else { address };
         let (host, port) = address.rsplit_once(':')?;
@@ -94,13 +98,14 @@ impl<'a> Topology<'a> {
     /// The nodes that are up. The offset is the sum over `ranges`.
     pub(crate) fn roles(&self, client: &Client, ranges: &[RangeId]) -> Roles {
         let nodes = self.node.cluster_nodes(self.settings.is_tls_port(&client.address.local));
+        let named = self.primary.among(&nodes);
         let endpoint = |ClusterNode { node, client_address, .. }: &ClusterNode| {
-            let is_listed = self.cut_off.is_some() || self.is_up(*node);
+            let is_listed = self.cut_off.is_some() || self.is_up(*node) || named.is_some_and(|it| it.node == *node);
             let (host, port) = self.host_and_port(client, *node, client_address).filter(|_| is_listed)?;
             Some(Endpoint { node: *node, host, port })
         };
-        let leader = match self.cut_off {
-            None => nodes.iter().find(|node| node.leads).and_then(endpoint),
+        let primary = match self.cut_off {
+            None => named.and_then(endpoint),
             // Some libraries ignore that the primary is down. A node on the other side may serve them; this one cannot.
             Some(CutOff { last_primary }) => {
                 let others = nodes.iter().filter(|node| node.node != self.me).filter_map(endpoint);
@@ -108,8 +113,9 @@ impl<'a> Topology<'a> {
             }
         };
         let is_cut_off = self.cut_off.is_some();
-        let has_leader = leader.is_some() && !is_cut_off;
-        let primary = leader.unwrap_or_else(|| {
+        let is_stand_in = primary.is_none() && !is_cut_off;
+        let has_leader = !is_cut_off && nodes.iter().any(|it| it.leads && self.is_up(it.node));
+        let primary = primary.unwrap_or_else(|| {
             let own = nodes.iter().find(|node| node.node == self.me).map_or("", |node| &node.client_address);
             let (host, port) = self.host_and_port(client, self.me, own).unwrap_or_default();
             Endpoint { node: self.me, host, port }
@@ -117,7 +123,7 @@ impl<'a> Topology<'a> {
         let mut replicas: Vec<_> = nodes.iter().filter(|node| node.node != primary.node).filter_map(endpoint).collect();
         replicas.sort_by_key(|replica| replica.node);
         let offset = ranges.iter().map(|&range| self.node.replication(range).last).fold(0, u64::saturating_add);
-        Roles { me: self.me, primary, has_leader, is_cut_off, replicas, offset }
+        Roles { me: self.me, primary, is_stand_in, has_leader, is_cut_off, replicas, offset }
     }
 
     /// The primary, if this node calls itself a replica. It never does where a client may then find no node for its writes.
@@ -154,18 +160,20 @@ impl<'a> Topology<'a> {
     }
 
     /// Tells this node's subscribers what has changed in the cluster, as a Sentinel does, each with the addresses that are right for it.
-    /// Returns the sessions to close: they are still subscribing, and may know only the old leader. They connect and ask again.
+    /// Returns the sessions to close: they are still subscribing, and may know only the old primary. They connect and ask again.
     pub(crate) fn publish_changes(
         &self,
         sentinel: &mut Sentinel,
         sessions: &Sessions,
         out: &mut Outbox,
     ) -> Vec<SessionId> {
-        let both = self.node.cluster_nodes(false).into_iter().zip(self.node.cluster_nodes(true));
+        let nodes = self.node.cluster_nodes(false);
+        let primary = self.primary.among(&nodes).filter(|_| !self.primary.is_pending(&nodes)).map(|it| it.node);
+        let both = nodes.into_iter().zip(self.node.cluster_nodes(true));
         let instances = both.filter(|(plain, _)| !plain.client_address.is_empty()).map(|(plain, tls)| Instance {
             node: plain.node,
             is_up: self.is_up(plain.node),
-            leads: plain.leads,
+            is_primary: Some(plain.node) == primary,
             addresses: [plain.client_address, tls.client_address],
         });
         let mut subscribing = Vec::new();

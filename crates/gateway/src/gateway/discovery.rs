@@ -1,4 +1,4 @@
-//! Serves clients that know of several nodes: sends them away from a node that is cut off, and finds their connections at other nodes.
+//! Serves clients that know of several nodes: sends them away from a node that stops or is cut off, and finds their connections at other nodes.
 
 use bytes::Bytes;
 use dstore_raft::{NodeId, Time};
@@ -9,6 +9,7 @@ use dstore_wire::channels::{ClientsAsked, Redirected};
 use super::Gateway;
 use crate::commands::client_query::ANSWER_WITHIN;
 use crate::commands::contact::CutOff;
+use crate::commands::handover::Handover;
 use crate::env::Env;
 use crate::session::{Library, Session, Sessions};
 use crate::tracking::redirect_of;
@@ -22,6 +23,30 @@ impl Gateway {
     #[inline]
     pub(super) fn cut_off(&self) -> Option<CutOff> {
         self.contact.cut_off(&self.settings, self.dispatcher.ranges(), &self.pubsub)
+    }
+
+    /// The node stops or `is_removed`: begins to part from the clients that would send an unanswered write again.
+    pub fn begin_handover(&mut self, env: Env<'_>, is_removed: bool) {
+        if self.handover.is_none() {
+            let was_primary =
+                self.primary.is_here() && self.primary.successor(&env.node.cluster_nodes(false)).is_some();
+            let handover = self.handover.insert(Handover::new(env.now.mono, was_primary, is_removed));
+            handover.skip_if_needless(&self.sessions, &self.maintenance);
+        }
+    }
+
+    /// Whether a handover has begun and not ended. It ends within five seconds.
+    pub fn is_handing_over(&self) -> bool {
+        self.handover.as_ref().is_some_and(|handover| !handover.is_done())
+    }
+
+    pub(super) fn check_primary(&mut self, env: Env<'_>) {
+        let is_cut_off = self.is_cut_off();
+        let Gateway { primary, handover, sessions, dispatcher, maintenance, out, .. } = self;
+        primary.check(env.now, &env.node.cluster_nodes(false), is_cut_off, out);
+        if let Some(handover) = handover {
+            handover.advance(env, primary, sessions, &dispatcher.sender, maintenance, out);
+        }
     }
 
     /// Hangs up on the clients that may know other nodes, once this one is cut off. They ask for the primary only when they connect.

@@ -131,7 +131,7 @@ impl Gateway {
         let (spec, args) = (command.spec, &command.args[..]);
         let (settings, cut_off) = (&self.settings, self.cut_off());
         let Some(session) = self.sessions.get_mut(id) else { return Ok(Reply::Null) };
-        let topology = || Topology::new(env, settings, &self.pubsub, cut_off);
+        let topology = || Topology::new(env, settings, &self.pubsub, &self.primary, cut_off);
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Ping => connection::ping(args, self.pubsub.takes_only_messages(session)),
             CommandId::Echo => Reply::Bulk(args[1].clone()),
@@ -203,7 +203,7 @@ impl Gateway {
         }
         let (settings, ranges) = (&self.settings, self.dispatcher.ranges().ids());
         let Some(session @ Session { client, .. }) = self.sessions.get(id) else { return Ok(Reply::Null) };
-        let topology = Topology::new(env, settings, &self.pubsub, self.cut_off());
+        let topology = Topology::new(env, settings, &self.pubsub, &self.primary, self.cut_off());
         let redis_version = connection::redis_version(env);
         Ok(match spec.parent.unwrap_or(spec.id) {
             CommandId::Info | CommandId::Memory => {

@@ -20,7 +20,9 @@ use dstore_raft::{NodeId, Time};
 use dstore_resp::{Kind, Reply};
 use dstore_rpc::Identity;
 use dstore_storage::PowerHistogram;
-use dstore_wire::channels::{FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants};
+use dstore_wire::channels::{
+    APPOINTMENT, Appointment, FENCE, FENCE_OPEN, Fence, HEARD, Heard, PUBLISHED, Published, WANTS, Wants,
+};
 use dstore_wire::overview::{Overview, Sample};
 use dstore_wire::{NodeLimits, Now, ReplyBudget, ReplyTo, SessionId, Told, Touched};
 use prost::Message as _;
@@ -30,11 +32,13 @@ use crate::commands::client::Clients;
 use crate::commands::client_query::ClientQueries;
 use crate::commands::contact::Contact;
 use crate::commands::cursors::Cursors;
+use crate::commands::handover::Handover;
 use crate::commands::hosts::Hosts;
 use crate::commands::inquiries::Inquiries;
 use crate::commands::leaders::Leaders;
 use crate::commands::maintenance::Maintenance;
 use crate::commands::monitor::Monitors;
+use crate::commands::primary::{CHECK_INTERVAL, Primary};
 use crate::commands::sentinel::Sentinel;
 use crate::commands::topology::Topology;
 use crate::env::{ClientCounts, Env, ServerInfo};
@@ -48,9 +52,6 @@ use crate::session::{Blocked, ClientAddress, Session, Sessions};
 use crate::settings::Settings;
 use crate::stats::Stats;
 use crate::tracking::Tracking;
-
-/// Interval between checks of request deadlines and of the cluster's topology.
-const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What a gateway is created from.
 pub struct GatewayParts {
@@ -85,6 +86,9 @@ pub struct Gateway {
     queries: ClientQueries,
     inquiries: Inquiries,
     sentinel: Sentinel,
+    primary: Primary,
+    /// Set once the node stops or is removed.
+    handover: Option<Handover>,
     contact: Contact,
     hosts: Hosts,
     leaders: Leaders,
@@ -113,6 +117,8 @@ impl Gateway {
             queries: ClientQueries::default(),
             inquiries: Inquiries::default(),
             sentinel: Sentinel::default(),
+            primary: Primary::new(identity.node, limits.election_timeout),
+            handover: None,
             contact: Contact::default(),
             hosts: Hosts::default(),
             leaders: Leaders::default(),
@@ -189,16 +195,20 @@ impl Gateway {
     /// The node is being removed: the same, and clients that connect later are disconnected.
     pub fn send_away(&mut self, env: Env<'_>) {
         if !self.sessions.is_draining() {
+            self.begin_handover(env, true);
             self.move_clients(env);
             self.sessions.drain();
         }
     }
 
-    /// Tells the clients that can move where to go, and hangs up on the others.
+    /// Tells the clients that can move where to go, and hangs up on the others. A handover closes its own clients later.
     fn move_clients(&mut self, env: Env<'_>) {
-        let topology = Topology::new(env, &self.settings, &self.pubsub, self.cut_off());
+        let topology = Topology::new(env, &self.settings, &self.pubsub, &self.primary, self.cut_off());
         let messages = self.maintenance.messages(env.now, self.client_view(), &topology);
-        self.maintenance.begin(env.now.mono, messages, &mut self.sessions, &mut self.out);
+        let is_spared =
+            |session: &Session| self.handover.as_ref().is_some_and(|it| it.concerns(session, &self.maintenance));
+        let spared = self.sessions.select(is_spared).into_iter().collect();
+        self.maintenance.begin(env.now.mono, messages, &spared, &mut self.sessions, &mut self.out);
     }
 
     /// The client has closed its sending side, and all its requests are here. It may still read the replies.
@@ -279,6 +289,7 @@ impl Gateway {
             self.collect_from_threads();
             self.dispatcher.sender.set_slow_after(self.settings.config().slow_after());
             self.check_contact(env);
+            self.check_primary(env);
             self.hot_keys.handle_timeout(env);
             for (id, keys) in self.tracking.moves.take_overdue() {
                 self.tracking.send(id, keys, &self.sessions, &self.pubsub, &mut self.out);
@@ -348,6 +359,7 @@ impl Gateway {
             let redirecting = self.tracking.lose_node(peer, &self.sessions, &self.pubsub, &mut self.out);
             self.abort(redirecting);
         }
+        self.primary.handle_link(peer, is_up, &mut self.out);
         self.auth.handle_link(now.mono, peer, is_up, &mut self.out);
         self.pubsub.handle_link(now.mono, peer, is_up, &mut self.out);
     }
@@ -357,7 +369,7 @@ impl Gateway {
         self.pubsub.peer_started(from);
     }
 
-    /// Handles a pub/sub message from another node. False if the message is about something else.
+    /// Handles a message from another node's gateway. False if the message is about something else.
     pub fn handle_message(&mut self, now: Now, from: Identity, method: u32, body: &Bytes) -> bool {
         let (now, node, body, out) = (now.mono, from.node, body.clone(), &mut self.out);
         // A message that cannot be decoded counts as lost.
@@ -370,6 +382,8 @@ impl Gateway {
             })
         } else if method == PUBLISHED.number {
             Published::decode(body).map(|messages| self.pubsub.handle_published(node, &messages, &self.sessions, out))
+        } else if method == APPOINTMENT.number {
+            Appointment::decode(body).map(|told| self.primary.handle_appointment(node, told, out))
         } else if method == FENCE.number {
             Fence::decode(body).map(|fence| self.fences.add(now, Some(from.node), fence))
         } else if method == FENCE_OPEN.number {
@@ -431,7 +445,7 @@ impl Gateway {
     }
 
     fn publish_topology(&mut self, env: Env<'_>) {
-        let topology = Topology::new(env, &self.settings, &self.pubsub, self.cut_off());
+        let topology = Topology::new(env, &self.settings, &self.pubsub, &self.primary, self.cut_off());
         let subscribing = topology.publish_changes(&mut self.sentinel, &self.sessions, &mut self.out);
         self.abort(subscribing);
     }

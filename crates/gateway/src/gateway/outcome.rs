@@ -310,7 +310,7 @@ impl Gateway {
         let reply = match reason {
             Blocked::Barrier | Blocked::EarlierReplies => unreachable!("{reason:?} ends with a reply"),
             Blocked::Paused | Blocked::Fence | Blocked::Backoff | Blocked::UsersUnknown | Blocked::Backup => None,
-            Blocked::Operator(_) | Blocked::Figures => None,
+            Blocked::Operator(_) | Blocked::Figures | Blocked::PrimaryUnknown | Blocked::Handover => None,
             Blocked::Subscribing => {
                 self.pubsub.confirm(id).into_iter().for_each(|reply| session.push(reply, &mut self.out));
                 None

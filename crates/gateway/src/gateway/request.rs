@@ -235,6 +235,12 @@ impl Gateway {
             return Some((Blocked::ClientQuery, until));
         }
         let (now, session) = (env.now.mono, self.sessions.get(id)?);
+        if self.handover.as_ref().is_some_and(|handover| handover.holds(now, session, spec, &self.maintenance)) {
+            return Some((Blocked::Handover, Time::FAR_FUTURE));
+        }
+        if spec.parent == Some(CommandId::Sentinel) && self.primary.is_pending(&env.node.cluster_nodes(false)) {
+            return Some((Blocked::PrimaryUnknown, self.next_check.max(now + NEXT_TURN)));
+        }
         if let Some(until) = self.sessions.paused_until(env, session, spec, args) {
             return Some((Blocked::Paused, until));
         }

@@ -57,6 +57,12 @@ impl Library {
         !matches!(self, Library::Other | Library::SentinelClient)
     }
 
+    /// Whether it keeps a connection until its reply has come, and replaces an idle one that was closed. By default it sends nothing again
+    /// in Sentinel mode, so a request that is held and dropped would be an error.
+    pub(crate) fn awaits_replies(self) -> bool {
+        matches!(self, Library::RedisPy | Library::ValkeyPy)
+    }
+
     /// Whether its cluster mode returns to the same node until that says CLUSTERDOWN. In other modes it removes this word from the error.
     pub(crate) fn needs_cluster_down(self) -> bool {
         matches!(self, Library::RedisPy | Library::ValkeyPy)

@@ -67,6 +67,10 @@ pub(crate) enum Blocked {
     ClientQuery,
     /// The next request is an INFO, and leaders have not sent their figures yet.
     Figures,
+    /// The next request is a SENTINEL, and this node is about to learn the primary.
+    PrimaryUnknown,
+    /// The node is about to close the connection, and will not execute the next request.
+    Handover,
     /// Another thread carries out a step of its backup.
     Backup,
     /// The node has not answered this KV.SHARDING or KV.CLUSTER yet. The text is audited if it succeeds.

@@ -38,6 +38,16 @@ impl<E: Engine> Node<E> {
         self.drain_gateway(self.now);
     }
 
+    /// The first step before a stop: answers what is in flight, and passes the role of the primary on. [`Node::hang_up_all`] follows after its end.
+    pub fn hand_over_clients(&mut self, now: Now) {
+        self.gateway.begin_handover(at!(self, now), false);
+    }
+
+    /// Whether [`Node::hand_over_clients`] is still under way. It ends within five seconds.
+    pub fn is_handing_over_clients(&self) -> bool {
+        self.gateway.is_handing_over()
+    }
+
     /// Closes every session after its last reply and takes no further requests: this node is about to stop.
     pub fn hang_up_all(&mut self) {
         self.gateway.hang_up_all(at!(self, self.now));

@@ -30,6 +30,7 @@ mod operations;
 mod order;
 mod passwords;
 mod placement;
+mod primary;
 mod range_operations;
 mod recovery;
 mod removals;
