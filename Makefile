@@ -261,6 +261,7 @@ test-libraries: test-packages build
 	python3 -m venv $(CARGO_TARGET_DIR)/libraries
 	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/libraries/requirements.txt
 	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
+	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/planned_work.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
 
 test-replies: test-packages build
 	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \
