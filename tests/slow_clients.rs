@@ -22,11 +22,13 @@ fn a_pipeline_at_a_follower_survives_a_pause_beyond_the_request_timeout() {
     let mut clients = Vec::new();
     for node in cluster.others(leader) {
         let mut client = Client::connect(cluster.address(node), PATIENCE).unwrap();
+        // A node that has just started lets requests wait, which would shorten the pause.
+        assert_eq!(client.call(&[b"EXISTS", b"large"]).unwrap(), Reply::Integer(1));
         client.send(format!("GET large\r\nINCR n{node}\r\n").repeat(GETS as usize).as_bytes()).unwrap();
         client.send(b"MULTI\r\nSTRLEN la").unwrap();
         clients.push(client);
     }
-    std::thread::sleep(Duration::from_millis(4500));
+    std::thread::sleep(Duration::from_secs(5));
     for mut client in clients {
         for count in 1..=GETS {
             let reply = client.receive().unwrap();
