@@ -13,4 +13,8 @@ mod ebbe970b;
 #[path = "98191cd9/libraries/mod.rs"]
 mod release_98191cd9;
 
+#[rustfmt::skip]
+#[path = "22a6e378/libraries/mod.rs"]
+mod release_22a6e378;
+
 mod macros;
