@@ -102,7 +102,7 @@ impl Controller {
         let bytes = ranges.key_space().only_range().and_then(|only| ranges.status(only)?.database_bytes);
         let report = DatabaseReport { counts, bytes: bytes.map(Vec::from).unwrap_or_default(), indexes };
         let (registry, reports) = (self.membership.registry(), &mut self.database_reports);
-        if self.level() >= QUOTAS {
+        if self.level.current() >= QUOTAS {
             let (method, body) = (DATABASE_REPORT.number, DATABASE_REPORT.encode(&report));
             out.extend(registry.peers().into_iter().map(|to| Output::Send { to, method, body: body.clone() }));
         }
