@@ -135,7 +135,9 @@ def wait_until_indexed(client: Client, index: str, documents: int) -> None:
 
 def write_indexes(client: Client, name: str) -> None:
     """An index of hashes with every type of field, and one of JSON documents. Each has a segment, and later changes."""
-    fields = "text TEXT WITHSUFFIXTRIE tag TAG INDEXMISSING SORTABLE number NUMERIC SORTABLE place GEO shape GEOSHAPE FLAT"
+    fields = (
+        "text TEXT WITHSUFFIXTRIE tag TAG INDEXMISSING SORTABLE number NUMERIC SORTABLE place GEO shape GEOSHAPE FLAT"
+    )
     vector = "vector VECTOR FLAT 6 TYPE FLOAT16 DIM 1 DISTANCE_METRIC L2"
     client(f"FT.CREATE {name}-hashes PREFIX 1 {name}:doc: STOPWORDS 1 the SCHEMA {fields} {vector}")
     client(f"FT.CREATE {name}-json ON JSON PREFIX 1 {name}: SCHEMA $.text AS text TEXT $.number AS number NUMERIC")
