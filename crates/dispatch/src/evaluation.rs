@@ -130,6 +130,8 @@ pub(crate) struct Evaluation {
     pub(crate) locked_ranges: Vec<RangeId>,
     /// For a batch: the keys that it has read and that a prepared transaction writes.
     pub(crate) locked_keys: Vec<Bytes>,
+    /// The scripts, functions and indexes that it has read.
+    pub(crate) used_code: KeySet,
     /// Whether the evaluation [is a point](asks_for_point). The node's data is as evaluated until the node goes on.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.

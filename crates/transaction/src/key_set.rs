@@ -33,16 +33,10 @@ impl KeySet {
         (library::key(Table::Counts, b"")..library::key(Table::Libraries, b"")).into()
     }
 
-    /// The definitions of all indexes, their aliases, and the dictionaries.
-    pub fn indexes() -> KeySet {
-        let mut set = KeySet::default();
-        set.add_span(&catalog::SPAN.start, &catalog::DICTIONARY_SPAN.end);
-        set
-    }
-
     /// All scripts, functions and indexes.
     pub fn code() -> KeySet {
-        let mut set = KeySet::indexes();
+        let mut set = KeySet::default();
+        set.add_span(&catalog::SPAN.start, &catalog::DICTIONARY_SPAN.end);
         set.add_span(&library::key(Table::Counts, b""), &library::key(Table::Settings, b""));
         set
     }

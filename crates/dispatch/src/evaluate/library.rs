@@ -10,19 +10,17 @@ use bytes::Bytes;
 use dstore_kv::{Change, Need, RemoteRanges, View, ViewError, Visitor};
 use dstore_range::eval::{is_of_code, is_of_script};
 use dstore_range::metadata_span;
-use dstore_resp::Group;
 use dstore_storage::Direction;
 use dstore_storage::layout::library::{self, Table};
 use dstore_storage::layout::tag;
 use dstore_transaction::messages::Part;
 use dstore_transaction::{KeySet, Locks};
-use dstore_wire::Command;
 
 /// How much of the metadata range an evaluation locks. For the rest, any range can confirm the version of the library.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {
     Nothing,
-    /// Scripts come without a new version, so they can be stored while another change is in doubt.
+    /// Scripts come without a new version, so they can be stored while a change of users, settings or indexes is in doubt.
     Scripts,
     All,
 }
@@ -66,17 +64,6 @@ pub(super) fn used_code(reads: &KeySet) -> KeySet {
         }
     }
     code
-}
-
-/// The scripts, functions and indexes that commands may use, before they are evaluated.
-pub(crate) fn usable_code(commands: &[Command]) -> KeySet {
-    if commands.iter().any(|command| command.spec.group == Group::Scripting) {
-        KeySet::code()
-    } else if commands.iter().any(|command| command.spec.full_name.starts_with("ft.")) {
-        KeySet::indexes()
-    } else {
-        KeySet::default()
-    }
 }
 
 /// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.

@@ -12,7 +12,7 @@ mod data;
 mod feeds;
 mod filled;
 pub(crate) mod job;
-pub(crate) mod library;
+mod library;
 mod misses;
 mod moments;
 mod point;

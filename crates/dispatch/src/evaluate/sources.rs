@@ -250,9 +250,6 @@ impl Sources {
         let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
         let removed = removed_code(&changes, all_data)?;
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
-        if changes_library {
-            self.share_library_change(&removed, &assumptions, &mut shares);
-        }
         if let Some((home, member)) = guest {
             let Some(home) = self.place_of(*home) else { return Ok(Evaluated::Unavailable) };
             shares[home].1.guests.extend(guest_of(member, &evaluation.done));
@@ -261,6 +258,9 @@ impl Sources {
         self.share_named_key(first.work.commands().iter(), &mut shares);
         evaluation.staged =
             assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
+        if changes_library {
+            self.share_library_change(&removed, &assumptions, &mut shares);
+        }
         Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
     }
 
@@ -322,6 +322,7 @@ impl Sources {
                 evaluation.parts.insert(range, (locks, part));
             }
         }
+        evaluation.used_code = code;
         Evaluated::Done(evaluation)
     }
 

@@ -22,7 +22,7 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::RangeId;
-use dstore_transaction::Locks;
+use dstore_transaction::{KeySet, Locks};
 use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{
     Action, Assumptions, Id, InDoubt, Part, Participant, QuotaState, Refusal, Subject, TransactionName, Verdict, Why,
@@ -33,7 +33,6 @@ use super::context::Context;
 use super::locking::{Awaits, Locking};
 use super::outbox::Output;
 use super::staging::Staging;
-use crate::evaluate::library::usable_code;
 use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 
 /// The delay of the next attempt while a range or a key is unavailable.
@@ -135,6 +134,8 @@ pub(super) struct Transaction {
     before_evaluation: (Time, Time),
     /// The stamp at which a long read was validated.
     frozen_at: u64,
+    /// The scripts, functions and indexes that earlier evaluations have read. Leaders validate these along with the frozen data.
+    used_code: KeySet,
     /// Whether the transaction's last evaluation changes the library.
     changes_library: bool,
     /// Whether the transaction's client has closed its sending side.
@@ -161,6 +162,7 @@ impl Transaction {
             obstacle: Obstacle::Conflicts,
             before_evaluation: Default::default(),
             frozen_at: 0,
+            used_code: KeySet::default(),
             changes_library: false,
             is_half_closed: false,
             was_revoked: false,
@@ -319,12 +321,12 @@ impl Transaction {
                 self.locking.renew(&mut context.outbox);
             }
             Evaluated::Done(evaluation)
-                if is_validated && evaluation.is_read_at(self.frozen_at) && self.locking.covers(&evaluation) =>
+                if is_validated && evaluation.is_read_at(self.frozen_at) && self.locking.covers(&evaluation) && self.used_code.covers(&evaluation.used_code) =>
             {
                 self.evaluation = Some(evaluation);
                 self.maybe_validated();
             }
-            Evaluated::Done(evaluation) => self.emit(Event::Evaluated(evaluation)),
+            Evaluated::Done(evaluation) => { self.used_code.join(&evaluation.used_code); self.emit(Event::Evaluated(evaluation)); }
         }
     }
 
@@ -342,7 +344,7 @@ impl Transaction {
         mark!(TransactionFrozen);
         let changed_at = self.locking.changed_at();
         self.frozen_at = assumptions.stamp;
-        let code = usable_code(self.item().work.commands());
+        let code = &self.used_code;
         let parts = self.locking.wanted().iter().map(|(range, locks)| {
             let (assumptions, since) =
                 (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
@@ -353,7 +355,7 @@ impl Transaction {
                     since,
                     locks: locks.into(),
                     lock_number,
-                    used_code: Some((&code).into()),
+                    used_code: Some(code.into()),
                     ..Part::default()
                 },
             ))
