@@ -187,8 +187,17 @@ fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
         fs::remove_dir_all(cluster.data(0)).unwrap();
         fs::rename(path(&cluster, "image"), cluster.data(0)).unwrap();
         cluster.restart(0);
+        // While its log is shorter than the archive, a restore would replay the old entries behind a new backup.
+        if redis::cmd("KV.BACKUP").arg("RANGES").exec(&mut connect(cluster.address(0))).is_ok() {
+            let words = ["backup", &path(&cluster, "backups"), "--connect", &cluster.address(0).to_string()];
+            refused(&run_to_end(&mut dstore(&words), b""), "use a new place");
+        }
         write(&cluster, 30);
         start_archive(&cluster).stop();
         assert_eq!(names(&cluster).len(), 3);
+        assert_eq!(query::<u64>(restore(&cluster, &["--at", "2"]).address(), &["GET", "a"]), 30);
+        let of_restored = names(&cluster).remove(1);
+        tool(&cluster, "backup PLACE NODE --keep-for 1ms", &[]);
+        assert_eq!(names(&cluster)[0], of_restored);
     }
 }

@@ -76,6 +76,12 @@ pub enum StoreError {
         /// The file.
         path: PathBuf,
     },
+    /// The archive goes on behind a new backup with entries that the cluster does not have. A restore would replay them.
+    #[error("the archive in {path} has writes that this cluster lacks, as if its disks were set back: use a new place for its backups", path = .path.display())]
+    OtherHistory {
+        /// The place.
+        path: PathBuf,
+    },
     /// There is no backup of this name.
     #[error("there is no backup {name} in {path}", path = .path.display())]
     NoBackup {

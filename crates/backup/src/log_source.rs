@@ -1,8 +1,9 @@
 //! [`LogSource`]: where the logs of ranges come from, and how a node is asked for them.
 
+use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use bytes::Bytes;
 use dstore_import::Client;
 use dstore_range::Entry;
@@ -16,6 +17,8 @@ use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
 pub(crate) const GONE: &str = "GONE";
 /// The code with which a node says that a range has gone on without an archived entry.
 pub(crate) const DIVERGED: &str = "DIVERGED";
+/// The search for the last entry with effects passes so many without any, such as those of elections.
+const EMPTY_ENTRIES_MAX: u64 = 64;
 
 /// No node that answers has applied the next entries.
 #[derive(Debug, thiserror::Error)]
@@ -113,23 +116,25 @@ pub(crate) fn entries(
     }
 }
 
-/// Fails with [`DIVERGED`] if the node's entry at the end of an archive was written after `written_ms`, and so is not the archived one.
+/// Fails with [`DIVERGED`] if the node's last entry with effects until the end of an archive was written at another time than the archived one.
 /// Terms do not show that if all disks were set back to older copies. Fails with [`NotYet`] if the log is shorter.
 pub(crate) fn check_not_rewritten(
     client: &mut Client,
     subcommand: &str,
-    (end, written_ms): (LogEnd, u64),
+    (end, written_ms): (LogEnd, RangeInclusive<u64>),
     patience: Duration,
 ) -> anyhow::Result<()> {
-    let piece = match entries(client, subcommand, LogEnd { index: end.index.saturating_sub(1), ..end }, patience) {
-        // The log may begin just behind that entry.
-        Err(error) if has_code(&error, GONE) => return Ok(()),
-        read => read?.1,
-    };
-    if let Some((_, payload @ [_, ..])) = Records::parse(&piece).map_err(anyhow::Error::msg)?.next()
-        && Entry::decode(&piece.slice_ref(payload))?.last_stamp.ms() > written_ms
-    {
-        bail!("{DIVERGED} range {} has another entry {}", end.range, end.index);
+    for index in (end.index.saturating_sub(EMPTY_ENTRIES_MAX)..end.index).rev() {
+        let piece = match entries(client, subcommand, LogEnd { index, ..end }, patience) {
+            // The log may begin just behind that entry.
+            Err(error) if has_code(&error, GONE) => break,
+            read => read?.1,
+        };
+        if let Some((_, payload @ [_, ..])) = Records::parse(&piece).map_err(anyhow::Error::msg)?.next() {
+            let ms = Entry::decode(&piece.slice_ref(payload))?.last_stamp.ms();
+            ensure!(written_ms.contains(&ms), "{DIVERGED} range {} has another entry {}", end.range, index + 1);
+            break;
+        }
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 //! An entry is *late*, and left out, if its last stamp is after the time, or if it depends on something late:
 //!
 //! - on its predecessor, on the split that created its range, or on the range that it absorbs;
-//! - on a transaction that it finishes, or whose prepared changes it has read. A transaction is late if any of its Prepares is.
+//! - on a transaction that it finishes. A transaction is late if any of its Prepares is.
 //!
 //! The other transactions are restored as a whole if they commit, however late their Finish is. So the state has all that any of its writes
 //! has seen, even if the leaders' clocks differ.
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dstore_range::Entry;
 use dstore_storage::layout::Stamp;
 use dstore_storage::{RangeId, WriteOp};
-use dstore_transaction::messages::{Id, Part, Record};
+use dstore_transaction::messages::{Id, Record};
 use prost::Message as _;
 
 use crate::archive::Route;
@@ -88,30 +88,34 @@ impl Pass {
         let is_aborted =
             |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
         let mut begun = entry.ops.iter().filter_map(|op| self.ledger.writer_of(range, op));
-        let finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
-        let read = records.iter().flat_map(|(_, record)| &record.part.after);
+        let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
             || absorbed_by(entry).is_some_and(lacks_seal)
-            || finished.chain(read).any(|id| self.late_transactions.contains(id))
+            || finished.any(|id| self.late_transactions.contains(id))
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// The prepared parts that belong to the state, oldest first: a part may overwrite the changes that it has read.
-    fn take_unfinished(&mut self) -> Vec<(RangeId, Part)> {
+    /// Narrows the settlement of the whole route to the transactions and ranges that matter at the time.
+    fn settle(&mut self, mut whole: Settlement) -> Settlement {
         for id in self.committed.difference(&self.late_transactions) {
             self.ledger.commit(*id);
         }
-        let mut parts = std::mem::take(&mut self.ledger).settle(0, BTreeMap::new()).unfinished;
-        parts.sort_by_key(|(_, part)| part.assumptions.stamp);
-        parts
+        let mut own = std::mem::take(&mut self.ledger).settle(0, BTreeMap::new());
+        let open = BTreeSet::from_iter(own.torn.iter().chain(&own.undecided).map(|open| open.id));
+        for listed in [&mut whole.torn, &mut whole.undecided] {
+            listed.retain(|it| open.contains(&it.id) && !self.late_transactions.contains(&it.id));
+        }
+        whole.behind.retain(|_, end_ms| *end_ms < self.end.at_ms);
+        own.unfinished.sort_by_key(|(_, part)| part.assumptions.stamp);
+        Settlement { unfinished: own.unfinished, ..whole }
     }
 }
 
 impl Store {
     /// The state of a time, given the route to the last point until then.
     ///
-    /// None if that point must do: it has this very time, no point follows, or only a partial one with torn transactions.
+    /// None if that point must do: it has this very time, or no point follows.
     ///
     /// # Errors
     ///
@@ -122,17 +126,12 @@ impl Store {
         }
         let route = self.route_beyond(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
-        let mut settlement = self.settlement((backup, &route))?.unwrap_or_default();
-        if !settlement.torn.is_empty() {
-            return Ok(None);
-        }
         let mut start = backup.clone();
         if before.complete_ms() > Some(backup.state_ms()) {
             before.advance(&mut start);
         }
         let mut pass = self.last_pass((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
-        settlement.behind.retain(|_, end_ms| *end_ms < at_ms);
-        settlement.unfinished = pass.take_unfinished();
+        let settlement = pass.settle(self.settlement((backup, &route))?.unwrap_or_default());
         Ok(Some(Prefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 

@@ -21,7 +21,7 @@ use dstore_storage::RangeId;
 use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final, number, numbers};
 use crate::download::Download;
 use crate::error::StoreError;
-use crate::log_source::LogEnd;
+use crate::log_source::{LogEnd, tip};
 use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup, is_cluster};
 use crate::parallel::in_parallel;
 use crate::point::Point;
@@ -34,6 +34,8 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
 /// Interval at which the node is asked to keep several frozen ranges.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
+/// A cluster must differ from its archive so many times in a row before a backup is refused.
+const HISTORY_CHECKS: usize = 20;
 /// The code with which a cluster of several ranges refuses the dialogue for one.
 pub(crate) const SHARDED: &str = "SHARDED";
 
@@ -124,11 +126,45 @@ pub fn take(
         let manifest = taken.and_then(|ranges| {
             let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
+            check_same_history(store, &manifest, || dial(&taker.cluster.target, &node))?;
             Ok(manifest)
         });
         taker.blame(&node, manifest)
     })?;
     Ok(Taken { manifest, written_bytes: taker.written_bytes })
+}
+
+/// Refuses a backup if the archived entries behind it are not the cluster's. An archive that cannot be read prevents no backup.
+fn check_same_history(
+    store: &Store,
+    backup: &Manifest,
+    connect: impl Fn() -> anyhow::Result<Client>,
+) -> anyhow::Result<()> {
+    let (end, stamps) = match &backup.ranges[..] {
+        [range] => (None, store.last_entry((backup, range)).ok().map(|(_, stamp)| (range.stamp, stamp))),
+        _ => (store.archive_end(backup).ok().flatten(), None),
+    };
+    let stamps = stamps.filter(|(own, archived)| own != archived);
+    if end.is_none() && stamps.is_none() {
+        return Ok(());
+    }
+    let client = &mut connect()?;
+    // A running archive may have an entry just before the leader applies it.
+    for _ in 0..HISTORY_CHECKS {
+        let mut agrees = true;
+        if let Some((own, archived)) = stamps {
+            agrees = own < archived && archived <= client.call_text(&["KV.STAMP"])?.parse::<u64>()?;
+        }
+        for (&range, &index) in end.iter().flat_map(|end| &end.indexes) {
+            let tip = tip(client, LogEnd { range, index, term: 0 })?;
+            agrees &= !tip.is_led || tip.index >= index;
+        }
+        if agrees {
+            return Ok(());
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Err(StoreError::OtherHistory { path: store.files().shown("") }.into())
 }
 
 /// The ranges of a cluster, each with its first key.

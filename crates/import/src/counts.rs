@@ -12,8 +12,10 @@ const RECENT_CHANGES_MAX: usize = 1 << 16;
 pub(crate) enum Unloaded {
     /// The value, or a part of it, was refused.
     Refused,
-    /// Its deadline has passed, or it is a collection without elements. Redis does not load such a key either.
+    /// Its deadline has passed.
     Expired,
+    /// It is a collection without elements.
+    Empty,
 }
 
 /// See the [module](self).
@@ -21,6 +23,7 @@ pub(crate) enum Unloaded {
 pub(crate) struct Counts {
     refused_keys: u64,
     expired_keys: u64,
+    pub(crate) empty_keys: u64,
     last_change: u64,
     refused_changes: u64,
     recent_changes: BTreeSet<u64>,
@@ -31,6 +34,7 @@ impl Counts {
         match why {
             Unloaded::Refused => self.refused_keys += 1,
             Unloaded::Expired => self.expired_keys += 1,
+            Unloaded::Empty => self.empty_keys += 1,
         }
     }
 
@@ -55,8 +59,8 @@ impl Counts {
     /// Corrects a summary that counts all keys that were read.
     pub(crate) fn correct(&self, summary: Summary) -> Summary {
         Summary {
-            keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys),
-            expired: self.expired_keys,
+            keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),
+            expired: self.expired_keys + self.empty_keys,
             changes: self.applied_changes(),
             ..summary
         }

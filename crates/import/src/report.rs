@@ -122,6 +122,10 @@ impl Report {
         self.state().counts.leave_out(why);
     }
 
+    pub(crate) fn empty_keys(&self) -> u64 {
+        self.state().counts.empty_keys
+    }
+
     /// Counts a change of the source, and marks its commands so that a refusal takes that back.
     pub(crate) fn count_change(&self, commands: &mut [Command]) {
         let number = self.state().counts.next_change();

@@ -102,7 +102,7 @@ fn load_key(
     (applier, loader): (&mut Applier, &mut Loader),
     options: &Options,
 ) -> anyhow::Result<()> {
-    let refusals = applier.report().refusals();
+    let (refusals, empty_keys) = (applier.report().refusals(), applier.report().empty_keys());
     let copied = match applier.only_adds() {
         true => missing::copy(value, reader, feed, applier, &options.target),
         false => applier.write_whole(key, |applier| value.copy(reader, feed, applier)),
@@ -112,6 +112,7 @@ fn load_key(
             return loader.put(command);
         }
         Some(command) => applier.apply(vec![command], None)?,
+        None if applier.report().empty_keys() > empty_keys => return Ok(()),
         None => {}
     }
     if applier.report().refusals() > refusals {

@@ -100,7 +100,7 @@ impl Value<'_> {
             let command = self.restore(std::mem::take(reader.value_bytes()), output)?;
             // Redis also leaves out a collection without elements.
             if bytes == 0 {
-                output.applier().report().leave_out(Unloaded::Expired);
+                output.applier().report().leave_out(Unloaded::Empty);
             }
             return Ok((bytes > 0).then_some(command));
         }

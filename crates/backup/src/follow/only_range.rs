@@ -55,7 +55,8 @@ impl Log {
     /// Checks once that a node's log leads through the end of an earlier run.
     fn confirm(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
         if !self.is_confirmed {
-            match check_not_rewritten(client, subcommand, (end, Stamp::from_u64(self.stamp).ms()), CATCH_UP_WITHIN) {
+            let ms = Stamp::from_u64(self.stamp).ms();
+            match check_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_WITHIN) {
                 Err(error) if error.is::<NotYet>() => bail!("{GONE} its log is shorter than the archive"),
                 checked => checked?,
             }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use dstore_import::Client;
 
 use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Stranger, Watch, time};
@@ -54,20 +54,24 @@ impl Points {
         Points { unconfirmed: Some(logs.last_point().clone()), has_fallback, ..Points::new(logs) }
     }
 
-    /// Checks once that the cluster's logs lead through the end of an earlier run.
+    /// Checks once for each range, as soon as it has a leader, that its log leads through the end of an earlier run.
     fn confirm(&mut self, client: &mut Client) -> anyhow::Result<()> {
-        let Some(Point { at_ms, indexes, .. }) = &self.unconfirmed else { return Ok(()) };
-        for (&range, &index) in indexes {
+        let Some(Point { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
+        for (range, index) in indexes.clone() {
             let end = LogEnd { range, index, term: 0 };
-            match check_not_rewritten(client, "ENTRIES", (end, at_ms.saturating_add(CLOCK_SKEW_MS)), Duration::ZERO) {
-                Err(error) if error.is::<NotYet>() => {
-                    let tip = tip(client, end)?;
-                    ensure!(!tip.is_led || tip.index >= index, "{DIVERGED} range {range} is shorter than its archive");
+            let tip = tip(client, end)?;
+            if !tip.is_led {
+                continue;
+            }
+            match check_not_rewritten(client, "ENTRIES", (end, 0..=at_ms.saturating_add(CLOCK_SKEW_MS)), Duration::ZERO)
+            {
+                Err(error) if error.is::<NotYet>() && tip.index < index => {
+                    bail!("{DIVERGED} range {range} is shorter than its archive")
                 }
                 checked => checked?,
             }
+            indexes.remove(&range);
         }
-        self.unconfirmed = None;
         Ok(())
     }
 
@@ -126,6 +130,8 @@ impl Taker<'_> {
             let after_pause = confirmed_at.replace(asked).is_none_or(|at| at.elapsed() >= RECOVERY_TIME_MIN);
             points.confirm(client)?;
             self.archive_point(client, (&point, after_pause || ends), points, watch)?;
+            // The ranges that are still unconfirmed were merged away.
+            points.unconfirmed = None;
             points.has_fallback = false;
             watch.end_round(&mut points.logs.sequence.archive);
             self.cluster.spool.end_round(asked.elapsed());
@@ -165,6 +171,7 @@ impl Taker<'_> {
         points: &mut Points,
         watch: &mut Watch<'_>,
     ) -> anyhow::Result<bool> {
+        points.confirm(client)?;
         let now_ms = time(client)?;
         let spool = &self.cluster.spool;
         let saved = &|end| spool.entries(end);

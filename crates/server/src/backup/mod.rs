@@ -128,15 +128,20 @@ impl Taking {
         if self.follow {
             cluster.spool = Spool::new(spool_file);
         }
-        let (is_over, is_taken) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
+        let (is_over, ends_at_once) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(true)));
         for signal in [SIGINT, SIGTERM] {
             // While a backup is taken, a signal ends the program at once.
-            flag::register_conditional_default(signal, is_taken.clone())?;
+            flag::register_conditional_default(signal, ends_at_once.clone())?;
             flag::register(signal, is_over.clone())?;
+        }
+        if self.follow && self.retention.is_given() {
+            complain(
+                "note: a restart of --follow usually takes no backup, and then removes none: also run `dstore backup` regularly",
+            );
         }
         let mut is_first = true;
         if self.follow
-            && let Some(followed) = resume(&place, &cluster, &is_over, &is_taken)?
+            && let Some(followed) = resume(&place, &cluster, &is_over, &ends_at_once)?
         {
             if report_end(followed)?.is_break() {
                 return Ok(());
@@ -166,7 +171,7 @@ impl Taking {
                 // The log goes on, and the next backup tries again.
                 say(&format!("old backups were not removed: {error:#}\n"));
             }
-            is_taken.store(false, Ordering::Relaxed);
+            ends_at_once.store(false, Ordering::Relaxed);
             say(&format!("{ARCHIVING}\n"));
             let backup = (&taken.manifest, gaps.as_ref());
             let mut line = Line::new();
@@ -175,7 +180,7 @@ impl Taking {
             if report_end(followed)?.is_break() {
                 return Ok(());
             }
-            is_taken.store(true, Ordering::Relaxed);
+            ends_at_once.store(true, Ordering::Relaxed);
         }
     }
 }

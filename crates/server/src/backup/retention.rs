@@ -1,5 +1,7 @@
 //! [`Retention`]: which backups stay when a new one is complete.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use dstore_backup::{Place, Store, StoreError, Use};
 
@@ -30,24 +32,36 @@ struct Stored {
 }
 
 impl Retention {
+    /// Whether any backups are to be removed.
+    pub(super) fn is_given(&self) -> bool {
+        self.keep.is_some() || self.keep_for.is_some()
+    }
+
     /// Removes the backups that no rule keeps, after a backup of the time `now_ms`.
     pub(super) fn apply(&self, place: &Place, now_ms: u64, follows: bool) -> anyhow::Result<()> {
-        if self.keep.is_none() && self.keep_for.is_none() {
+        if !self.is_given() {
             return Ok(());
         }
         let store = Store::open(place, Use::Reads)?;
-        let (mut names, mut backups) = (store.names()?, Vec::new());
+        let (names, mut backups) = (store.names()?, Vec::new());
+        // Several clusters may share a place. The period begins with a backup of each.
+        let mut bases = BTreeMap::new();
         for (at, name) in names.iter().enumerate() {
             match store.manifest(name) {
                 Ok(backup) => {
-                    backups.push(Stored { at, state_ms: backup.state_ms(), begins_archive: backup.begins_archive })
+                    let state_ms = backup.state_ms();
+                    if self.keep_for.is_some_and(|Period(ms)| state_ms <= now_ms.saturating_sub(ms)) {
+                        bases.insert(backup.cluster_id().to_owned(), name);
+                    }
+                    backups.push(Stored { at, state_ms, begins_archive: backup.begins_archive });
                 }
                 Err(StoreError::Damaged { .. }) => {}
                 Err(error) => return Err(error.into()),
             }
         }
         drop(store);
-        names.truncate(self.first_kept(&backups, now_ms, follows));
+        let old = &names[..self.first_kept(&backups, now_ms, follows)];
+        let names = Vec::from_iter(old.iter().filter(|name| bases.values().all(|base| base != name)).cloned());
         if !names.is_empty() {
             Store::open(place, Use::Removes)?.remove(&names)?;
             say(&format!("removed: {}\n", names.join(", ")));
@@ -55,7 +69,7 @@ impl Retention {
         Ok(())
     }
 
-    /// The position of the oldest backup that stays. All later ones stay too.
+    /// The position from which all backups stay.
     fn first_kept(&self, backups: &[Stored], now_ms: u64, follows: bool) -> usize {
         let mut counted: Vec<&Stored> = Vec::new();
         for backup in backups {

@@ -151,9 +151,8 @@ impl Choice {
     fn shortfall(&self) -> Option<&Settlement> {
         match &self.replay {
             Replay::ToPoint(_, settlement) => settlement.as_ref(),
-            Replay::BetweenPoints(prefixes) => {
-                Some(&prefixes.settlement).filter(|it| !it.behind.is_empty() || !it.undecided.is_empty())
-            }
+            Replay::BetweenPoints(prefixes) => Some(&prefixes.settlement)
+                .filter(|it| !it.behind.is_empty() || !it.undecided.is_empty() || !it.torn.is_empty()),
             Replay::Nothing | Replay::ToTime(_) => None,
         }
     }
