@@ -36,7 +36,7 @@ impl Controller {
         let lowest = self.lowest_level(&self.founders);
         let level = if self.level.is_restored() { self.level() } else { lowest.max(AUTOMATIC_MAX) };
         ranges.write_system(now, encode_level(system::level_key(), level));
-        if lowest == 0 {
+        if lowest == 0 && level < supported(ranges.limits()) {
             store(now, UpgradeRecord { is_founding: true, ..UpgradeRecord::default() }, ranges);
         }
     }
@@ -60,7 +60,8 @@ impl Controller {
         let (level, upgrade) = (logged_level(ranges)?, logged_upgrade(ranges)?);
         let recorded = records.iter().filter(|it| !it.is_removed()).map(|it| it.level).min().unwrap_or(0);
         let nodes = self.participants(records, ranges);
-        let lowest = self.lowest_level(&nodes);
+        // A node's new program counts only once it is recorded, and `handle_program_change` has run.
+        let lowest = self.lowest_level(&nodes).min(recorded);
         if recorded.min(AUTOMATIC_MAX) > level {
             raise(now, recorded.min(AUTOMATIC_MAX), ranges);
         } else if upgrade.target > level {
@@ -75,7 +76,7 @@ impl Controller {
             store(now, UpgradeRecord::default(), ranges);
         } else if let Some(delay_ms) = upgrade.delay_ms {
             let date_ms = agreed_date_ms(now, ranges);
-            let since_ms = (lowest.min(recorded) >= level_max).then(|| upgrade.since_ms.unwrap_or(date_ms));
+            let since_ms = (lowest >= level_max).then(|| upgrade.since_ms.unwrap_or(date_ms));
             let is_due = since_ms.is_some_and(|since_ms| date_ms.saturating_sub(since_ms) >= delay_ms);
             if since_ms != upgrade.since_ms {
                 store(now, UpgradeRecord { since_ms, ..upgrade }, ranges);
@@ -197,11 +198,11 @@ fn logged_upgrade(ranges: &impl Store) -> Result<UpgradeRecord, NodeError> {
     Ok(metadata::decode(ranges.read_system(&system::upgrade_key())?).unwrap_or_default())
 }
 
-/// Restarts the operator's delay, because a node has changed its program. While an older program leads, nobody stops the delay.
-pub(super) fn restart_delay(now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
+/// A node has changed its program: restarts the operator's delay, and ends the founding. A leader with an older program does neither.
+pub(super) fn handle_program_change(now: Now, ranges: &mut impl Store) -> Result<(), NodeError> {
     let upgrade = logged_upgrade(ranges)?;
-    if upgrade.since_ms.is_some() {
-        store(now, UpgradeRecord { since_ms: None, ..upgrade }, ranges);
+    if upgrade.since_ms.is_some() || upgrade.is_founding {
+        store(now, UpgradeRecord { since_ms: None, is_founding: false, ..upgrade }, ranges);
     }
     Ok(())
 }

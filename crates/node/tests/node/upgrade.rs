@@ -31,13 +31,20 @@ fn found(levels: &[u32]) -> Cluster {
     cluster
 }
 
-/// Restarts nodes one by one with a program of this level.
-fn run(cluster: &mut Cluster, nodes: &[u64], level: u32) {
+/// Restarts nodes with a program of this level.
+fn run_at_once(cluster: &mut Cluster, nodes: &[u64], level: u32) {
     cluster.limits.level_max = level;
     for &node in nodes {
         cluster.flush_all(node);
         cluster.restart(node, &format!("node{node}:1"), false);
         cluster.back(node);
+    }
+}
+
+/// The same, one node at a time.
+fn run(cluster: &mut Cluster, nodes: &[u64], level: u32) {
+    for &node in nodes {
+        run_at_once(cluster, &[node], level);
         cluster.pass(300);
     }
 }
@@ -144,12 +151,7 @@ fn the_delay_counts_only_while_all_nodes_run_the_new_program() {
     assert_eq!(set_delay(&mut cluster, Some(10_000)), "");
     cluster.pass(100);
     // No new program sees this time pass.
-    cluster.limits.level_max = OLD;
-    for (node, address) in FOUNDERS {
-        cluster.flush_all(node);
-        cluster.restart(node, address, false);
-        cluster.back(node);
-    }
+    run_at_once(&mut cluster, &[1, 2, 3], OLD);
     cluster.pass(1200);
     run(&mut cluster, &[1, 2, 3], LEVEL);
     assert_level(&mut cluster, OLD);
@@ -184,6 +186,18 @@ fn a_new_cluster_has_the_lowest_level_of_its_founders() {
         run(&mut cluster, &[3], LEVEL);
         assert_level(&mut cluster, late);
     }
+}
+
+#[test]
+fn a_founding_that_an_old_leader_has_completed_finalizes_no_later_upgrade() {
+    let mut cluster = found(&[LEVEL; 2]);
+    run_at_once(&mut cluster, &[1, 2], OLD);
+    start_founder(&mut cluster, 3, OLD);
+    cluster.pass(500);
+    run_at_once(&mut cluster, &[1, 2, 3], LEVEL);
+    cluster.pass(300);
+    assert_level(&mut cluster, OLD);
+    assert_eq!(status(&cluster, 1).state(), UpgradeState::Open);
 }
 
 #[test]

@@ -189,7 +189,7 @@ impl Membership {
             |known: NodeRecord| known != record && known.incarnation <= record.incarnation && !known.is_removed();
         if known.map_or(in_a_range && !self.registry.is_removed(record.id()), is_newer) {
             if changes_program {
-                super::upgrade::restart_delay(now, ranges)?;
+                super::upgrade::handle_program_change(now, ranges)?;
             }
             ranges.write_system(now, metadata::put(key, &record));
         }
