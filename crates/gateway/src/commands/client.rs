@@ -54,7 +54,8 @@ impl Clients<'_> {
         self.sessions.select(|session| {
             let listens = self.monitors.contains(session.id()) || self.pubsub.is_subscriber(session.id());
             let waits = listens || session.blocked().is_some() || session.replies_owed() > 0 || session.is_closing();
-            !waits && now.wall_us.saturating_sub(session.client.active_us) / 1_000_000 > timeout_s
+            let idle_since_us = session.client.active_us.max(session.client.caught_up_us);
+            !waits && now.wall_us.saturating_sub(idle_since_us) / 1_000_000 > timeout_s
         })
     }
 

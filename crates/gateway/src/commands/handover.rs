@@ -122,6 +122,12 @@ impl Handover {
                     self.close(sessions, maintenance, out);
                 }
             }
+            // Another node that stops has appointed this one.
+            Phase::Done if primary.is_here() => {
+                if let Some(leader) = primary.successor(&env.node.cluster_nodes(false)).filter(|it| it.leads) {
+                    primary.appoint(env.now, leader.node, out);
+                }
+            }
             Phase::Quiet(_) | Phase::Announced(_) | Phase::Done => {}
         }
     }

@@ -243,7 +243,7 @@ impl Gateway {
         if let Some(session) = self.sessions.get_mut(id).filter(|session| session.client.is_slow) {
             session.client.is_slow = false;
             // As in Redis, a client that reads is not idle.
-            session.client.active_us = now.wall_us;
+            session.client.caught_up_us = now.wall_us;
             self.dispatcher.sender.restart_timeouts(now.mono, id);
         }
         self.schedule(id);

@@ -123,6 +123,8 @@ pub(crate) struct Client {
     pub(crate) address: ClientAddress,
     pub(crate) connected_us: u64,
     pub(crate) active_us: u64,
+    /// When the client last caught up with reading its replies.
+    pub(crate) caught_up_us: u64,
     pub(crate) db: u8,
     pub(crate) resp: ProtocolVersion,
     pub(crate) name: Bytes,
