@@ -66,7 +66,7 @@ pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 pub trait Documents: Pages {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
-    /// Shows the [covered fields](Fields::covered) of each loose document once, in the order of the keys.
+    /// Shows the covered fields of each loose document once, in the order of the keys.
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Shows the covered fields of the document with this key, if there is one.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;

@@ -6,9 +6,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use dstore_json::Path;
 
-use crate::index::Index;
-use crate::schema::Locator;
-
 /// Fields of a hash, or paths in a JSON document.
 #[derive(Clone, Debug, Default)]
 pub struct Fields {
@@ -27,35 +24,12 @@ pub struct FieldPath {
 }
 
 impl Fields {
-    /// The fields that an index covers: those of its schema, its filter and its options.
-    pub fn covered(index: &Index) -> Fields {
-        Fields::covered_at(index, |_| true)
-    }
-
-    /// The covered fields, if only some positions of the schema are `wanted`.
-    pub(crate) fn covered_at(index: &Index, wanted: impl Fn(usize) -> bool) -> Fields {
-        let (Index { schema, options, .. }, mut fields) = (index, Fields::default());
-        let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
-        let special = [&options.language_field, &options.score_field, &options.payload_field];
-        for locator in own.chain(special.into_iter().flatten()) {
-            fields.add(locator);
+    /// A path that is added twice is parsed if either use needs that.
+    pub(crate) fn add(&mut self, identifier: &Bytes, path: Option<FieldPath>) {
+        let known = self.named.entry(identifier.clone()).or_default();
+        if path.is_some() && known.as_ref().is_none_or(|known| known.is_only_shown) {
+            *known = path;
         }
-        if let Some((_, filter)) = &options.filter {
-            filter.add_fields(schema, &mut fields);
-        }
-        fields
-    }
-
-    pub(crate) fn add(&mut self, locator: &Locator) {
-        let path = locator.path.clone().map(|path| FieldPath { path, is_only_shown: false });
-        self.named.insert(locator.identifier.clone(), path);
-    }
-
-    /// Adds a field or path outside the schema. Such a path selects nothing unless it begins with `$`.
-    pub(crate) fn add_shown(&mut self, locator: &Locator) {
-        let path = locator.path.clone().filter(|_| locator.identifier.starts_with(b"$"));
-        let path = path.map(|path| FieldPath { path, is_only_shown: true });
-        self.named.entry(locator.identifier.clone()).or_insert(path);
     }
 
     pub(crate) fn add_whole_hash(&mut self) {
@@ -66,9 +40,8 @@ impl Fields {
         self.named.is_empty() && !self.is_whole_hash
     }
 
-    pub(crate) fn are_covered_by(&self, index: &Index) -> bool {
-        let covered = Fields::covered(index);
-        !self.is_whole_hash && self.names().all(|name| covered.has(name))
+    pub(crate) fn are_among(&self, others: &Fields) -> bool {
+        !self.is_whole_hash && self.names().all(|name| others.has(name))
     }
 
     /// Whether all fields of a hash are read, and not only the named ones.

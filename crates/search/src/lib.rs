@@ -81,5 +81,5 @@ pub use search::{RESULTS_MAX, search};
 pub use segment::{File, ListedField, Merge, Page, Pages, Segment, SegmentCache, StoredSegment};
 pub use shape::SHAPE_POINTS_MAX;
 pub use spelling::spell_check;
-pub use summary::COVERED_BYTES_MAX;
+pub use summary::{COVERED_BYTES_MAX, covered_fields};
 pub use survey::survey;

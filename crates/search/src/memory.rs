@@ -14,6 +14,7 @@ use crate::fields::{FieldPath, Fields};
 use crate::index::Index;
 use crate::schema::Source;
 use crate::segment::{Page, Pages, Segment, SegmentCache};
+use crate::summary::covered_fields;
 
 /// Hashes and JSON documents in memory.
 #[derive(Clone, Debug, Default)]
@@ -76,7 +77,7 @@ impl MemoryDocuments {
         View {
             documents: self,
             index,
-            covered: Fields::covered(index),
+            covered: covered_fields(index),
             work_left: Cell::new(work_max),
             bytes_left: Cell::new(bytes_max),
         }

@@ -9,6 +9,7 @@ use smallvec::SmallVec;
 use crate::budget::{Budget, Capped};
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
+use crate::fields::Fields;
 use crate::geo::Point;
 use crate::index::Index;
 use crate::numbers::parse_float;
@@ -56,6 +57,25 @@ pub(crate) enum Admission<'a> {
     },
     /// Its covered fields need too much memory or work.
     ExceedsLimits,
+}
+
+/// The fields that an index covers: those of its schema, its filter and its options.
+pub fn covered_fields(index: &Index) -> Fields {
+    summarized_fields(index, |_| true)
+}
+
+/// The fields that a summary reads, if only some positions of the schema are `wanted`.
+pub(crate) fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -> Fields {
+    let (Index { schema, options, .. }, mut fields) = (index, Fields::default());
+    let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
+    let special = [&options.language_field, &options.score_field, &options.payload_field];
+    for locator in own.chain(special.into_iter().flatten()) {
+        locator.add_to(&mut fields);
+    }
+    if let Some((_, filter)) = &options.filter {
+        filter.add_fields(schema, &mut fields);
+    }
+    fields
 }
 
 impl<'a> Summary<'a> {

@@ -188,11 +188,11 @@ impl<'a, 'e> Reader<'a, 'e> {
         Ok(slots)
     }
 
-    /// The covered fields of the document in a slot, if there is one. They have limits of their own, so the indexer and every search
-    /// agree on whether the document is in the index.
+    /// The covered fields of the document in a slot, if there is one. Their limits do not depend on what the search has used.
+    /// They are the same on all nodes, unless a node allows a reply less than [`COVERED_BYTES_MAX`].
     pub(super) fn load_covered(&self, slot: Slot) -> Result<Option<Loaded>, Stop> {
         let Some(record) = slot.live().filter(|record| record.head.kind == self.kind) else { return Ok(None) };
-        let (head, fields) = (record.head, self.covered.get_or_init(|| Fields::covered(self.index)));
+        let (head, fields) = (record.head, self.covered.get_or_init(|| dstore_search::covered_fields(self.index)));
         let content = if self.kind == Kind::Json {
             json::select_covered(self.evaluation, record, fields).map(|selections| Some(Owned::Json(selections)))
         } else {

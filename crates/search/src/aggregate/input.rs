@@ -52,8 +52,8 @@ pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
     let mut fields = Fields::default();
     for (_, input) in inputs {
         match input {
-            Input::Field(field) | Input::Verbatim(field) | Input::Sortable(field) => fields.add(&field.locator),
-            Input::Other(locator) => fields.add_shown(locator),
+            Input::Field(field) | Input::Verbatim(field) | Input::Sortable(field) => field.locator.add_to(&mut fields),
+            Input::Other(locator) => locator.add_shown_to(&mut fields),
             Input::Hash => fields.add_whole_hash(),
             Input::Key | Input::Version | Input::Score | Input::MatchedTerms | Input::Number(_) => {}
         }

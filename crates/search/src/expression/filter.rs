@@ -19,8 +19,8 @@ impl Filter {
     pub(crate) fn add_fields(&self, schema: &Schema, fields: &mut Fields) {
         for name in self.0.properties.iter().filter(|name| *name != KEY) {
             match schema.field(name) {
-                Some(field) => fields.add(&field.locator),
-                None => fields.add_shown(&Locator::new(Source::Hash, name)),
+                Some(field) => field.locator.add_to(fields),
+                None => Locator::new(Source::Hash, name).add_shown_to(fields),
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::schema::Kind;
 use crate::score::{self, Evidence, Scoring, Totals};
 use crate::segment::Segment;
 use crate::segment::format::Norms;
-use crate::summary::{Admission, Summary};
+use crate::summary::{Admission, Summary, summarized_fields};
 
 /// What is known of a match before its score.
 pub(super) struct Found {
@@ -160,7 +160,7 @@ fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Fields {
         })
     });
 
-    Fields::covered_at(index, |at| {
+    summarized_fields(index, |at| {
         named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
     })
 }

@@ -37,7 +37,7 @@ use crate::query::{Query, Scorer};
 use crate::score;
 use crate::segment::Column;
 use crate::segment::format::{KEYS, SortValue, sort_table};
-use crate::summary::{Admission, Summary};
+use crate::summary::{Admission, Summary, covered_fields};
 
 /// The most memory for matches that wait for their scores: about 15,000 of them.
 const WAITING_BYTES_MAX: usize = 4 << 20;
@@ -100,7 +100,7 @@ pub(crate) fn for_each_match(
     each: &mut dyn FnMut(Match<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
     let wanted = Wanted { scores: with_scores, in_order: true, ..Wanted::default() };
-    let are_covered = fields.are_covered_by(index);
+    let are_covered = fields.are_among(&covered_fields(index));
     for_each_key(index, query, wanted, documents, &mut |matched| {
         let MatchedKey { key, score, distances, hit, terms, .. } = matched;
         let show = &mut |document: Document<'_>| each(Match { document, score, distances, hit, terms });

@@ -17,6 +17,7 @@ use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::documents::{Content, Document, Selected, Selections};
 use crate::error::{Error, excerpt, refuse};
+use crate::fields::{FieldPath, Fields};
 
 /// The most fields of an index, as in Redis.
 pub const FIELDS_MAX: usize = 1024;
@@ -41,13 +42,23 @@ pub enum Source {
 pub(crate) struct Locator {
     pub(crate) identifier: Bytes,
     /// None for a hash, and for an invalid path, which selects nothing.
-    pub(crate) path: Option<Arc<Path>>,
+    path: Option<Arc<Path>>,
 }
 
 impl Locator {
     pub(crate) fn new(source: Source, identifier: &Bytes) -> Locator {
         let path = if source == Source::Json { Path::parse(identifier).ok().map(Arc::new) } else { None };
         Locator { identifier: identifier.clone(), path }
+    }
+
+    pub(crate) fn add_to(&self, fields: &mut Fields) {
+        fields.add(&self.identifier, self.path.clone().map(|path| FieldPath { path, is_only_shown: false }));
+    }
+
+    /// Adds a field or path outside the schema. Such a path selects nothing unless it begins with `$`.
+    pub(crate) fn add_shown_to(&self, fields: &mut Fields) {
+        let path = self.path.clone().filter(|_| self.identifier.starts_with(b"$"));
+        fields.add(&self.identifier, path.map(|path| FieldPath { path, is_only_shown: true }));
     }
 
     /// The values at the path.

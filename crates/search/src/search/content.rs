@@ -16,6 +16,7 @@ use crate::index::Index;
 use crate::numbers::{parse_float, shown};
 use crate::query::Query;
 use crate::schema::{Field, Kind, Locator, Source};
+use crate::summary::covered_fields;
 use crate::values::{load, show_json};
 
 /// Where a value comes from.
@@ -73,14 +74,14 @@ impl<'a> Projection<'a> {
 
     /// The fields that [`Projection::content`] needs of a document.
     pub(super) fn fields(&self) -> Fields {
-        let mut fields = if self.highlighter.is_some() { Fields::covered(self.index) } else { Fields::default() };
+        let mut fields = if self.highlighter.is_some() { covered_fields(self.index) } else { Fields::default() };
         if self.is_whole {
             fields.add_whole_hash();
         }
         for (_, column) in &self.columns {
             match column {
-                Column::Field(field) => fields.add(&field.locator),
-                Column::Other(locator) => fields.add_shown(locator),
+                Column::Field(field) => field.locator.add_to(&mut fields),
+                Column::Other(locator) => locator.add_shown_to(&mut fields),
                 Column::Key | Column::Distance(_) => {}
             }
         }

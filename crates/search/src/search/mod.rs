@@ -47,7 +47,7 @@ pub fn search(
     let entry = |(name, value)| (Reply::Simple(name), value);
     let mut fields = if request.no_content { Fields::default() } else { projection.fields() };
     if let Some(payload) = index.options.payload_field.as_ref().filter(|_| request.with_payloads) {
-        fields.add(payload);
+        payload.add_to(&mut fields);
     }
     let mut results = Vec::new();
     for row in page {
@@ -184,7 +184,7 @@ fn rank(
     let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = Fields::default();
     if let Order::Field(_, field) = order {
-        sorted_by.add(&field.locator);
+        field.locator.add_to(&mut sorted_by);
     }
     let unlisted = for_each_key(index, query, wanted, documents, &mut |matched| {
         total += 1;
