@@ -9,6 +9,7 @@ use dstore_e2e::{connect, refused};
 use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{SMALL, run, run_to_end, until};
 use dstore_testkit::ranges::{Churn, split};
+use dstore_testkit::spread;
 
 use crate::backup::{FILES, dstore, follow, next_millisecond};
 use crate::backup_ranges::{Bank, CLIENTS, Following, PATIENT, audit, back_up, path, query, restore};
@@ -199,5 +200,23 @@ fn a_restored_cluster_and_an_older_copy_of_the_disk_begin_with_a_backup() {
         let of_restored = names(&cluster).remove(1);
         tool(&cluster, "backup PLACE NODE --keep-for 1ms", &[]);
         assert_eq!(names(&cluster)[0], of_restored);
+    }
+}
+
+#[test]
+fn the_archive_does_not_resume_across_a_recovery() {
+    for plan in [Plan::new("resume-recovered"), Plan::new("resume-recovered").cuts("m")] {
+        let mut cluster = plan.flags(&FILES).flags(&PATIENT).start();
+        let ids = spread::ids(&cluster);
+        start_archive(&cluster).stop();
+        cluster.check();
+        (1..3).for_each(|node| cluster.kill(node));
+        spread::administer(&cluster, 0, &["recover", &ids[1], &ids[2], "--yes"]);
+        // The second run continues the backup of the first.
+        for _ in 0..2 {
+            start_archive(&cluster).stop();
+            assert_eq!(names(&cluster).len(), 2);
+        }
+        assert!(tool(&cluster, "backup verify PLACE", &[]).contains("has 1 gap"));
     }
 }
