@@ -131,8 +131,10 @@ fn split_collections(address: SocketAddr, program: &Path, key: &str) {
     run(Command::new(program).args(["cluster", "split", key, "--db", "1", "--connect", &address.to_string()]), b"");
 }
 
+/// Creates the index of [`indexes`], without the hashes of the loads.
 fn create_index(address: SocketAddr) {
-    cmd(indexes::CREATE[0]).arg(&indexes::CREATE[1..]).exec(&mut connect(address)).unwrap();
+    let [create, name, schema @ ..] = indexes::CREATE;
+    cmd(create).arg(name).arg(&["PREFIX", "2", "a:", "q:"]).arg(&schema).exec(&mut connect(address)).unwrap();
 }
 
 /// Adds three nodes, under load. Waits until each node has its share.
