@@ -6,6 +6,7 @@
 //! Under load, RocksDB's own compactions soon reach the garbage. A survey therefore ignores less than [`WRITES_AHEAD`] would write.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -30,11 +31,11 @@ const LOOKUPS: usize = 1_024;
 const TABLE_LOOKUPS_MIN: usize = 8;
 /// Surveys make at most a hundred lookups a second, on average.
 const PAUSE_PER_LOOKUP: Duration = Duration::from_millis(10);
-/// A survey ends with so many samples of garbage. The next one follows their compaction.
-const FOUND_MAX: usize = 16_384;
+/// A survey ends with so many samples of garbage. The next one continues with the remaining tables.
+const FOUND_MAX: usize = 4_096;
 
-/// A survey scans about so many bytes of tables that have no stored samples.
-const SCANNED_BYTES_MAX: u64 = 64 << 20;
+/// A survey also ends when it has scanned so many bytes of tables that have no stored samples.
+const SCANNED_BYTES_MAX: u64 = 256 << 20;
 /// The samples of so many scanned tables are kept, in about 4 MiB. Further ones wait until some of these are compacted.
 const SCANNED_TABLES_MAX: usize = 1_024;
 
@@ -54,8 +55,10 @@ struct Schedule {
     /// What is left of the pause after the last survey.
     pause: Duration,
     due: Option<Conditions>,
-    /// The conditions of the last complete survey. The same ones would give the same result.
+    /// The conditions at the start of the last complete pass over the tables. The same ones would give the same result.
     surveyed: Option<Conditions>,
+    /// The file numbers that an unfinished pass has yet to visit, and the conditions at its start.
+    unfinished: Option<(RangeInclusive<u64>, Conditions)>,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -109,13 +112,19 @@ impl GarbageSurvey {
         let Some(conditions) = lock(&self.schedule).due else { return Ok(None) };
         let mut tables = files::all(db, family)?;
         tables.retain(|file| !file.is_blob);
+        tables.sort_by_key(|table| table.number);
+        let newest = tables.last().map_or(0, |table| table.number);
+        let (numbers, at_start) = lock(&self.schedule).unfinished.take().unwrap_or((0..=newest, conditions));
         let mut scanned = lock(&self.scanned);
         scanned.retain(|number, _| tables.iter().any(|table| table.number == *number));
         let mut source = SampleSource { dir: db.path(), scanned: &mut scanned, scanned_bytes: 0, is_cancelled };
         let share = TABLE_LOOKUPS_MIN.max(LOOKUPS / tables.len().max(1));
         let (mut found, mut lookups) = (Vec::new(), 0);
-        for table in &tables {
-            if found.len() >= FOUND_MAX || is_cancelled.load(Ordering::Acquire) {
+        let mut unfinished = None;
+        for table in tables.iter().filter(|table| numbers.contains(&table.number)) {
+            let has_done_enough = found.len() >= FOUND_MAX || source.scanned_bytes >= SCANNED_BYTES_MAX;
+            if has_done_enough || is_cancelled.load(Ordering::Acquire) {
+                unfinished = Some((table.number..=*numbers.end(), at_start));
                 break;
             }
             let found_before = found.len();
@@ -133,7 +142,8 @@ impl GarbageSurvey {
         let mut schedule = lock(&self.schedule);
         schedule.due = None;
         schedule.pause = PAUSE_PER_LOOKUP * lookups;
-        schedule.surveyed = (source.scanned_bytes < SCANNED_BYTES_MAX).then_some(conditions);
+        schedule.surveyed = unfinished.is_none().then_some(at_start);
+        schedule.unfinished = unfinished;
         Ok(Some(Garbage { samples: found, bytes_min: conditions.garbage_bytes_min }))
     }
 }
@@ -152,7 +162,7 @@ impl SampleSource<'_> {
         if let Some(known) = self.scanned.get(&table.number).cloned().or_else(|| samples::stored(&path)) {
             return known;
         }
-        if self.scanned_bytes >= SCANNED_BYTES_MAX || self.scanned.len() >= SCANNED_TABLES_MAX {
+        if self.scanned.len() >= SCANNED_TABLES_MAX {
             return Vec::new();
         }
         self.scanned_bytes += table.bytes;

@@ -160,3 +160,26 @@ fn steady_writes_leave_the_garbage_to_ordinary_compactions() {
     }
     assert_eq!(store.settled_mib(), 0);
 }
+
+#[test]
+fn many_tables_with_little_garbage_hide_no_other_table() {
+    let mut store = Store::open(tempfile::tempdir().unwrap());
+    store.engine.stop_compacting();
+    // Short keys give 200 samples in each table, and zeros take next to no space.
+    let puts = |value: Bytes| {
+        let put = |number: u16| WriteOp::Put { key: number.to_be_bytes().to_vec().into(), value: value.clone() };
+        Vec::from_iter((10_000..12_000).map(put))
+    };
+    for _ in 0..24 {
+        store.engine.write(&puts(vec![0; 4_000].into())).unwrap();
+        store.engine.flush().unwrap();
+    }
+    store.put(0..LONG_COUNT, LONG);
+    store.engine.flush().unwrap();
+    store.engine.write(&puts(Bytes::new())).unwrap();
+    store.delete(0..LONG_COUNT);
+    assert_eq!(store.pass(30), 1);
+    assert!(store.engine.stats().disk_bytes > DATA_BYTES, "the first survey ends before the last table");
+    store.pass(120);
+    assert!(store.settled_mib() < 4);
+}
