@@ -5,8 +5,8 @@
 
 use dstore_resp::Reply;
 use dstore_storage::layout::Stamp;
-use dstore_transaction::{KeySet, Locks};
 use dstore_transaction::messages::{Assumptions, Part};
+use dstore_transaction::{KeySet, Locks};
 use dstore_wire::Done;
 
 use super::data::AllData;
@@ -28,8 +28,13 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluate
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
         // A prepared change of the library locks no key of the span, but it must not lie across the point.
         let used_code = Some((&KeySet::library_version()).into());
-        let part =
-            Part { assumptions: assumptions.clone(), since: state.stamp, locks: (&locks).into(), used_code, ..Part::default() };
+        let part = Part {
+            assumptions: assumptions.clone(),
+            since: state.stamp,
+            locks: (&locks).into(),
+            used_code,
+            ..Part::default()
+        };
         evaluation.parts.insert(range, (locks, part));
         let start = Reply::Bulk(source.span().start.clone());
         reply.push(Reply::Array(vec![number(range.0), start, number(state.index)]));

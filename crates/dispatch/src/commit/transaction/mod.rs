@@ -12,6 +12,7 @@
 //! calls the next step. A client may also leave it `Idle`, and talk to the leaders by itself.
 
 mod deadline;
+mod frozen;
 mod status;
 
 use std::collections::BTreeMap;
@@ -20,13 +21,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_raft::Time;
-use dstore_resp::{CommandId, Reply};
+use dstore_resp::Reply;
 use dstore_storage::RangeId;
-use dstore_transaction::{KeySet, Locks};
 use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{
-    Action, Assumptions, Id, InDoubt, Part, Participant, QuotaState, Refusal, Subject, TransactionName, Verdict, Why,
+    Action, Id, InDoubt, Part, Participant, QuotaState, Refusal, Subject, TransactionName, Verdict, Why,
 };
+use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Batch, Done, Item, Told};
 
 use super::context::Context;
@@ -321,48 +322,18 @@ impl Transaction {
                 self.locking.renew(&mut context.outbox);
             }
             Evaluated::Done(evaluation)
-                if is_validated && evaluation.is_read_at(self.frozen_at) && self.locking.covers(&evaluation) && self.used_code.covers(&evaluation.used_code) =>
+                if is_validated
+                    && evaluation.is_read_at(self.frozen_at)
+                    && self.locking.covers(&evaluation)
+                    && self.used_code.covers(&evaluation.used_code) =>
             {
                 self.evaluation = Some(evaluation);
                 self.maybe_validated();
             }
-            Evaluated::Done(evaluation) => { self.used_code.join(&evaluation.used_code); self.emit(Event::Evaluated(evaluation)); }
-        }
-    }
-
-    /// A long read has frozen its data under locks. They end now, so that writers do not wait for the evaluation.
-    fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
-        let (lock_number, batch) = (self.locking.number(), &self.work);
-        if lock_number == 0
-            || !batch.only_reads()
-            || batch.watches()
-            || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
-            || self.locking.wanted().values().any(|locks| !locks.writes.is_empty())
-        {
-            return;
-        }
-        mark!(TransactionFrozen);
-        let changed_at = self.locking.changed_at();
-        self.frozen_at = assumptions.stamp;
-        let code = &self.used_code;
-        let parts = self.locking.wanted().iter().map(|(range, locks)| {
-            let (assumptions, since) =
-                (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
-            Some((
-                context.outbox.ranges.participant(*range)?,
-                Part {
-                    assumptions,
-                    since,
-                    locks: locks.into(),
-                    lock_number,
-                    used_code: Some(code.into()),
-                    ..Part::default()
-                },
-            ))
-        });
-        if let Some((participants, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
-            self.locking.release(&participants, &mut context.outbox);
-            self.validate(participants, parts, context);
+            Evaluated::Done(evaluation) => {
+                self.used_code.join(&evaluation.used_code);
+                self.emit(Event::Evaluated(evaluation));
+            }
         }
     }
 

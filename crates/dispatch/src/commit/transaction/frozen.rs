@@ -1,0 +1,45 @@
+//! Validates a long read as soon as its data is frozen, before its evaluation ends.
+
+use dstore_resp::CommandId;
+use dstore_transaction::messages::{Assumptions, Part};
+
+use super::Transaction;
+use crate::commit::context::Context;
+
+impl Transaction {
+    /// A long read has frozen its data under locks. They end now, so that writers do not wait for the evaluation.
+    pub(super) fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
+        let (lock_number, batch) = (self.locking.number(), &self.work);
+        if lock_number == 0
+            || !batch.only_reads()
+            || batch.watches()
+            || self.item().work.commands().iter().any(|command| command.spec.id == CommandId::KvWatch)
+            || self.locking.wanted().values().any(|locks| !locks.writes.is_empty())
+        {
+            return;
+        }
+        mark!(TransactionFrozen);
+        let changed_at = self.locking.changed_at();
+        self.frozen_at = assumptions.stamp;
+        let code = &self.used_code;
+        let parts = self.locking.wanted().iter().map(|(range, locks)| {
+            let (assumptions, since) =
+                (Assumptions { needs_time: true, ..assumptions.clone() }, *changed_at.get(range)?);
+            Some((
+                context.outbox.ranges.participant(*range)?,
+                Part {
+                    assumptions,
+                    since,
+                    locks: locks.into(),
+                    lock_number,
+                    used_code: Some(code.into()),
+                    ..Part::default()
+                },
+            ))
+        });
+        if let Some((participants, parts)) = parts.collect::<Option<(Vec<_>, Vec<_>)>>() {
+            self.locking.release(&participants, &mut context.outbox);
+            self.validate(participants, parts, context);
+        }
+    }
+}
