@@ -56,6 +56,12 @@ impl Bug {
         }
     }
 
+    /// Keeps the nodes at level 14, where they neither finalize a level nor hear of a primary. No bug needs these messages, and
+    /// they would change the course of the seeds that are known to catch it.
+    pub(crate) fn choose_level(self, limits: &mut dstore_node::NodeLimits) {
+        limits.level_max = dstore_node::AUTOMATIC_MAX;
+    }
+
     /// Whether it shows only with I/O threads. These are the first in the list.
     pub(crate) fn needs_io_threads(self) -> bool {
         matches!(self, Bug::Core(bug) if bug as u32 <= CoreBug::ThreadOvertakes as u32)

@@ -387,8 +387,10 @@ impl Machine {
         let (log, identity) = (self.log.clone(), self.identity());
         let left = Some(settings.lossy_until.saturating_sub(around.moment)).filter(|left| *left > 0);
         let lossy = left.map(|left| LossyPost::new(self.random.fork(), around.now().mono.as_nanos() + left));
+        let mut platform = SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy);
+        platform.loses_appointments = settings.limits.level_max <= dstore_node::AUTOMATIC_MAX;
         let parts = |client_limits| Parts {
-            platform: SimPlatform::new(around.now(), settings.chunk_bytes, self.newer, lossy),
+            platform,
             node,
             rpc: Rpc::new(config, admission.shared(), seed, now),
             admission,

@@ -14,6 +14,7 @@ use dstore_net::{Address, Mailbox, Target};
 use dstore_node::{Entry, Now, Output, Shape, Witnessed};
 use dstore_rpc::NodeId;
 use dstore_storage::{LogOp, MemoryEngine, RangeId};
+use dstore_wire::channels::APPOINTMENT;
 use prost::Message as _;
 
 use crate::lossy::LossyPost;
@@ -24,6 +25,9 @@ const SAID_MAX: usize = 8;
 
 /// A message is lost by giving it this method, which no node knows.
 const LOST_METHOD: u32 = 60_002;
+
+/// No node has this id, so messages to it are dropped.
+const NOBODY: NodeId = NodeId(u64::MAX);
 
 /// The first field of a consensus message.
 #[derive(prost::Message)]
@@ -44,6 +48,10 @@ pub struct SimPlatform {
     pub witnessed: Option<Witnessed>,
     /// The range whose consensus messages are lost.
     pub muted: Option<RangeId>,
+    /// The only node that these messages do not reach; all nodes if none.
+    pub muted_for: Option<NodeId>,
+    /// Whether the messages that appoint the primary are lost before they take any part of the network.
+    pub loses_appointments: bool,
     /// Approximate size of a snapshot's chunks and of a job's steps.
     chunk_bytes: usize,
     jobs: Vec<Job<Arc<MemoryEngine>>>,
@@ -66,6 +74,8 @@ impl SimPlatform {
             shapes_logged: None,
             witnessed: None,
             muted: None,
+            muted_for: None,
+            loses_appointments: false,
             chunk_bytes,
             jobs: Vec::new(),
             mailbox: None,
@@ -132,7 +142,8 @@ impl SimPlatform {
 
     /// Whether a message to a peer is lost.
     fn loses(&mut self, to: NodeId, method: u32, body: &[u8]) -> bool {
-        let muted = self.muted.filter(|_| method == dstore_node::RAFT_METHOD);
+        let muted =
+            self.muted.filter(|_| method == dstore_node::RAFT_METHOD && self.muted_for.is_none_or(|node| node == to));
         muted.is_some_and(|range| Addressed::decode(body).is_ok_and(|it| it.range == range.0))
             || self.lossy.as_mut().is_some_and(|lossy| lossy.loses(self.now.mono.as_nanos(), to, method))
     }
@@ -194,6 +205,10 @@ impl Platform for SimPlatform {
             Output::Write { range, ticket, ops } => {
                 self.see_shapes(ops);
                 format!("writes {ticket} of range {range}: {}", Ops(ops))
+            }
+            Output::Send { to, method, .. } if self.loses_appointments && *method == APPOINTMENT.number => {
+                *to = NOBODY;
+                return;
             }
             Output::Send { to, method, body } => {
                 if let Some(lossy) = self.lossy.as_mut().filter(|_| *method == dstore_node::TRANSACT_METHOD) {

@@ -222,9 +222,11 @@ impl Process {
         self.event_loop.app().platform_mut().witnessed.take()
     }
 
-    /// From now on, it loses the consensus messages that it sends for this range.
-    pub fn mute(&mut self, range: Option<RangeId>) {
-        self.event_loop.app().platform_mut().muted = range;
+    /// From now on, it loses the consensus messages that it sends for this range: all of them, or those to one node.
+    pub fn mute(&mut self, range: Option<RangeId>, to: Option<dstore_rpc::NodeId>) {
+        let platform = self.event_loop.app().platform_mut();
+        platform.muted = range;
+        platform.muted_for = to;
     }
 
     /// The latest messages to peers since the last call.

@@ -176,6 +176,8 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let wardens = if dates_are_bounded { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
+    #[cfg(feature = "planted")]
+    options.planted.iter().for_each(|bug| bug.choose_level(&mut limits));
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let mut settings = ClusterSettings {

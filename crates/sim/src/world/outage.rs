@@ -17,7 +17,7 @@ use crate::machine::{Death, Machine};
 use crate::nemesis::{Fault, Kind};
 use crate::network::Machine as MachineId;
 use crate::outage::{CHANGE_WAIT_MAX, Outage, SLOW_MACHINE, Trouble};
-use crate::peers::machine_of;
+use crate::peers::{machine_of, node_of};
 use crate::process::Process;
 use crate::time::{MILLI, Moment, SECOND};
 use crate::workload::{Probe, tenant};
@@ -30,7 +30,7 @@ const SURVEY_INTERVAL: Moment = 200 * MILLI;
 struct Damage {
     lost: Vec<MachineId>,
     muted: Option<RangeId>,
-    /// A range that is mute only at the lost nodes.
+    /// A range whose consensus messages do not reach the lost node.
     lagging: Option<RangeId>,
     /// From then on, [`Need::NoSlowRange`] is healthy. Requests are judged [`HEALTHY_MIN`] later.
     slow_until: Moment,
@@ -184,10 +184,9 @@ impl World {
     }
 
     fn mute(&mut self, damage: &Damage) {
-        for machine in &mut self.machines {
-            if let Some(process) = &mut machine.process {
-                process.mute(damage.muted.or(damage.lagging.filter(|_| damage.lost.contains(&machine.id))));
-            }
+        let to = damage.lagging.and(damage.lost.first()).map(|machine| node_of(*machine));
+        for process in self.machines.iter_mut().filter_map(|machine| machine.process.as_mut()) {
+            process.mute(damage.muted.or(damage.lagging), to);
         }
     }
 
