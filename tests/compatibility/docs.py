@@ -14,6 +14,7 @@ FOREIGN |= {"ca_bundle", "credential_process", "credential_source", "endpoint_ur
 FOREIGN |= {"web_identity_token_file"}
 # Fields of FT.INFO, which `interface` does not list.
 FOREIGN |= {"inverted_sz_mb", "max_doc_id", "num_docs", "pending_keys", "percent_indexed"}
+FOREIGN |= {"last_oversized_key", "oversized_docs"}
 # Fields and a function of FT.HYBRID.
 FOREIGN |= {"execution_time", "matched_terms", "total_results"}
 # What a flag, a metric or a setting looks like among the names of code.

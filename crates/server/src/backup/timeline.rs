@@ -102,6 +102,7 @@ impl ListEvents {
         }
         if events.listed.iter().all(|event| matches!(event, Event::Gap(_))) {
             say(&format!("no flush, and no burst of {} or more deletions (--min-keys)\n", self.min_keys));
+            say("if the archive ends too early, start `dstore backup --follow` to catch up, and search again\n");
         } else {
             say("to find the sender, search the nodes' logs for \"sent by user\", or read their audit logs\n");
         }

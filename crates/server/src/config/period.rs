@@ -27,7 +27,7 @@ impl FromStr for Period {
     fn from_str(text: &str) -> Result<Period, String> {
         let in_unit = |(unit, ms): (&str, u64)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(ms);
         let ms = UNITS.into_iter().find_map(in_unit);
-        ms.map(Period).ok_or_else(|| format!("`{text}` is not a time such as 500ms, 20s, 5m or 1h"))
+        ms.map(Period).ok_or_else(|| format!("`{text}` is not a time such as 500ms, 20s, 5m, 1h or 14d"))
     }
 }
 
