@@ -111,6 +111,12 @@ fn contenders_agree_with_and_without_moves() {
 }
 
 #[test]
+fn a_database_below_its_limit_loses_nothing_while_ranges_split_and_move() {
+    // This seed and the next four have a tenant, unless a client clears databases.
+    assert_all_good(2_300_000, 3, Narrow { moves: Some(true), ..Narrow::default() });
+}
+
+#[test]
 fn a_cache_keeps_its_limit_and_harms_no_other_database() {
     // This seed and the next three have flooders.
     for narrow in [Narrow { cuts: Some(false), ..Narrow::default() }, Narrow { moves: Some(true), ..Narrow::default() }]
