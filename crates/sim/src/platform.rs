@@ -4,7 +4,7 @@
 //! It also sees the core's outputs: it writes them to the trace, keeps the latest messages to peers for an
 //! eavesdropper, and extends messages to imitate a later version.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -52,6 +52,8 @@ pub struct SimPlatform {
     pub muted_for: Option<NodeId>,
     /// Whether the messages that appoint the primary are lost before they take any part of the network.
     pub loses_appointments: bool,
+    /// The nodes that the core has ever named as its peers.
+    pub peers: BTreeSet<NodeId>,
     /// Approximate size of a snapshot's chunks and of a job's steps.
     chunk_bytes: usize,
     jobs: Vec<Job<Arc<MemoryEngine>>>,
@@ -76,6 +78,7 @@ impl SimPlatform {
             muted: None,
             muted_for: None,
             loses_appointments: false,
+            peers: BTreeSet::new(),
             chunk_bytes,
             jobs: Vec::new(),
             mailbox: None,
@@ -190,7 +193,10 @@ impl Platform for SimPlatform {
 
     fn see(&mut self, output: &mut Output) {
         let note = match output {
-            Output::Peer { node, address } => format!("peer {node} is at {address:?}"),
+            Output::Peer { node, address } => {
+                self.peers.extend(address.is_some().then_some(*node));
+                format!("peer {node} is at {address:?}")
+            }
             Output::Key { node, key } => format!("node {node} has key {key}"),
             Output::Invitations(secrets) => format!("{} invitations", secrets.len()),
             Output::SendSnapshot { to, transfer, body, .. } => {

@@ -229,6 +229,11 @@ impl Process {
         platform.muted_for = to;
     }
 
+    /// Whether it has ever taken this node for a peer.
+    pub fn has_had_peer(&mut self, node: dstore_rpc::NodeId) -> bool {
+        self.event_loop.app().platform_mut().peers.contains(&node)
+    }
+
     /// The latest messages to peers since the last call.
     pub fn said_lately(&mut self) -> VecDeque<(u32, Bytes)> {
         self.event_loop.app().platform_mut().said_lately()

@@ -50,6 +50,10 @@ impl World {
         let Some(guise) = self.machines[number].non_member.as_ref().map(|non_member| non_member.guise()) else {
             return;
         };
+        let mut processes = self.machines.iter_mut().filter_map(|machine| machine.process.as_mut());
+        if processes.any(|process| process.has_had_peer(node_of(number))) {
+            return self.fail("a node has taken the stranger for a member".to_owned());
+        }
         let knows =
             |machine: &&Machine| machine.process.as_ref().is_some_and(|process| process.core().knows_key(guise));
         let wary = self.machines.iter().filter(knows).map(|machine| node_of(machine.id)).collect();
