@@ -35,7 +35,7 @@ pub struct Pause {
     is_done: bool,
 }
 
-/// See the [module](self).
+/// A client that pauses before it reads its replies.
 pub type Pauser = Caller<Pause>;
 
 impl Pause {
