@@ -35,6 +35,9 @@ const DRIFT: i64 = 1000;
 /// Delays of reports usually differ by less than this.
 const JITTER_MS: u64 = 100;
 
+/// A peer whose clock runs faster overestimates this node's monotonic clock, but by less than this.
+const OVERESTIMATE_MS_MAX: i64 = 500;
+
 /// What this node knows of other nodes' clocks.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
@@ -95,8 +98,8 @@ impl Clocks {
             return false;
         }
         let now_ms = monotonic_ms(now.mono);
-        // A value above our monotonic clock is from before this machine rebooted.
-        let latest = if heard_ms == 0 || heard_ms > now_ms { i64::MAX } else { date_ms - heard_ms };
+        let is_from_before_reboot = heard_ms > now_ms + OVERESTIMATE_MS_MAX;
+        let latest = if heard_ms == 0 || is_from_before_reboot { i64::MAX } else { date_ms - heard_ms.min(now_ms) };
         let reported = (date_ms - now_ms - 1, latest);
         let known = self.peers.get(&from).map(|other| other.epoch_at(now.mono));
         let both = known.map(|known| (known.0.max(reported.0), known.1.min(reported.1)));
@@ -241,6 +244,15 @@ mod tests {
             assert_eq!([nodes[1].stray_ms(100), nodes[2].stray_ms(100)], [0, 0]);
             assert_eq!(nodes[1].date_ms(100, 1), 8 * HOUR_MS + 100, "its own date, to the millisecond");
         }
+    }
+
+    #[test]
+    fn a_node_with_the_slowest_clock_gets_a_verdict() {
+        let (mut slow, mut fast) = (machine(1, HOUR_MS), machine(2, HOUR_MS));
+        report(&slow, &mut fast, 0, 0);
+        fast.monotonic_ms += 20;
+        report(&fast, &mut slow, 1000, 0);
+        assert!(!slow.clocks.verdict_for_few(slow.at(1000).mono, &VOTERS, NodeId(1), true).is_pending());
     }
 
     #[test]
