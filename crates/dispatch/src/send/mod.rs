@@ -484,13 +484,12 @@ impl Sender {
 
     /// Asks the leader to end a session's blocking command; the client is answered then. False if it has none.
     pub fn unblock(&mut self, id: SessionId, with_error: bool) -> bool {
-        let sub_batch = self.queues.own.get_mut(id).and_then(Queue::sub_batch_mut);
-        let Some(sub_batch) = sub_batch.filter(|sub_batch| sub_batch.batch.waiting_command().is_some()) else {
-            return false;
-        };
-        sub_batch.unblocked = Some(with_error);
-        send_unblock((self.node, id.first_lane()), sub_batch, &self.router.ranges, &mut self.out);
-        true
+        let Some(queue) = self.queues.own.get_mut(id) else { return false };
+        let is_blocked = queue.unblock(with_error);
+        if let Some(sub_batch) = queue.sub_batch() {
+            send_unblock((self.node, id.first_lane()), sub_batch, &self.router.ranges, &mut self.out);
+        }
+        is_blocked
     }
 
     /// Changes a session's queue, and keeps `waiting_bytes` in step.

@@ -103,6 +103,8 @@ pub(super) struct Queue {
     pub(super) answered: Time,
     /// The items behind this number keep their order only for each key. None if the session has never asked for that.
     by_key_behind: Option<u64>,
+    /// [`SubBatch::unblocked`] of the next sub-batch, which is a blocking command.
+    unblocked: Option<bool>,
     /// Whether the session has sent KV.ORDER.
     pub(super) has_own_order: bool,
     /// Whether a leader on another node may have a request record or a blocked command of this session.
@@ -135,6 +137,18 @@ impl Queue {
 
     pub(super) fn can_form(&self) -> bool {
         self.sub_batch.is_none() && !self.unsent.is_empty()
+    }
+
+    /// Ends the wait of the blocking command whose turn it is, even if that has yet to reach its range. False if there is none.
+    pub(super) fn unblock(&mut self, with_error: bool) -> bool {
+        let (blocks, unblocked) = match &mut self.sub_batch {
+            Some(SubBatch { batch, xread, unblocked, .. }) => {
+                (xread.is_some() || batch.waiting_command().is_some(), unblocked)
+            }
+            None => (self.unsent.front().is_some_and(|(item, _)| wait_of(&item.work).is_some()), &mut self.unblocked),
+        };
+        *unblocked = blocks.then_some(with_error);
+        blocks
     }
 
     /// Lets the unsent items count as having arrived at `now`.
@@ -236,7 +250,7 @@ impl Queue {
             maybe_executed: false,
             is_recorded: false,
             needs_leader: false,
-            unblocked: None,
+            unblocked: self.unblocked.take(),
             contended: None,
             sent_to: None,
             bytes,
@@ -303,7 +317,7 @@ impl Queue {
     /// The sub-batch that begins with number `first` has outcomes for its first items; the others are queued again. Returns
     /// the items that the outcomes answer.
     pub(super) fn complete(&mut self, now: Time, first: u64, outcomes: &mut Vec<Done>) -> Option<Arc<Batch>> {
-        let SubBatch { mut batch, bytes, xread, .. } =
+        let SubBatch { mut batch, bytes, xread, unblocked, .. } =
             self.sub_batch.take_if(|sub_batch| sub_batch.batch.first == first)?;
         assert!((1..=batch.items.len()).contains(&outcomes.len()), "{} outcomes", outcomes.len());
         self.last_number += outcomes.len() as u64;
@@ -313,6 +327,7 @@ impl Queue {
             if let (Some(ids), Work::One(command)) = (ids_of(&outcomes[0]), &mut item.work) {
                 command.args = dstore_kv::with_last_ids(command.spec, &command.args, ids);
                 self.requeue(*item);
+                self.unblocked = unblocked;
                 outcomes.clear();
                 return Some(batch);
             }
@@ -339,6 +354,7 @@ impl Queue {
     /// Drops all work. Returns the sub-batch that was in flight.
     pub(super) fn clear(&mut self) -> Option<SubBatch> {
         self.bytes -= self.unsent.drain(..).map(|(item, _)| item.work.bytes()).sum::<usize>();
+        self.unblocked = None;
         self.abandon(true)
     }
 }

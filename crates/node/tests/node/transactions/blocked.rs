@@ -64,6 +64,17 @@ fn client_unblock_is_repeated_if_the_leader_misses_it() {
 }
 
 #[test]
+fn client_unblock_ends_an_xread_whose_last_id_is_still_looked_up() {
+    let cluster = &mut cut_cluster();
+    cluster.machine(1).away = true;
+    begin(cluster, 3, "CLIENT ID; XREAD BLOCK 0 STREAMS z $");
+    let id = replies(cluster, 3, 1).remove(0);
+    assert_eq!(run(cluster, 3, &format!("CLIENT UNBLOCK {}", &id[1..])), ":1");
+    cluster.pass(5 * ELECTION_TIMEOUT);
+    assert_eq!(cluster.take_replies(3), ["*-1"]);
+}
+
+#[test]
 fn a_client_that_has_disconnected_takes_nothing_and_delays_nobody() {
     let cluster = &mut cut_cluster();
     let client = begin(cluster, 3, "BLPOP a z 0");
