@@ -8,13 +8,16 @@ use dstore_kv::{
     Context, Cursors, Direction, Limits, Meter, Mode, Outcome, Owner, View, ViewError, Visitor, evaluate, settle,
 };
 use dstore_resp::{Reply, resolve};
-use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Head;
+use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{RangeId, WriteOp};
 use dstore_testkit::allocations::{Counting, allocations};
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
+
+/// The keys that a scan finds.
+const SCANNED_KEYS: u8 = 250;
 
 /// A view in which every key has the same record. The record is handed out as an engine does: as a vector of its own,
 /// which the count leaves out.
@@ -25,7 +28,9 @@ impl View for Everywhere {
         Ok(self.0.take())
     }
 
-    fn scan(&self, _: Range<&[u8]>, _: Direction, _: &mut Visitor<'_>) -> Result<(), ViewError> {
+    fn scan(&self, _: Range<&[u8]>, _: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
+        let record = self.0.take().unwrap_or_default();
+        _ = (1..=SCANNED_KEYS).try_for_each(|number| visit(&key::encode_buf(0, &[number; 10]), &record));
         Ok(())
     }
 
@@ -72,4 +77,13 @@ fn a_set_allocates_its_key_with_its_record() {
         allocations_of("SET some:ordinary:key value", Mode::Write { stamp: Stamp::from_ms(1), ordinal: 0 });
     assert_eq!(effects.len(), 1);
     assert_eq!(allocations, 1);
+}
+
+#[test]
+fn a_walk_does_not_allocate_for_each_key() {
+    for line in ["KEYS *", "KEYS *none", "SCAN 0 COUNT 1000", "KV.RANGE \0 z KEYSONLY"] {
+        let (allocations, outcome, _) = allocations_of(line, Mode::Read { applied: Stamp::from_ms(1) });
+        assert!(matches!(outcome.reply, Reply::Array(_)), "{line}");
+        assert!(allocations < usize::from(SCANNED_KEYS) / 5, "{line}: {allocations}");
+    }
 }

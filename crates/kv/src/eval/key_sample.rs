@@ -37,13 +37,13 @@ impl Names {
     }
 
     /// Keeps a name if its ticket is among the lowest.
-    pub(crate) fn offer(&mut self, ticket: u64, name: Vec<u8>) {
+    pub(crate) fn offer(&mut self, ticket: u64, name: &[u8]) {
         let bytes_of = |name: &[u8]| name.len() + size_of::<(u64, Bytes)>();
         if ticket > self.ticket_max {
             return;
         }
-        self.bytes += bytes_of(&name);
-        self.kept.push((ticket, name.into()));
+        self.bytes += bytes_of(name);
+        self.kept.push((ticket, Bytes::copy_from_slice(name)));
         while self.bytes > BYTES_MAX && self.kept.len() > 1 {
             let lowest = self.kept.iter().map(|(ticket, _)| *ticket).min().unwrap_or(0);
             self.ticket_max = lowest + (self.ticket_max - lowest) / 4 * 3;

@@ -6,7 +6,7 @@
 
 use std::ops::{ControlFlow, Range};
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Chunked, Stamp, chunk, key};
@@ -161,20 +161,27 @@ impl Chunks<'_> {
         Ok(Bytes::from(out))
     }
 
-    /// The stored chunks of a whole string of `len` bytes, with zeros where they have no data.
-    pub(crate) fn parts(self, view: &dyn View, len: usize) -> Result<Vec<Bytes>, ViewError> {
-        let count = len.div_ceil(1 << self.bits);
-        let mut parts = Vec::with_capacity(count);
-        for first in (0..count).step_by(CHUNKS_PRELOADED) {
+    /// The indexes of the chunks that cover a range of bytes.
+    pub(crate) fn indexes(self, range: &Range<usize>) -> Range<usize> {
+        range.start >> self.bits..range.end.div_ceil(1 << self.bits)
+    }
+
+    /// The bytes in `range` as parts of the stored chunks, with zeros where they have no data.
+    pub(crate) fn parts(self, view: &dyn View, range: Range<usize>) -> Result<Vec<Bytes>, ViewError> {
+        let indexes = self.indexes(&range);
+        let mut parts = Vec::with_capacity(indexes.len());
+        for first in indexes.clone().step_by(CHUNKS_PRELOADED) {
             let key_of = |index| chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
-            let keys: Vec<Bytes> = (first..count.min(first + CHUNKS_PRELOADED)).map(key_of).collect();
+            let keys: Vec<Bytes> = (first..indexes.end.min(first + CHUNKS_PRELOADED)).map(key_of).collect();
             view.preload(&keys.iter().map(|key| &key[..]).collect::<Vec<_>>());
             for (index, chunk_key) in (first..).zip(&keys) {
                 let mut stored = view.get_unread(chunk_key)?.unwrap_or_default();
                 self.check(chunk_key, stored.len())?;
-                let covered = (len - (index << self.bits)).min(1 << self.bits);
-                stored.truncate(covered);
-                let missing = covered - stored.len();
+                let base = index << self.bits;
+                let (from, to) = (range.start.saturating_sub(base), (range.end - base).min(1 << self.bits));
+                stored.truncate(to);
+                stored.advance(from.min(stored.len()));
+                let missing = to - from - stored.len();
                 parts.push(stored);
                 if missing > 0 {
                     view.meter().map_or(Ok(()), |meter| meter.spend(missing as u64))?;
@@ -205,12 +212,33 @@ impl Chunks<'_> {
         Ok(stored)
     }
 
+    /// The stored bytes of one chunk, read with [`View::get_unread`].
+    pub(crate) fn unread_chunk(self, view: &dyn View, index: usize) -> Result<Bytes, ViewError> {
+        let chunk_key = chunk::chunk_key(self.data_key, self.generation, chunk_index(index));
+        let stored = view.get_unread(&chunk_key)?.unwrap_or_default();
+        self.check(&chunk_key, stored.len())?;
+        Ok(stored)
+    }
+
     /// Visits the existing chunks with these indexes, in order.
     pub(crate) fn visit(
         self,
         view: &dyn View,
         indexes: Range<usize>,
         visit: &mut dyn FnMut(usize, &[u8]),
+    ) -> Result<(), ViewError> {
+        self.visit_while(view, indexes, &mut |index, stored| {
+            visit(index, stored);
+            Ok(true)
+        })
+    }
+
+    /// Like [`Chunks::visit`], for as long as `visit` returns true.
+    pub(crate) fn visit_while(
+        self,
+        view: &dyn View,
+        indexes: Range<usize>,
+        visit: &mut impl FnMut(usize, &[u8]) -> Result<bool, ViewError>,
     ) -> Result<(), ViewError> {
         let span = chunk::span(self.data_key, self.generation, chunk_index(indexes.start)..chunk_index(indexes.end));
         let mut bad = None;
@@ -219,11 +247,9 @@ impl Chunks<'_> {
             let checked = index
                 .ok_or_else(|| ViewError::corrupt(found, CorruptReason::Chunk))
                 .and_then(|index| self.check(found, stored.len()).map(|()| index));
-            match checked {
-                Ok(index) => {
-                    visit(index, stored);
-                    ControlFlow::Continue(())
-                }
+            match checked.and_then(|index| visit(index, stored)) {
+                Ok(true) => ControlFlow::Continue(()),
+                Ok(false) => ControlFlow::Break(()),
                 Err(error) => {
                     bad = Some(error);
                     ControlFlow::Break(())

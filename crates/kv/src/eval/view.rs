@@ -74,7 +74,7 @@ pub trait View {
 }
 
 /// A value that is only passed on counts with this part of its length.
-const UNREAD_SHARE: usize = 8;
+pub(crate) const UNREAD_SHARE: usize = 8;
 
 /// A view that meters every record.
 pub(crate) struct Metered<'a, V: ?Sized> {

@@ -1,11 +1,12 @@
 //! [`walk`]: visits keys in order, without their sub-records.
 
+use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Head;
-use dstore_storage::layout::key;
+use dstore_storage::layout::{key, tag};
 
 use crate::eval::copies::Copies;
 use crate::eval::error::ViewError;
@@ -17,7 +18,7 @@ use crate::eval::view::View;
 
 /// A key found by a walk.
 pub(crate) struct Entry<'a> {
-    pub(crate) user_key: Vec<u8>,
+    pub(crate) user_key: &'a [u8],
     pub(crate) head: Head,
     pub(crate) data_key: &'a [u8],
     pub(crate) stored: &'a [u8],
@@ -110,12 +111,19 @@ fn visit_record(
     direction: Direction,
     visit: &mut dyn FnMut(Entry<'_>) -> Result<ControlFlow<()>, Stop>,
 ) -> Result<Leap, Stop> {
-    let decoded = key::decode(data_key).map_err(|error| ViewError::corrupt(data_key, error))?;
-    if !decoded.sub.is_empty() {
-        return Ok(Leap::Over(head_key(data_key, decoded.sub).to_vec()));
-    }
+    let user_key = match data_key {
+        // Nearly every key has no escapes, and needs no copy.
+        [tag::USER, _, name @ .., 0, 1] if !name.contains(&0) => Cow::Borrowed(name),
+        _ => {
+            let decoded = key::decode(data_key).map_err(|error| ViewError::corrupt(data_key, error))?;
+            if !decoded.sub.is_empty() {
+                return Ok(Leap::Over(head_key(data_key, decoded.sub).to_vec()));
+            }
+            Cow::Owned(decoded.key)
+        }
+    };
     let head = Head::decode(stored).map_err(|error| ViewError::corrupt(data_key, error))?;
-    if visit(Entry { user_key: decoded.key, head, data_key, stored })?.is_break() {
+    if visit(Entry { user_key: &user_key, head, data_key, stored })?.is_break() {
         return Ok(Leap::End);
     }
     let has_more = head.generation.is_some() && direction == Direction::Forward;

@@ -137,7 +137,7 @@ pub(crate) fn swapdb(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     for span in [one, other].map(key::db_span) {
         walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
             take(entry.user_key.len())?;
-            names.insert(entry.user_key);
+            names.insert(entry.user_key.to_vec());
             Ok(ControlFlow::Continue(()))
         })?;
     }

@@ -31,11 +31,11 @@ pub(crate) fn keys(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     check_pattern(evaluation.context.limits, pattern)?;
     let span = pattern_span(evaluation.context.db, pattern);
     let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
+    let (mut found, mut copies) = (Vec::new(), Copies::default());
     walk(evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
-        if pattern_matches(evaluation, pattern, &entry.user_key)? && evaluation.is_live(&entry.head)? {
+        if pattern_matches(evaluation, pattern, entry.user_key)? && evaluation.is_live(&entry.head)? {
             room.take(entry.user_key.len())?;
-            found.push(Reply::Bulk(Bytes::from(entry.user_key)));
+            found.push(Reply::Bulk(copies.of(entry.user_key)));
         }
         Ok(ControlFlow::Continue(()))
     })?;
@@ -68,6 +68,7 @@ pub(crate) fn scan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         start,
         room: ReplyRoom::new(evaluation),
         found: Vec::new(),
+        copies: Copies::default(),
         last: Vec::new(),
         counted: 0,
         uncounted_left: uncounted_max(evaluation),
@@ -137,6 +138,7 @@ struct Batch<'a> {
     start: Start,
     room: ReplyRoom<'a>,
     found: Vec<Bytes>,
+    copies: Copies,
     /// The last visited key.
     last: Vec<u8>,
     /// Number of visited keys that count towards COUNT. Those that came after the scan's start do not, so that it outruns them.
@@ -158,14 +160,14 @@ impl Batch<'_> {
             let (mut next, mut skip_to) = (None, None);
             walk(evaluation, &start..&end, Direction::Forward, &mut |entry| {
                 // The keys so far may be new ones that lie before the true position, so they do not count any more.
-                if let Some(above) = self.path.skip(&entry.user_key)
+                if let Some(above) = self.path.skip(entry.user_key)
                     && self.leave_uncounted(self.counted + 1)
                 {
                     (skip_to, self.counted) = (Some(above), 0);
                     return Ok(ControlFlow::Break(()));
                 }
                 if self.counted == counted_max || !entry.user_key.starts_with(prefix) {
-                    next = Some(entry.user_key);
+                    next = Some(entry.user_key.to_vec());
                     return Ok(ControlFlow::Break(()));
                 }
                 self.visit(evaluation, entry)?;
@@ -183,11 +185,11 @@ impl Batch<'_> {
         }
         let ScanOptions { pattern, kind, .. } = self.options;
         let wanted = kind.is_none_or(|kind| kind == Some(entry.head.kind));
-        if wanted && pattern_matches(evaluation, pattern, &entry.user_key)? && evaluation.is_live(&entry.head)? {
+        if wanted && pattern_matches(evaluation, pattern, entry.user_key)? && evaluation.is_live(&entry.head)? {
             self.room.take(entry.user_key.len())?;
-            self.found.push(Bytes::copy_from_slice(&entry.user_key));
+            self.found.push(self.copies.of(entry.user_key));
         }
-        self.last = entry.user_key;
+        entry.user_key.clone_into(&mut self.last);
         Ok(())
     }
 
@@ -255,7 +257,7 @@ pub(crate) fn range(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         } else if !options.keys_only {
             value = Some(Reply::Null);
         }
-        found.push(Reply::Bulk(copies.of(&entry.user_key)));
+        found.push(Reply::Bulk(copies.of(entry.user_key)));
         found.extend(value);
         left -= 1;
         Ok(if left == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })

@@ -40,7 +40,7 @@ pub(crate) fn sizes(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     loop {
         let mut large = None;
         walk(evaluation, &start..&end, Direction::Forward, &mut |entry| {
-            let name = copies.of(&entry.user_key);
+            let name = copies.of(entry.user_key);
             if keys_left == 0 || work >= STEP_BYTES {
                 next = Reply::Bulk(name);
                 return Ok(ControlFlow::Break(()));

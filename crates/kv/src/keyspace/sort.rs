@@ -1,7 +1,7 @@
 //! SORT and SORT_RO: the elements of a list, set or sorted set in a chosen order.
 
 use std::cmp::Ordering;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
@@ -14,6 +14,7 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::sorter::Sorter;
 use crate::eval::stop::Stop;
+use crate::eval::top_k::top_k;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::list::ends::End;
@@ -104,6 +105,8 @@ struct Options<'a> {
 /// The sort key of an element.
 enum Weight {
     Number(f64),
+    /// The element's own text.
+    Element,
     /// `None` sorts first.
     Text(Option<Bytes>),
 }
@@ -141,23 +144,40 @@ impl<'a> Options<'a> {
     fn sorted(&self, evaluation: &Evaluation<'_>, key: &[u8]) -> Result<Vec<Bytes>, Stop> {
         let Some(record) = evaluation.read(key)? else { return Ok(Vec::new()) };
         let kind = record.head.kind;
-        let mut elements = elements(evaluation, kind, key)?;
-        // A set has no order that a stored result, or a script, may depend on.
-        let by_name = self.unsorted && kind == Kind::Set;
-        if self.unsorted && !by_name {
-            if self.descending {
-                elements.reverse();
-            }
-        } else {
-            elements = self.sort(evaluation, elements, by_name)?;
+        if self.unsorted && matches!(kind, Kind::List | Kind::SortedSet) {
+            return self.in_stored_order(evaluation, kind, key);
         }
-        let len = elements.len();
-        let Some((offset, count)) = self.limit else { return Ok(elements) };
-        let start = usize::try_from(offset.max(0)).unwrap_or(usize::MAX).min(len);
-        let count = usize::try_from(count).unwrap_or(usize::MAX);
-        elements.truncate(start.saturating_add(count));
-        elements.drain(..start);
-        Ok(elements)
+        // A set has no order that a stored result, or a script, may depend on.
+        let by_name = self.unsorted;
+        self.sort(evaluation, elements(evaluation, kind, key)?, by_name)
+    }
+
+    /// The positions that LIMIT selects.
+    fn selected(&self) -> Range<usize> {
+        let (offset, count) = self.limit.unwrap_or((0, -1));
+        let start = usize::try_from(offset.max(0)).unwrap_or(usize::MAX);
+        start..start.saturating_add(usize::try_from(count).unwrap_or(usize::MAX))
+    }
+
+    /// Reads only the selected elements of a list or sorted set.
+    fn in_stored_order(&self, evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<Vec<Bytes>, Stop> {
+        let (skip, take) = (self.selected().start as u64, self.selected().len() as u64);
+        let (mut found, mut room) = (Vec::new(), ReplyRoom::new(evaluation));
+        let mut push = |element: &[u8]| {
+            room.take(element.len())?;
+            found.push(Bytes::copy_from_slice(element));
+            Ok(if found.len() as u64 == take { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        };
+        if kind == Kind::SortedSet {
+            let set = SortedSet::open(evaluation, key)?;
+            set.each((&[], END), self.descending, (skip, take), &mut |member, _| push(member).map(drop))?;
+        } else {
+            let list = List::open(evaluation, key)?;
+            if take > 0 && skip < list.len() {
+                list.each(if self.descending { list.len() - 1 - skip } else { skip }, self.descending, &mut push)?;
+            }
+        }
+        Ok(found)
     }
 
     /// For a long write: gives a sorter the elements, under keys that have the order of [`Options::sorted`].
@@ -199,8 +219,7 @@ impl<'a> Options<'a> {
         destination: &[u8],
     ) -> Result<Reply, Stop> {
         let (mut list, mut room) = (new_list(evaluation, destination)?, ReplyRoom::new(evaluation));
-        let (offset, count) = self.limit.unwrap_or((0, -1));
-        let selected = offset.max(0)..if count < 0 { i64::MAX } else { offset.max(0).saturating_add(count) };
+        let selected = self.selected();
         let patterns = if self.get.is_empty() { vec![&b"#"[..]] } else { self.get.clone() };
         let mut position = 0;
         sorter.each(if self.descending { Direction::Backward } else { Direction::Forward }, |_, element| {
@@ -227,16 +246,14 @@ impl<'a> Options<'a> {
         // As in Redis, all weights are looked up before the error: `keymiss` shows it.
         let mut are_numbers = true;
         for element in elements {
-            let value = match by {
-                Some(pattern) => look_up(evaluation, pattern, &element)?,
-                None => Some(element.clone()),
-            };
+            let looked_up = by.map(|pattern| look_up(evaluation, pattern, &element)).transpose()?;
+            let value = looked_up.as_ref().map_or(Some(&element), Option::as_ref);
             let weight = if self.alpha || by_name {
                 // All weights are in memory at once.
-                room.take(value.as_ref().map_or(0, Bytes::len))?;
-                Weight::Text(value)
+                room.take(value.map_or(0, Bytes::len))?;
+                looked_up.map_or(Weight::Element, Weight::Text)
             } else {
-                let number = value.map_or(Some(0.0), |value| parse_score(&value));
+                let number = value.map_or(Some(0.0), |value| parse_score(value));
                 are_numbers &= number.is_some();
                 Weight::Number(number.unwrap_or_default())
             };
@@ -245,17 +262,17 @@ impl<'a> Options<'a> {
         if !are_numbers {
             return Err(Stop::error(NOT_NUMBERS));
         }
-        weighed.sort_by(|(one, element), (other, other_element)| {
+        let first = top_k(weighed, self.selected().end, |(one, element), (other, other_element)| {
             let order = match (one, other) {
                 (Weight::Number(one), Weight::Number(other)) => {
                     one.partial_cmp(other).unwrap_or(Ordering::Equal).then_with(|| element.cmp(other_element))
                 }
                 (Weight::Text(one), Weight::Text(other)) => one.cmp(other),
-                _ => Ordering::Equal,
+                _ => element.cmp(other_element),
             };
             if self.descending { order.reverse() } else { order }
         });
-        Ok(weighed.into_iter().map(|(_, element)| element).collect())
+        Ok(first.into_iter().skip(self.selected().start).map(|(_, element)| element).collect())
     }
 }
 

@@ -175,12 +175,12 @@ impl<'a, 'e> Reader<'a, 'e> {
             (self.evaluation.context.meter, Vec::new(), span.end.clone(), None);
         walk(self.evaluation, &span.start..&span.end, Direction::Forward, &mut |entry| {
             if meter.spent() > *until.get_or_insert(meter.spent() + bytes) {
-                rest = key::encode_prefix(INDEXED_DB, &entry.user_key).into();
+                rest = key::encode_prefix(INDEXED_DB, entry.user_key).into();
                 return Ok(ControlFlow::Break(()));
             }
-            if entry.head.kind == self.kind && wanted(&entry.user_key) && self.evaluation.is_live(&entry.head)? {
+            if entry.head.kind == self.kind && wanted(entry.user_key) && self.evaluation.is_live(&entry.head)? {
                 let slot = Slot::of_live(entry.data_key, entry.record());
-                slots.push((entry.user_key, slot));
+                slots.push((entry.user_key.to_vec(), slot));
             }
             Ok(ControlFlow::Continue(()))
         })?;

@@ -94,8 +94,9 @@ fn a_view_that_fails_at_any_call_makes_no_reply() {
                 }
             }
         }
-        // A GET reads up to 64 parts of a string.
-        assert!(failures < 70, "{request:?} reads the data {failures} times");
+        // A GET reads up to 64 parts of a string, and BITOP reads the parts of each source.
+        let strings = if spec.full_name == "bitop" { request.len() - 3 } else { 1 };
+        assert!(failures < 70 * strings, "{request:?} reads the data {failures} times");
     }
 }
 
@@ -142,7 +143,7 @@ fn a_record_that_no_build_wrote_is_named() {
     }
     store.data.0.insert(chunk_key.to_vec(), kept);
     store.data.0.insert([&chunk_key[..], b"x"].concat(), Bytes::new());
-    assert_eq!(reason(&store.data, "getrange k 0 -1"), CorruptReason::Chunk);
+    assert_eq!(reason(&store.data, "mget k"), CorruptReason::Chunk);
 
     let mut data = Data::default();
     data.0.insert(local::expiry_key(RANGE, 1, &chunk_key).to_vec(), Bytes::new());

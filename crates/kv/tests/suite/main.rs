@@ -22,6 +22,7 @@ mod json_model;
 mod loops;
 mod meter;
 mod model;
+mod partial_reads;
 mod recorded;
 mod redis;
 mod scripts;

@@ -60,10 +60,11 @@ fn whatever_takes_long_costs_much() {
     let payload = store.run(&words("dump long"));
     let Reply::Bulk(payload) = payload else { panic!("{payload:?}") };
     for (line, at_least) in [
-        ("bitcount long", 4 * MIB),
+        ("bitcount long", 2 * MIB),
+        ("digest long", 2 * MIB),
         ("bitcount holes", 4 * MIB),
         ("getrange holes 9 -1", 4 * MIB - 9),
-        ("bitpos long 0", 4 * MIB),
+        ("bitpos holes 1", 4 * MIB),
         ("get long", 4 * MIB),
         ("getset long v", 4 * MIB),
         ("copy long other", 4 * MIB),
@@ -77,7 +78,15 @@ fn whatever_takes_long_costs_much() {
     }
     assert!(cost(&mut store, &words(&format!("keys {}b", "*a".repeat(500)))) > 1_000 * 30_000);
     assert!(cost(&mut store, &["restore".into(), "other".into(), "0".into(), payload]) > 4 * MIB);
-    for line in ["set long v", "append long v", "setbit long 70 1", "getrange long 5 10", "strlen long", "del long"] {
+    for line in [
+        "set long v",
+        "append long v",
+        "setbit long 70 1",
+        "getrange long 5 10",
+        "bitpos long 0",
+        "strlen long",
+        "del long",
+    ] {
         let spent = cost(&mut store, &words(line));
         assert!(spent < 40_000, "{line}: {spent}");
     }
@@ -98,7 +107,7 @@ fn copies_of_a_long_name_cost_more_than_their_memory() {
 #[test]
 fn whoever_evaluates_is_asked_after_every_portion() {
     let mut store = Store::new(1_000_000);
-    store.run(&["set".into(), "long".into(), vec![0; 1 << 20].into()]);
+    store.run(&["set".into(), "long".into(), vec![0; 2 << 20].into()]);
     let request = words("bitcount long");
     let (spec, mode) = (resolve(&request).unwrap(), Mode::Read { applied: store.applied });
     // It is asked once for the value as a whole, and then for every portion of it.

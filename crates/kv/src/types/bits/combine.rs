@@ -1,13 +1,17 @@
-//! BITOP: combines whole values bit by bit. Reads one source at a time, so memory is bounded by three values.
+//! BITOP: combines whole values bit by bit. Reads the sources piece by piece, so memory is bounded by two values.
+
+use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
+use fearless_simd::{Level, dispatch};
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
+use crate::eval::pass::Pass;
 use crate::eval::stop::Stop;
-use crate::eval::value::WHOLE_BYTES_MAX;
+use crate::eval::value::{Record, WHOLE_BYTES_MAX};
 
 #[derive(Clone, Copy, PartialEq)]
 enum Operation {
@@ -62,45 +66,60 @@ pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 }
 
 fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes]) -> Result<Vec<u8>, Stop> {
-    let read = |key: &Bytes| -> Result<Bytes, Stop> {
-        let record = evaluation.read_as(Kind::String, key)?;
-        Ok(record.map_or(Ok(Bytes::new()), |record| record.into_value(evaluation.view))?)
-    };
     // `others` has the bits of all sources but the first; for ONE, the bits that came twice.
-    let (mut result, mut others) = (Vec::from(read(&sources[0])?), Vec::new());
-    for key in &sources[1..] {
-        let source = read(key)?;
-        match operation {
-            Operation::And => merge(&mut result, &source, |left, right| left & right).fill(0),
-            Operation::Or => _ = merge(&mut result, &source, |left, right| left | right),
-            Operation::Xor | Operation::Not => _ = merge(&mut result, &source, |left, right| left ^ right),
-            Operation::Diff | Operation::Diff1 | Operation::AndOr => {
-                _ = merge(&mut others, &source, |left, right| left | right)
-            }
-            Operation::One => {
-                others.resize(result.len(), 0);
-                others
-                    .iter_mut()
-                    .zip(result.iter().zip(&source[..]))
-                    .for_each(|(twice, (seen, new))| *twice |= seen & new);
-                merge(&mut result, &source, |left, right| left | right);
-            }
+    let (mut result, mut others) = (Vec::new(), Vec::new());
+    let has_others = !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);
+    let mut common_len = usize::MAX;
+    for (number, key) in sources.iter().enumerate() {
+        let record = evaluation.read_as(Kind::String, key)?;
+        let len = record.as_ref().map_or(0, Record::len);
+        // Work that is too long for its meter ends before it allocates.
+        if record.as_ref().is_some_and(|record| record.chunks().is_some()) {
+            evaluation.context.meter.expect(len as u64)?;
+            evaluation.context.meter.hold(len)?;
         }
+        result.reserve_exact(len.saturating_sub(result.len()));
+        if number > 0 {
+            result.resize(result.len().max(len), 0);
+            others.resize(if has_others { result.len() } else { 0 }, 0);
+        }
+        common_len = common_len.min(len);
+        let Some(record) = record else { continue };
+        Pass::Copy.over(evaluation.view, &record, 0..len, &mut |at, piece| {
+            match operation {
+                _ if number == 0 => result.extend_from_slice(piece),
+                Operation::And => merge(&mut result[at..], piece, |left, right| left & right),
+                Operation::Or => merge(&mut result[at..], piece, |left, right| left | right),
+                Operation::Xor | Operation::Not => merge(&mut result[at..], piece, |left, right| left ^ right),
+                Operation::Diff | Operation::Diff1 | Operation::AndOr => {
+                    merge(&mut others[at..], piece, |left, right| left | right)
+                }
+                Operation::One => {
+                    for ((seen, twice), new) in result[at..].iter_mut().zip(&mut others[at..]).zip(piece) {
+                        *twice |= *seen & new;
+                        *seen |= new;
+                    }
+                }
+            }
+            ControlFlow::Continue(())
+        })?;
     }
     match operation {
-        Operation::And | Operation::Or | Operation::Xor => {}
+        Operation::And => result[common_len..].fill(0),
+        Operation::Or | Operation::Xor => {}
         Operation::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
-        Operation::Diff | Operation::One => _ = merge(&mut result, &others, |left, right| left & !right),
-        Operation::Diff1 => merge(&mut result, &others, |left, right| !left & right).fill(0),
-        Operation::AndOr => merge(&mut result, &others, |left, right| left & right).fill(0),
+        Operation::Diff | Operation::One => merge(&mut result, &others, |left, right| left & !right),
+        Operation::Diff1 => merge(&mut result, &others, |left, right| !left & right),
+        Operation::AndOr => merge(&mut result, &others, |left, right| left & right),
     }
     Ok(result)
 }
 
-/// Combines `source` into `result`, which grows to its length. Returns the bytes of `result` beyond the source.
-fn merge<'r>(result: &'r mut Vec<u8>, source: &[u8], combine: impl Fn(u8, u8) -> u8) -> &'r mut [u8] {
-    result.resize(result.len().max(source.len()), 0);
-    let (together, beyond) = result.split_at_mut(source.len());
-    together.iter_mut().zip(source).for_each(|(left, right)| *left = combine(*left, *right));
-    beyond
+/// Combines `source` into the first bytes of `result`.
+fn merge(result: &mut [u8], source: &[u8], combine: impl Fn(u8, u8) -> u8) {
+    dispatch!(Level::new(), _simd => {
+        for (left, right) in result.iter_mut().zip(source) {
+            *left = combine(*left, *right);
+        }
+    });
 }

@@ -5,15 +5,17 @@ pub(crate) mod combine;
 pub(crate) mod field;
 pub(crate) mod handlers;
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
+use fearless_simd::{Level, dispatch};
 
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
+use crate::eval::pass::Pass;
 use crate::eval::stop::Stop;
 use crate::types::string::draft::Draft;
 
@@ -102,19 +104,29 @@ pub(crate) fn bitcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) ->
         return Ok(Reply::Integer(0));
     };
     let range = bit_range(record.len(), start, end, of_bits);
-    let bytes = record.part(evaluation.view, range.start / 8..range.end.div_ceil(8))?;
-    let mut count = ones(&bytes);
-    if let (Some(first), Some(last)) = (bytes.first(), bytes.last()) {
-        count -= u64::from((first & !head_mask(range.start)).count_ones());
-        count -= u64::from((last & !tail_mask(range.end)).count_ones());
-    }
+    let (bytes, mut count) = (range.start / 8..range.end.div_ceil(8), 0);
+    Pass::Reduce.over(evaluation.view, &record, bytes.clone(), &mut |at, piece| {
+        count += dispatch!(Level::new(), _simd => ones(piece));
+        if at == bytes.start {
+            count -= u64::from((piece[0] & !head_mask(range.start)).count_ones());
+        }
+        if at + piece.len() == bytes.end {
+            count -= u64::from((piece[piece.len() - 1] & !tail_mask(range.end)).count_ones());
+        }
+        ControlFlow::Continue(())
+    })?;
     Ok(Reply::Integer(count.cast_signed()))
 }
 
+/// Counts the set bits. It is inlined into a `dispatch!`; a check for overflow would keep the compiler from vectorizing it.
+#[inline(always)]
 fn ones(bytes: &[u8]) -> u64 {
     let (words, rest) = bytes.as_chunks::<8>();
-    let in_words: u64 = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones())).sum();
-    in_words + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+    let mut count = 0_u64;
+    for word in words {
+        count = count.wrapping_add(u64::from_ne_bytes(*word).count_ones().into());
+    }
+    count + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
 /// A mask of the bits of a byte from bit `start` on.
@@ -150,9 +162,13 @@ pub(crate) fn bitpos(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if range.is_empty() {
         return Ok(Reply::Integer(-1));
     }
-    let bytes = record.part(evaluation.view, range.start / 8..range.end.div_ceil(8))?;
-    let found = match first_bit(&bytes, bit, range.start % 8) {
-        Some(at) if range.start / 8 * 8 + at < range.end => (range.start / 8 * 8 + at) as i64,
+    let mut first = None;
+    Pass::Search.over(evaluation.view, &record, range.start / 8..range.end.div_ceil(8), &mut |at, piece| {
+        first = first_bit(piece, bit, range.start.saturating_sub(8 * at)).map(|within| 8 * at + within);
+        if first.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let found = match first {
+        Some(at) if at < range.end => at as i64,
         // Without an `end`, the string counts as followed by infinitely many zeros.
         _ if !bit && end.is_none() => range.end as i64,
         _ => -1,
@@ -167,7 +183,10 @@ fn first_bit(bytes: &[u8], bit: bool, from: usize) -> Option<usize> {
     if first != 0 {
         return Some(first.leading_zeros() as usize);
     }
-    let at = bytes.iter().skip(1).position(|byte| byte ^ flip != 0)? + 1;
+    // Whole blocks are compared by `memcmp`, which has vector instructions.
+    let blank = [flip; 512];
+    let skipped = 1 + blank.len() * bytes[1..].chunks(blank.len()).position(|block| !blank.starts_with(block))?;
+    let at = skipped + bytes[skipped..].iter().position(|byte| *byte != flip)?;
     Some(8 * at + (bytes[at] ^ flip).leading_zeros() as usize)
 }
 

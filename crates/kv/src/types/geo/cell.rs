@@ -77,8 +77,19 @@ fn spread(half: u32) -> u64 {
     bits
 }
 
+/// The inverse of [`spread`]: the bits at even positions.
 fn gather(bits: u64) -> u32 {
-    (0..32).fold(0, |half, bit| half | ((bits >> (2 * bit) & 1) as u32) << bit)
+    let mut bits = bits & 0x5555_5555_5555_5555;
+    for (shift, mask) in [
+        (1, 0x3333_3333_3333_3333),
+        (2, 0x0F0F_0F0F_0F0F_0F0F),
+        (4, 0x00FF_00FF_00FF_00FF),
+        (8, 0x0000_FFFF_0000_FFFF),
+        (16, 0x0000_0000_FFFF_FFFF),
+    ] {
+        bits = (bits | bits >> shift) & mask;
+    }
+    bits as u32
 }
 
 impl Cell {

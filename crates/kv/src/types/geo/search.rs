@@ -10,9 +10,13 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
+use crate::eval::top_k::top_k;
 use crate::types::zset::SortedSet;
 use crate::types::zset::bounds::parse_score;
 use crate::types::zset::place::place;
+
+/// With ANY, a cell is read in batches that double from this many members, until there are enough matches.
+const FIRST_BATCH_MEMBERS: u64 = 32;
 
 /// A search request.
 #[derive(Default)]
@@ -209,7 +213,7 @@ impl<'a> Search<'a> {
     }
 
     fn run<'e>(&self, evaluation: &mut Evaluation<'e>, set: Option<SortedSet<'_>>) -> Result<Reply, Stop> {
-        let mut found = match (&set, self.middle.zip(self.shape), &self.polygon) {
+        let found = match (&set, self.middle.zip(self.shape), &self.polygon) {
             (Some(set), Some((middle, shape)), _) => {
                 self.find(evaluation, set, shape.cells(middle), |at| Ok(shape.reach(middle, at)))?
             }
@@ -223,14 +227,12 @@ impl<'a> Search<'a> {
             _ => Vec::new(),
         };
         let order = self.order.or((self.count > 0 && !self.any).then_some(Order::Nearest));
-        match order {
-            Some(Order::Nearest) => found.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
-            Some(Order::Farthest) => found.sort_by(|one, other| other.distance.total_cmp(&one.distance)),
-            None => {}
-        }
-        if self.count > 0 {
-            found.truncate(usize::try_from(self.count).unwrap_or(usize::MAX));
-        }
+        let count = usize::try_from(self.count).ok().filter(|count| *count > 0).unwrap_or(usize::MAX);
+        let found = match order {
+            Some(Order::Nearest) => top_k(found, count, |one, other| one.distance.total_cmp(&other.distance)),
+            Some(Order::Farthest) => top_k(found, count, |one, other| other.distance.total_cmp(&one.distance)),
+            None => found,
+        };
         let Some(destination) = self.store else {
             return Ok(Reply::Array(found.into_iter().map(|found| self.describe(found)).collect()));
         };
@@ -252,19 +254,24 @@ impl<'a> Search<'a> {
     ) -> Result<Vec<Found>, Stop> {
         let mut room = ReplyRoom::new(evaluation);
         let mut found = Vec::new();
+        let wants_more = |found: &[Found]| !self.any || (found.len() as u64) < self.count;
         for cell in cells {
             let (from, to) = cell.scores();
-            set.each((&place(from, b""), &place(to, b"")), false, (0, u64::MAX), &mut |member, score| {
-                let at = point(score);
-                let is_enough = self.any && found.len() as u64 >= self.count;
-                if let Some(distance) = reach(at)?.filter(|_| !is_enough) {
-                    room.take(member.len())?;
-                    found.push(Found { member: Bytes::copy_from_slice(member), score, point: at, distance });
-                }
-                Ok(())
-            })?;
-            if self.any && found.len() as u64 >= self.count {
-                break;
+            let (from, to) = (place(from, b""), place(to, b""));
+            let (mut visited, mut asked) = (0, 0);
+            while visited == asked && wants_more(&found) {
+                asked = if self.any { 2 * asked + FIRST_BATCH_MEMBERS } else { u64::MAX };
+                set.each((&from, &to), false, (visited, asked - visited), &mut |member, score| {
+                    visited += 1;
+                    let at = point(score);
+                    if wants_more(&found)
+                        && let Some(distance) = reach(at)?
+                    {
+                        room.take(member.len())?;
+                        found.push(Found { member: Bytes::copy_from_slice(member), score, point: at, distance });
+                    }
+                    Ok(())
+                })?;
             }
         }
         Ok(found)

@@ -12,14 +12,20 @@
 //! An element's hash selects a register. The register stores the longest run of zero bits seen in the rest of a hash. The count is
 //! estimated from the registers with Otmar Ertl's method ("New cardinality estimation algorithms for HyperLogLog sketches", 2017).
 
+mod dense;
+mod estimate;
 pub(crate) mod handlers;
 
-use bytes::Bytes;
+use std::borrow::Cow;
+
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
+use smallvec::SmallVec;
 
+use self::estimate::{Histogram, estimate, histogram, remembered};
 use crate::eval::evaluation::{Command, Evaluation, Slot};
 use crate::eval::stop::Stop;
+use crate::eval::value::Record;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
@@ -58,23 +64,30 @@ pub(crate) fn pfadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         has_changed |= sketch.raise(index, run, sparse_bytes_max)?;
     }
     if has_changed {
-        sketch.store(evaluation, slot)?;
+        sketch.store(evaluation, &slot)?;
     }
     Ok(Reply::Integer(has_changed.into()))
 }
 
 /// `PFCOUNT key [key ...]`: the count of their union.
 pub(crate) fn pfcount(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
+    let [_, key] = command.args else { return count_union(evaluation, command) };
+    let Some(record) = evaluation.read_as(Kind::String, key)? else { return Ok(Reply::Integer(0)) };
+    let sketch = Sketch::read(evaluation, &record)?;
+    Ok(Reply::Integer(match sketch.cached() {
+        Some(count) => count,
+        None => remembered(record.head.version, &sketch.0, || sketch.histogram())?,
+    }))
+}
+
+fn count_union(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut registers = [0; REGISTERS];
     for key in &command.args[1..] {
         let Some(record) = evaluation.read_as(Kind::String, key)? else { continue };
-        let sketch = Sketch::check(&record.into_value(evaluation.view)?)?;
-        if let ([_], Some(count)) = (&command.args[1..], sketch.cached()) {
-            return Ok(Reply::Integer(count));
-        }
-        sketch.each(&mut |index, value| registers[index] = value.max(registers[index]))?;
+        let sketch = Sketch::read(evaluation, &record)?;
+        sketch.merge_into(&mut registers)?;
     }
-    Ok(Reply::Integer(estimate(&registers)))
+    Ok(Reply::Integer(estimate(&histogram(&registers))))
 }
 
 /// `PFMERGE destination [source ...]`
@@ -82,20 +95,18 @@ pub(crate) fn pfmerge(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     let (mut registers, mut is_dense) = ([0; REGISTERS], false);
     for key in &command.args[1..] {
         let Some(record) = evaluation.read_as(Kind::String, key)? else { continue };
-        let sketch = Sketch::check(&record.into_value(evaluation.view)?)?;
+        let sketch = Sketch::read(evaluation, &record)?;
         is_dense |= sketch.0[4] == DENSE;
-        sketch.each(&mut |index, value| registers[index] = value.max(registers[index]))?;
+        sketch.merge_into(&mut registers)?;
     }
     let slot = evaluation.open_as(Kind::String, &command.args[1])?;
     let mut merged = Sketch::of(evaluation, &slot)?.unwrap_or_else(Sketch::new);
     if is_dense {
-        merged.make_dense()?;
+        merged.set_all_dense(&registers);
+    } else {
+        merged.raise_all_sparse(&registers, evaluation.context.limits.hll_sparse_max_bytes)?;
     }
-    let sparse_bytes_max = evaluation.context.limits.hll_sparse_max_bytes;
-    for (index, value) in registers.into_iter().enumerate().filter(|(_, value)| *value > 0) {
-        merged.raise(index, value, sparse_bytes_max)?;
-    }
-    merged.store(evaluation, slot)?;
+    merged.store(evaluation, &slot)?;
     Ok(Reply::OK)
 }
 
@@ -134,7 +145,9 @@ pub(crate) fn pfselftest(evaluation: &mut Evaluation<'_>, _: Command<'_>) -> Res
         dense.raise(index, run, usize::MAX)?;
         if count.is_power_of_two() {
             let registers = dense.registers()?;
-            if sparse.registers()? != registers || estimate(&registers).abs_diff(count.cast_signed()) > count / 20 {
+            if sparse.registers()? != registers
+                || estimate(&histogram(&registers)).abs_diff(count.cast_signed()) > count / 20
+            {
                 return Err(Stop::error("ERR TESTFAILED the encodings differ, or an estimate is too far off"));
             }
         }
@@ -168,56 +181,21 @@ fn murmur64a(bytes: &[u8], seed: u64) -> u64 {
     hash ^ hash >> R
 }
 
-/// Estimates the number of distinct elements from the registers.
-fn estimate(registers: &[u8; REGISTERS]) -> i64 {
-    const M: f64 = REGISTERS as f64;
-    let mut with_value = [0.0; REST_BITS + 2];
-    for value in registers {
-        // A damaged register may hold more than any hash produces.
-        with_value[usize::from(*value).min(REST_BITS + 1)] += 1.0;
-    }
-    let mut z = M * tau((M - with_value[REST_BITS + 1]) / M);
-    for count in with_value[1..=REST_BITS].iter().rev() {
-        z = (z + count) * 0.5;
-    }
-    z += M * sigma(with_value[0] / M);
-    (std::f64::consts::LOG2_E / 2.0 * M * M / z).round() as i64
+/// The bytes of a HyperLogLog. Stored bytes are copied at the first change.
+struct Sketch<'a>(Cow<'a, [u8]>);
+
+/// The start of a run in a sparse encoding.
+#[derive(Clone, Copy)]
+struct RunStart {
+    at: usize,
+    register: usize,
 }
 
-fn sigma(mut x: f64) -> f64 {
-    if x == 1.0 {
-        return f64::INFINITY;
-    }
-    let (mut y, mut z) = (1.0, x);
-    loop {
-        x *= x;
-        let before = z;
-        z += x * y;
-        y += y;
-        if z == before {
-            return z;
-        }
+impl RunStart {
+    fn first() -> RunStart {
+        RunStart { at: HEADER_BYTES, register: 0 }
     }
 }
-
-fn tau(mut x: f64) -> f64 {
-    if x == 0.0 || x == 1.0 {
-        return 0.0;
-    }
-    let (mut y, mut z) = (1.0, 1.0 - x);
-    loop {
-        x = x.sqrt();
-        let before = z;
-        y *= 0.5;
-        z -= (1.0 - x).powi(2) * y;
-        if z == before {
-            return z / 3.0;
-        }
-    }
-}
-
-/// The bytes of a HyperLogLog.
-struct Sketch(Vec<u8>);
 
 /// A run of registers with the same value.
 #[derive(Clone, Copy)]
@@ -243,7 +221,7 @@ impl Run {
         })
     }
 
-    fn write(value: u8, len: usize, out: &mut Vec<u8>) {
+    fn write(value: u8, len: usize, out: &mut SmallVec<[u8; 8]>) {
         match (value, len) {
             (_, 0) => {}
             (0, 1..=ZEROS_MAX) => out.push(len as u8 - 1),
@@ -253,24 +231,28 @@ impl Run {
     }
 }
 
-impl Sketch {
+impl<'a> Sketch<'a> {
     /// An empty one.
-    fn new() -> Sketch {
-        let mut bytes = [MAGIC, &[SPARSE, 0, 0, 0], &[0; 8]].concat();
-        Run::write(0, REGISTERS, &mut bytes);
-        Sketch(bytes)
+    fn new() -> Sketch<'a> {
+        let mut run = SmallVec::new();
+        Run::write(0, REGISTERS, &mut run);
+        Sketch([MAGIC, &[SPARSE, 0, 0, 0], &[0; 8], &run].concat().into())
     }
 
     /// The HyperLogLog in a slot.
-    fn of(evaluation: &Evaluation<'_>, slot: &Slot) -> Result<Option<Sketch>, Stop> {
-        slot.live().map(|record| Sketch::check(&record.value(evaluation.view)?)).transpose()
+    fn of(evaluation: &Evaluation<'_>, slot: &'a Slot) -> Result<Option<Sketch<'a>>, Stop> {
+        slot.live().map(|record| Sketch::read(evaluation, record)).transpose()
     }
 
-    fn check(bytes: &Bytes) -> Result<Sketch, Stop> {
+    fn read(evaluation: &Evaluation<'_>, record: &'a Record) -> Result<Sketch<'a>, Stop> {
+        let bytes = match record.chunks() {
+            Some(_) => Cow::Owned(record.value(evaluation.view)?.into()),
+            None => Cow::Borrowed(record.behind_head()),
+        };
         let is_one = bytes.len() >= HEADER_BYTES
             && bytes.starts_with(MAGIC)
             && (bytes[4] == SPARSE || bytes[4] == DENSE && bytes.len() == DENSE_BYTES);
-        if is_one { Ok(Sketch(bytes.to_vec())) } else { Err(Stop::error(INVALID)) }
+        if is_one { Ok(Sketch(bytes)) } else { Err(Stop::error(INVALID)) }
     }
 
     fn cached(&self) -> Option<i64> {
@@ -278,15 +260,15 @@ impl Sketch {
         i64::try_from(count).ok()
     }
 
-    fn store(mut self, evaluation: &mut Evaluation<'_>, slot: Slot) -> Result<(), Stop> {
-        self.0[CACHE.end - 1] |= 0x80;
+    fn store(mut self, evaluation: &mut Evaluation<'_>, slot: &Slot) -> Result<(), Stop> {
+        self.0.to_mut()[CACHE.end - 1] |= 0x80;
         let expires_at_ms = slot.expires_at_ms();
-        evaluation.put_unbounded(&slot, &self.0, expires_at_ms).map(drop)
+        evaluation.put_unbounded(slot, &self.0, expires_at_ms).map(drop)
     }
 
     fn registers(&self) -> Result<[u8; REGISTERS], Stop> {
         let mut registers = [0; REGISTERS];
-        self.each(&mut |index, value| registers[index] = value)?;
+        self.merge_into(&mut registers)?;
         Ok(registers)
     }
 
@@ -306,25 +288,38 @@ impl Sketch {
         Ok(runs.join(" "))
     }
 
-    /// Visits the registers that are not 0.
-    fn each(&self, visit: &mut dyn FnMut(usize, u8)) -> Result<(), Stop> {
+    fn histogram(&self) -> Result<Histogram, Stop> {
         if self.0[4] == DENSE {
-            for index in 0..REGISTERS {
-                let value = self.dense(index);
-                if value > 0 {
-                    visit(index, value);
-                }
-            }
+            return Ok(histogram(&self.registers()?));
+        }
+        let mut counts: Histogram = [0; _];
+        self.each_run(|_, run| counts[usize::from(run.value)] += run.len as u16)?;
+        Ok(counts)
+    }
+
+    /// Raises each of `registers` to at least its value here.
+    fn merge_into(&self, registers: &mut [u8; REGISTERS]) -> Result<(), Stop> {
+        if self.0[4] == DENSE {
+            dense::merge_into(&self.0[HEADER_BYTES..], registers);
             return Ok(());
         }
+        self.each_run(|first, run| {
+            if run.value > 0 {
+                for register in &mut registers[first..first + run.len] {
+                    *register = run.value.max(*register);
+                }
+            }
+        })
+    }
+
+    /// Visits the runs of a sparse one, each with the index of its first register.
+    fn each_run(&self, mut visit: impl FnMut(usize, Run)) -> Result<(), Stop> {
         let (mut at, mut index) = (HEADER_BYTES, 0);
         while let Some(run) = Run::first(&self.0[at..]) {
             if run.len > REGISTERS - index {
                 break;
             }
-            if run.value > 0 {
-                (index..index + run.len).for_each(|index| visit(index, run.value));
-            }
+            visit(index, run);
             (at, index) = (at + run.bytes, index + run.len);
         }
         if at == self.0.len() && index == REGISTERS { Ok(()) } else { Err(Stop::error(CORRUPT)) }
@@ -347,8 +342,8 @@ impl Sketch {
         let next = self.0.get(at + 1).copied().unwrap_or(0);
         let two = u16::from_le_bytes([self.0[at], next]) & !(0x3F << bit) | u16::from(value) << bit;
         let [first, second] = two.to_le_bytes();
-        self.0[at] = first;
-        if let Some(next) = self.0.get_mut(at + 1) {
+        self.0.to_mut()[at] = first;
+        if let Some(next) = self.0.to_mut().get_mut(at + 1) {
             *next = second;
         }
     }
@@ -357,20 +352,36 @@ impl Sketch {
         if self.0[4] == DENSE {
             return Ok(());
         }
-        let mut dense = Sketch(self.0[..HEADER_BYTES].to_vec());
-        dense.0[4] = DENSE;
-        dense.0.resize(DENSE_BYTES, 0);
-        self.each(&mut |index, value| dense.set_dense(index, value))?;
-        *self = dense;
+        self.set_all_dense(&self.registers()?);
+        Ok(())
+    }
+
+    /// Replaces all registers, in the dense encoding.
+    fn set_all_dense(&mut self, registers: &[u8; REGISTERS]) {
+        let bytes = self.0.to_mut();
+        bytes[4] = DENSE;
+        bytes.resize(DENSE_BYTES, 0);
+        dense::pack(registers, &mut bytes[HEADER_BYTES..]);
+    }
+
+    /// Raises a sparse one to `registers`, which include its own. It raises one after the other, since Redis's bytes depend on that.
+    fn raise_all_sparse(&mut self, registers: &[u8; REGISTERS], bytes_max: usize) -> Result<(), Stop> {
+        let mut from = RunStart::first();
+        for (number, group) in registers.as_chunks::<8>().0.iter().enumerate().filter(|(_, group)| **group != [0; 8]) {
+            for (index, &value) in (8 * number..).zip(group).filter(|(_, value)| **value > 0) {
+                if self.raise_sparse(&mut from, index, value, bytes_max)?.is_none() {
+                    self.set_all_dense(registers);
+                    return Ok(());
+                }
+            }
+        }
         Ok(())
     }
 
     /// Raises a register to at least `value`. True if it was lower.
     fn raise(&mut self, index: usize, value: u8, sparse_bytes_max: usize) -> Result<bool, Stop> {
         if self.0[4] == SPARSE {
-            if value <= VALUE_MAX
-                && let Some(has_changed) = self.raise_sparse(index, value, sparse_bytes_max)?
-            {
+            if let Some(has_changed) = self.raise_sparse(&mut RunStart::first(), index, value, sparse_bytes_max)? {
                 return Ok(has_changed);
             }
             self.make_dense()?;
@@ -382,28 +393,44 @@ impl Sketch {
         Ok(is_more)
     }
 
-    /// The same for the sparse encoding. None if the change exceeds `bytes_max`.
-    fn raise_sparse(&mut self, index: usize, value: u8, bytes_max: usize) -> Result<Option<bool>, Stop> {
-        let (mut before, mut at, mut first) = (HEADER_BYTES, HEADER_BYTES, 0);
+    /// The same for the sparse encoding. None if that cannot hold the value, or would exceed `bytes_max`.
+    /// The search begins at `from`, which moves to the run before the register's, where the search for a later register can begin.
+    fn raise_sparse(
+        &mut self,
+        from: &mut RunStart,
+        index: usize,
+        value: u8,
+        bytes_max: usize,
+    ) -> Result<Option<bool>, Stop> {
+        if value > VALUE_MAX {
+            return Ok(None);
+        }
+        let bytes = &self.0[..];
+        // The search must pass the run before the register's. A join may have extended the run at `from` over the register.
+        if Run::first(&bytes[from.at..]).is_some_and(|run| index < from.register + run.len) {
+            *from = RunStart::first();
+        }
+        let RunStart { mut at, register: mut first } = *from;
         let run = loop {
-            let run = Run::first(&self.0[at..]).ok_or_else(|| Stop::error(CORRUPT))?;
+            let run = Run::first(&bytes[at..]).ok_or_else(|| Stop::error(CORRUPT))?;
             if index < first + run.len {
                 break run;
             }
-            (before, at, first) = (at, at + run.bytes, first + run.len);
+            *from = RunStart { at, register: first };
+            (at, first) = (at + run.bytes, first + run.len);
         };
         if run.value >= value {
             return Ok(Some(false));
         }
-        let mut runs = Vec::with_capacity(5);
+        let mut runs = SmallVec::new();
         Run::write(run.value, index - first, &mut runs);
         Run::write(value, 1, &mut runs);
         Run::write(run.value, first + run.len - index - 1, &mut runs);
         if runs.len() > run.bytes && self.0.len() + runs.len() - run.bytes > bytes_max {
             return Ok(None);
         }
-        self.0.splice(at..at + run.bytes, runs);
-        self.merge(before);
+        self.0.to_mut().splice(at..at + run.bytes, runs);
+        self.merge(from.at);
         Ok(Some(true))
     }
 
@@ -415,9 +442,9 @@ impl Sketch {
             let next = Run::first(&self.0[at + run.bytes..]);
             match next.filter(|next| run.value > 0 && next.value == run.value && next.len + run.len <= VALUES_MAX) {
                 Some(next) => {
-                    let mut joined = Vec::with_capacity(1);
+                    let mut joined = SmallVec::new();
                     Run::write(run.value, run.len + next.len, &mut joined);
-                    self.0.splice(at..at + 2, joined);
+                    self.0.to_mut().splice(at..at + 2, joined);
                 }
                 None => at += run.bytes,
             }
@@ -429,8 +456,42 @@ impl Sketch {
 mod tests {
     use super::*;
 
-    fn registers(sketch: &Sketch) -> Vec<u8> {
+    fn registers(sketch: &Sketch<'_>) -> Vec<u8> {
         sketch.registers().ok().unwrap().to_vec()
+    }
+
+    #[test]
+    fn dense_registers_are_packed_together_as_they_are_set_singly() {
+        let values = std::array::from_fn(|index| place(&index.to_le_bytes()).0 as u8 % 64);
+        let mut sketch = Sketch::new();
+        sketch.set_all_dense(&values);
+        assert!((0..REGISTERS).all(|index| sketch.dense(index) == values[index]));
+        let mut merged = [20; REGISTERS];
+        sketch.merge_into(&mut merged).ok().unwrap();
+        assert_eq!(merged, values.map(|value| value.max(20)));
+    }
+
+    #[test]
+    fn a_sparse_merge_gives_the_bytes_of_raising_each_register() {
+        for seed in 0..200_u8 {
+            let bytes_max = if seed < 150 { usize::MAX } else { 75 };
+            let (mut singly, mut wanted) = (Sketch::new(), [0; REGISTERS]);
+            // The registers are crowded, so that runs are split and joined.
+            for number in 0..120 {
+                let (index, value) = place(&[seed, number]);
+                wanted[index % 80] = value.max(wanted[index % 80]);
+                if number < 60 {
+                    singly.raise(index % 80, value, usize::MAX).ok().unwrap();
+                }
+            }
+            let mut together = Sketch(singly.0.clone());
+            together.raise_all_sparse(&wanted, bytes_max).ok().unwrap();
+            for (index, value) in wanted[..80].iter().enumerate() {
+                singly.raise(index, *value, bytes_max).ok().unwrap();
+            }
+            assert_eq!(together.0, singly.0, "{seed}");
+            assert_eq!(together.histogram().ok(), Some(histogram(&wanted)));
+        }
     }
 
     #[test]

@@ -89,6 +89,25 @@ pub(crate) fn parse_end(text: &[u8]) -> Result<StreamId, Stop> {
     }
 }
 
+/// An id as `ms-seq`, with one allocation.
+pub(super) fn text(id: StreamId) -> Bytes {
+    // Two numbers of up to 20 digits, each behind a dash. They are written from the end.
+    let mut text = [b'-'; 42];
+    let mut at = text.len();
+    for mut number in [id.seq, id.ms] {
+        loop {
+            at -= 1;
+            text[at] = b'0' + (number % 10) as u8;
+            number /= 10;
+            if number == 0 {
+                break;
+            }
+        }
+        at -= 1;
+    }
+    Bytes::copy_from_slice(&text[at + 1..])
+}
+
 /// The next id; none after the highest.
 pub(crate) fn next(id: StreamId) -> Option<StreamId> {
     match id.seq.checked_add(1) {
@@ -122,6 +141,13 @@ mod tests {
         assert!(matches!(parse_wanted(b"5-*"), Ok(Wanted::InMillisecond(5))));
         assert!(matches!(parse_wanted(b"5"), Ok(Wanted::Exact(StreamId { ms: 5, seq: 0 }))));
         assert!(parse_wanted(b"5-1-*").is_err() && parse_wanted(b"-*").is_err());
+    }
+
+    #[test]
+    fn ids_are_written_in_decimal() {
+        for id in [MIN, MAX, StreamId { ms: 1_700_000_000_000, seq: 10 }] {
+            assert_eq!(text(id), id.to_string());
+        }
     }
 
     #[test]

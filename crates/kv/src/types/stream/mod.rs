@@ -264,5 +264,5 @@ pub(crate) fn count_of(count: u64) -> dstore_resp::Reply {
 
 /// An id as a reply.
 pub(crate) fn id_of(id: StreamId) -> dstore_resp::Reply {
-    dstore_resp::Reply::Bulk(Bytes::from(id.to_string()))
+    dstore_resp::Reply::Bulk(ids::text(id))
 }

@@ -15,7 +15,7 @@ use crate::eval::evaluation::{Command, Evaluation, ReplyRoom, Slot};
 use crate::eval::meter::Meter;
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
-use crate::eval::value::Record;
+use crate::eval::value::{Record, WHOLE_BYTES_MAX};
 use crate::eval::view::View;
 use crate::types::string::comparison::Comparison;
 use crate::types::string::draft::Draft;
@@ -26,15 +26,24 @@ fn value_reply(view: &dyn View, record: Option<Record>) -> Result<Reply, ViewErr
     record.map_or(Ok(Reply::Null), |record| record.into_value(view).map(Reply::Bulk))
 }
 
-/// Longest string that GET passes on in parts. Longer ones are read by one scan, because each part costs a lookup.
+/// Longest string that a reply passes on in parts. Longer ones are read by one scan, because each part costs a lookup.
 const PARTS_BYTES_MAX: usize = 1 << 20;
 
 /// `GET key`
 pub(crate) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let Some(record) = evaluation.read_as(Kind::String, &command.args[1])? else { return Ok(Reply::Null) };
-    match record.chunks().filter(|_| record.len() <= PARTS_BYTES_MAX) {
-        Some(chunks) => Ok(Reply::Parts(chunks.parts(evaluation.view, record.len())?)),
+    match record.chunks() {
+        Some(_) => Ok(range_reply(evaluation.view, &record, 0..record.len())?),
         None => Ok(Reply::Bulk(record.into_value(evaluation.view)?)),
+    }
+}
+
+/// A range of a string as a reply. A long range shares the memory of the chunks.
+fn range_reply(view: &dyn View, record: &Record, range: Range<usize>) -> Result<Reply, ViewError> {
+    let is_long = range.len() >= record.len().min(WHOLE_BYTES_MAX);
+    match record.chunks().filter(|_| is_long && range.len() <= PARTS_BYTES_MAX) {
+        Some(chunks) => chunks.parts(view, range).map(Reply::Parts),
+        None => record.part(view, range).map(Reply::Bulk),
     }
 }
 
@@ -237,11 +246,10 @@ fn check_len(evaluation: &Evaluation<'_>, len: usize, more: usize) -> Result<(),
 pub(crate) fn getrange(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let position = |at: usize| parse_i64(&command.args[at]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER));
     let (start, end) = (position(2)?, position(3)?);
-    let part = match evaluation.read_as(Kind::String, &command.args[1])? {
-        None => Bytes::new(),
-        Some(record) => record.part(evaluation.view, positions(record.len(), start, end))?,
+    let Some(record) = evaluation.read_as(Kind::String, &command.args[1])? else {
+        return Ok(Reply::Bulk(Bytes::new()));
     };
-    Ok(Reply::Bulk(part))
+    Ok(range_reply(evaluation.view, &record, positions(record.len(), start, end))?)
 }
 
 /// The positions from `start` to `end` (inclusive; negative values count from the end) within `len`.
@@ -333,5 +341,7 @@ fn last_pairs(pairs: &[Bytes]) -> Vec<(&Bytes, &Bytes)> {
 /// The keys of a command in their order, without duplicates.
 pub(crate) fn distinct(keys: &[Bytes]) -> impl Iterator<Item = &Bytes> {
     let mut seen = BTreeSet::new();
-    keys.iter().filter(move |key| keys.len() == 1 || seen.insert(*key))
+    // Keys that come from KEYS or SCAN are ascending, and need no set.
+    let are_ascending = keys.is_sorted_by(|one, next| one < next);
+    keys.iter().filter(move |key| are_ascending || seen.insert(*key))
 }

@@ -1,11 +1,14 @@
 //! Conditions on the value of a string, for SET and DELEX; and DIGEST, which stands for a value in them.
 
+use std::ops::ControlFlow;
+
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use crate::eval::evaluation::{Command, Evaluation, Slot};
+use crate::eval::pass::Pass;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 
@@ -37,7 +40,7 @@ impl Comparison {
             }
             Some(record) if self.by_digest => digest_of(evaluation, record)?.eq_ignore_ascii_case(given),
             // Compare lengths first, to avoid reading a long value.
-            Some(record) => record.len() == given.len() && record.value(evaluation.view)? == given,
+            Some(record) => record.len() == given.len() && has_bytes(evaluation, record, given)?,
         };
         Ok(is_equal == self.wants_equal)
     }
@@ -51,8 +54,28 @@ impl Comparison {
     }
 }
 
+/// Whether a string equals `given`, which has the same length.
+fn has_bytes(evaluation: &Evaluation<'_>, record: &Record, given: &[u8]) -> Result<bool, Stop> {
+    let mut is_equal = true;
+    Pass::Search.over(evaluation.view, record, 0..record.len(), &mut |at, piece| {
+        is_equal = given[at..].starts_with(piece);
+        if is_equal { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    Ok(is_equal)
+}
+
 fn digest_of(evaluation: &Evaluation<'_>, record: &Record) -> Result<Bytes, Stop> {
-    Ok(format!("{:0DIGEST_CHARS$x}", xxh3_64(&record.value(evaluation.view)?)).into())
+    let digest = if record.chunks().is_some() {
+        let mut hasher = Xxh3Default::new();
+        Pass::Reduce.over(evaluation.view, record, 0..record.len(), &mut |_, piece| {
+            hasher.update(piece);
+            ControlFlow::Continue(())
+        })?;
+        hasher.digest()
+    } else {
+        xxh3_64(record.behind_head())
+    };
+    Ok(format!("{digest:0DIGEST_CHARS$x}").into())
 }
 
 /// `DIGEST key`
