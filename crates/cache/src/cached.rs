@@ -1,5 +1,6 @@
 //! [`Cached`]: holds the engine, the record cache and the write buffer, and keeps them consistent across threads.
 
+mod accesses;
 mod frozen;
 mod state_lock;
 #[cfg(test)]
@@ -14,6 +15,8 @@ use dstore_storage::layout::tag;
 use dstore_storage::snapshot::{Spans, Stage};
 use dstore_storage::{Caching, Cursor, Direction, Engine, EngineError, EngineStats, Reader, WriteOp};
 
+pub use self::accesses::Accesses;
+use self::accesses::{CountedView, Counters};
 pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
@@ -42,6 +45,7 @@ struct Shared<E> {
     /// Held while a thread other than the loop writes to the engine. Locked before `state`.
     writing: Mutex<()>,
     state: StateLock,
+    counters: Arc<Counters>,
 }
 
 struct State {
@@ -122,7 +126,8 @@ impl<E: Engine> Cached<E> {
             planted: None,
         };
         let (installing, writing) = (Mutex::new(()), Mutex::new(()));
-        Cached { shared: Arc::new(Shared { engine, installing, writing, state: StateLock::new(state) }) }
+        let shared = Shared { engine, installing, writing, state: StateLock::new(state), counters: Arc::default() };
+        Cached { shared: Arc::new(shared) }
     }
 
     /// Loads all user data into the cache if it fits, so many records with each [`WriteBack`], and later the spans of each snapshot.
@@ -205,6 +210,15 @@ impl<E: Engine> Cached<E> {
         self.state().records.status()
     }
 
+    /// The records that were read and written so far.
+    pub fn accesses(&self) -> Accesses {
+        self.shared.counters.totals()
+    }
+
+    fn counted(&self, view: Box<dyn Reader + Send + Sync>) -> Box<dyn Reader + Send + Sync> {
+        Box::new(CountedView { view, counters: self.shared.counters.clone() })
+    }
+
     /// Changes the size of the cache.
     pub fn set_cache_bytes(&self, bytes_max: usize) {
         self.state_mut().records.resize(bytes_max);
@@ -230,7 +244,12 @@ impl<E: Engine> Cached<E> {
 
     fn buffer_together(&self, ops: impl Iterator<Item = WriteOp>) {
         let State { records, buffer, .. } = &mut *self.state_mut();
-        buffer.add(ops, |record| records.update(record));
+        let mut written = 0;
+        buffer.add(ops, |record| {
+            written += 1;
+            records.update(record);
+        });
+        self.shared.counters.count_writes(written);
     }
 
     /// Called once a second. Starts a write-back, unless the buffered operations are being replaced all the time: the engine would then
@@ -323,6 +342,7 @@ type Begun<'a> = Result<Box<dyn Cursor + 'a>, EngineError>;
 impl<E: Engine> Cached<E> {
     /// Looks a key up in the cache and the write buffer, then with `read` in the engine.
     fn get_with(&self, key: &[u8], read: impl FnOnce(&E) -> Found) -> Found {
+        self.shared.counters.count_read();
         let read_at = {
             let state = self.state();
             if let Some(value) = state.get(key) {
@@ -348,7 +368,8 @@ impl<E: Engine> Reader for Cached<E> {
 
     fn scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
         let layers = self.state().buffer.layers();
-        layers.over_scan(self.shared.engine.scan(range.clone(), direction)?, range, direction)
+        let below = self.shared.engine.scan(range.clone(), direction)?;
+        self.shared.counters.count_scan(layers.over_scan(below, range, direction))
     }
 
     fn preload(&self, keys: &[&[u8]]) {
@@ -363,7 +384,8 @@ impl<E: Engine> Reader for Cached<E> {
 
     fn try_scan<'a>(&'a self, range: Range<&[u8]>, direction: Direction) -> Begun<'a> {
         let layers = self.state().buffer.layers();
-        layers.over_scan(self.shared.engine.try_scan(range.clone(), direction)?, range, direction)
+        let below = self.shared.engine.try_scan(range.clone(), direction)?;
+        self.shared.counters.count_scan(layers.over_scan(below, range, direction))
     }
 }
 
@@ -379,6 +401,7 @@ impl<E: Engine> Engine for Cached<E> {
             self.shared.engine.write(&batch)
         })?;
         state.engine_writes.0 += 1;
+        self.shared.counters.count_writes(ops.len());
         let deletes_range = |op: &WriteOp| matches!(op, WriteOp::DeleteRange { .. });
         for op in ops {
             if !(planted!(state, KeepDeletedRange) && deletes_range(op)) {
@@ -404,7 +427,8 @@ impl<E: Engine> Engine for Cached<E> {
             // Checks must see what the engine has.
             Caching::Pass => self.shared.engine.freeze(caching),
         };
-        if planted!(self.state(), FreezeWithoutGathered) { below } else { layers.over_view(below) }
+        let view = if planted!(self.state(), FreezeWithoutGathered) { below } else { layers.over_view(below) };
+        if caching == Caching::Keep { self.counted(view) } else { view }
     }
 
     fn stage(&self, spans: &Spans) -> Result<Box<dyn Stage>, EngineError> {

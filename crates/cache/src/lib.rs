@@ -43,7 +43,7 @@ mod record_cache;
 mod warm_up;
 mod write_buffer;
 
-pub use cached::{Cached, EngineWrites, Misses, Pinned, Preloader, WriteBack};
+pub use cached::{Accesses, Cached, EngineWrites, Misses, Pinned, Preloader, WriteBack};
 pub use key_map::KeyMap;
 pub use record_cache::{CacheStatus, DataInCache};
 pub use write_buffer::WriteBufferLimits;

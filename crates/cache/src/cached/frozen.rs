@@ -49,7 +49,7 @@ impl<E: Engine> Cached<E> {
         let layers = self.state().buffer.layers();
         let frozen = self.frozen();
         let misses = Misses { frozen_at: frozen.frozen_at, records: Arc::default() };
-        (layers.over_view(Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen })), misses)
+        (self.counted(layers.over_view(Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen }))), misses)
     }
 
     /// Caches those of the records that are still current. Returns the number of all.

@@ -40,6 +40,19 @@ fn random_op(state: &mut u64) -> WriteOp {
 }
 
 #[test]
+fn accesses_are_counted_in_the_buffer_the_engine_and_frozen_views() {
+    let cached = small(100);
+    let put = |key| WriteOp::Put { key: Bytes::from_static(key), value: Bytes::new() };
+    cached.write(&[put(b"a"), put(b"b")]).unwrap();
+    apply(&cached, put(b"c")).unwrap();
+    for reader in [&cached as &dyn Reader, &*cached.freeze(Caching::Keep), &*cached.freeze_with_misses().0] {
+        reader.get(b"c").unwrap();
+        reader.scan(&b"a"[..]..&b"z"[..], Direction::Forward).unwrap().advance().unwrap();
+    }
+    assert_eq!(cached.accesses(), Accesses { records_read: 9, records_written: 3, iterators: 3 });
+}
+
+#[test]
 fn records_are_written_back_within_a_second_unless_they_are_replaced_all_the_time() {
     // After how many seconds records are written back, if so many keys are written in turn, 100 times a second, for so many seconds.
     let written_after = |keys: usize, seconds: usize| {

@@ -4,6 +4,7 @@
 //! have the constant value of a Redis that does not use them.
 
 use bytes::Bytes;
+use dstore_cache::Accesses;
 use dstore_gateway::{ClientStats, LocalNode};
 use dstore_kv::Shared;
 use dstore_raft::NodeId;
@@ -60,6 +61,7 @@ struct Info<'a> {
     now: Now,
     uptime_s: u64,
     engine: EngineStats,
+    accesses: Accesses,
     status: NodeStatus,
     inflight_bytes: usize,
     totals: Totals,
@@ -162,6 +164,7 @@ fn collect<'a>(
         now,
         uptime_s: node.process.uptime_s(now),
         engine: node.ranges.engine().stats(),
+        accesses: node.ranges.engine().accesses(),
         inflight_bytes: node.ranges.load().inflight_bytes,
         totals,
         first_range: first_range(&status, node.ranges),
@@ -409,6 +412,9 @@ fn persistence_lines(info: &Info<'_>) -> Vec<String> {
         format!("dstore_cache_limit_bytes:{}", cache.bytes_max),
         format!("dstore_data_compaction_pending_bytes:{}", engine.compaction_pending_bytes),
         format!("dstore_data_writes_refused_busy:{}", engine.busy_total),
+        format!("dstore_records_read:{}", info.accesses.records_read),
+        format!("dstore_records_written:{}", info.accesses.records_written),
+        format!("dstore_iterators_opened:{}", info.accesses.iterators),
     ]);
     lines
 }
