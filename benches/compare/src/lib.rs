@@ -2,7 +2,6 @@
 
 pub mod base;
 pub mod clients;
-pub mod collections;
 pub mod disk;
 pub mod load;
 pub mod options;

@@ -230,7 +230,7 @@ impl Player for Run {
 }
 
 /// Bytes that do not compress to nothing.
-fn noise(bytes: usize, seed: u64) -> Vec<u8> {
+pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
     let mut random = Seeded::new(seed);
     (0..bytes).map(|_| b' ' + random.choose(90) as u8).collect()
 }

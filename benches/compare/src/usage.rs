@@ -1,4 +1,4 @@
-//! What processes have spent, from `/proc`.
+//! What processes have spent, as the kernel counts it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,6 +17,26 @@ const LOOKS_MAX: usize = 120;
 pub fn cpu(pids: &[u32]) -> Duration {
     let ticks: u64 = pids.iter().map(|pid| ticks(&read(*pid, "stat"))).sum();
     Duration::from_secs(ticks) / u32::try_from(rustix::param::clock_ticks_per_second()).expect("it is 100")
+}
+
+/// CPU time of a process in nanoseconds, with the threads that have ended, and without children. `/proc` has that sum only in ticks.
+///
+/// # Errors
+///
+/// The process has ended.
+#[allow(unsafe_code)] // rustix has no clock of another process
+pub fn exact_cpu(pid: u32) -> std::io::Result<Duration> {
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: the call only writes to `clock`, which outlives it.
+    let code = unsafe { libc::clock_getcpuclockid(pid.cast_signed(), &raw mut clock) };
+    if code != 0 {
+        return Err(std::io::Error::from_raw_os_error(code));
+    }
+    // SAFETY: the call only writes to `time`, which outlives it.
+    if unsafe { libc::clock_gettime(clock, &raw mut time) } != 0 {
+        return Err(std::io::Error::last_os_error());
+    }
+    Ok(Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
 }
 
 /// CPU time of each running thread of a process, by its id.

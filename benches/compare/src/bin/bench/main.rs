@@ -10,9 +10,9 @@ mod cache;
 mod capacity;
 mod cluster;
 mod cold;
+mod commands;
 mod contender;
 mod cores;
-mod costs;
 mod grow;
 mod idle;
 mod keys;
@@ -33,7 +33,7 @@ const BENCHMARKS: [(&str, Benchmark); 18] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
-    ("costs", costs::run),
+    ("commands", commands::run),
     ("large", large::run),
     ("cold", cold::run),
     ("steady", steady::run),

@@ -1,0 +1,105 @@
+//! The processor time of every command that touches data, over that of Redis. `rows.txt` has the rows, and `docs/internals/tuning.md` the method.
+
+mod pair;
+mod picture;
+mod results;
+mod side;
+mod table;
+mod template;
+
+use std::sync::{Mutex, mpsc};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use dstore_bench::options;
+use dstore_testkit::scratch::target_directory;
+
+use self::pair::{Pair, Sample};
+use self::results::Results;
+use self::table::{Dataset, Row};
+
+/// The processor time that a server gets for a row, in a full run and with `SHORT`.
+const ROW_MS: usize = 200;
+const SHORT_ROW_MS: usize = 50;
+
+/// How often the worst rows are measured in a full run.
+const ROUNDS: usize = 3;
+
+/// No row is measured again after this time, so that a run ends within fifteen minutes.
+const REPEATS_END: Duration = Duration::from_secs(13 * 60);
+
+/// Pairs of servers that run at once. A pair mostly waits for deferred work.
+const PAIRS: usize = 10;
+
+pub(crate) fn run() -> anyhow::Result<()> {
+    let (row_ms, rounds) = if options::text("SHORT").is_some() { (SHORT_ROW_MS, 1) } else { (ROW_MS, ROUNDS) };
+    let budget = Duration::from_millis(options::number("ROW_MS", row_ms)? as u64);
+    let rounds = options::number("ROUNDS", rounds)?;
+    let words = options::words("ROWS");
+    for word in &words {
+        ensure!(!chosen(|row| row.matches(word)).is_empty(), "no row of commands/rows.txt matches `{word}`");
+    }
+    let (begun, mut results) = (Instant::now(), Results::default());
+    let all = chosen(|row| words.is_empty() || words.iter().any(|word| row.matches(word)));
+    measure_round(&all, budget, None, &mut results);
+    let worst = results.worst();
+    for _ in 1..rounds {
+        measure_round(&chosen(|row| worst.contains(&row.name)), budget, Some(begun + REPEATS_END), &mut results);
+    }
+    let path = options::text("PICTURE").map_or_else(|| target_directory().join("commands.svg"), Into::into);
+    println!("measured for {:.0?}; the picture goes to {}", begun.elapsed(), path.display());
+    results.print();
+    std::fs::write(&path, picture::draw(&results.medians())).with_context(|| path.display().to_string())?;
+    ensure!(results.failures.is_empty(), "these rows failed:\n{}", results.failures.join("\n"));
+    Ok(())
+}
+
+/// The datasets with their wanted rows. Those with most rows come first, so that all pairs end at about the same time.
+fn chosen(is_wanted: impl Fn(&Row) -> bool) -> Vec<Dataset> {
+    let mut datasets = table::datasets();
+    for dataset in &mut datasets {
+        dataset.rows.retain(&is_wanted);
+    }
+    datasets.retain(|dataset| !dataset.rows.is_empty());
+    datasets.sort_by_key(|dataset| std::cmp::Reverse(dataset.rows.len()));
+    datasets
+}
+
+/// Measures each row once, on fresh servers for each dataset.
+fn measure_round(datasets: &[Dataset], budget: Duration, end: Option<Instant>, results: &mut Results) {
+    let rows: usize = datasets.iter().map(|dataset| dataset.rows.len()).sum();
+    let waiting = Mutex::new(datasets.iter());
+    let next = || waiting.lock().ok()?.next();
+    let (sender, samples) = mpsc::sync_channel(PAIRS);
+    std::thread::scope(|scope| {
+        for sender in vec![sender; PAIRS] {
+            scope.spawn(move || {
+                while let Some(dataset) = next() {
+                    let mut idle = None;
+                    for row in dataset.rows.iter().take_while(|_| end.is_none_or(|end| Instant::now() < end)) {
+                        sender.send((row, measure_row(&mut idle, dataset, row, budget))).expect("the round receives");
+                    }
+                }
+            });
+        }
+        for (done, (row, sample)) in samples.into_iter().enumerate() {
+            results.add(row, sample);
+            if done % 50 == 0 {
+                println!("{} of {rows} rows", done + 1);
+            }
+        }
+    });
+}
+
+/// A row that fails leaves unknown data and unread replies, so its servers are not used again.
+fn measure_row<'a>(
+    idle: &mut Option<Pair<'a>>,
+    dataset: &'a Dataset,
+    row: &Row,
+    budget: Duration,
+) -> anyhow::Result<Sample> {
+    let mut pair = idle.take().map_or_else(|| Pair::start(dataset), Ok)?;
+    let sample = pair.measure(row, budget)?;
+    *idle = Some(pair);
+    Ok(sample)
+}
