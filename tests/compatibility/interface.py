@@ -23,6 +23,7 @@ MAPS = ["HELLO 2", "ACL GETUSER default", "MEMORY STATS", "CONFIG GET *"]
 ACCIDENTAL = re.compile(
     r"(cmdstat|latency_percentiles_usec)_(?!set\b)|errorstat_(?!WRONGPASS)"
     r"|\.(warnings|slow|busy_keys|large_keys|large_prefixes|waits|minutes|causes)\[\]|\.(sync_us|first_\w+_s|age_s) is a"
+    r"|\.large_count\.error is a"
 )
 
 

@@ -109,4 +109,8 @@ fn an_unavailable_range_stops_only_the_listings_that_need_it() {
     assert!(unanswered.try_recv().is_err(), "each listing waits only once");
     drop(waiting);
     until("the failure is shown", || list(&data, "app:down")["error"].is_string().then_some(()));
+    until("the overview shows it too", || {
+        unanswered.try_iter().for_each(drop);
+        json!(data.largest(&bob, HERE))["large_count"]["error"].is_string().then_some(())
+    });
 }
