@@ -6,9 +6,12 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::config::Config;
 
-/// Maximum table files that the engine keeps open, with many descriptors and with few. Other tables are reopened when
-/// they are read.
-const TABLES_MAX: usize = 512;
+/// The engine may keep a table file open for so much of the node's memory. An open table pins a small part of that. Other tables are
+/// reopened when they are read, which more than doubles the cost of the read.
+const MEMORY_BYTES_PER_TABLE: usize = 128 << 10;
+
+/// So many open tables are allowed with any memory. Further ones only get the descriptors that clients leave over.
+const TABLES_USUAL: usize = 512;
 const TABLES_MIN: usize = 64;
 
 /// Everything else besides tables, the log, peers and clients: files being flushed, compacted or received with a
@@ -61,7 +64,7 @@ pub fn clients_possible(config: &Config) -> Result<(usize, usize), String> {
 fn share_of(limit: usize, config: &Config, peers: usize) -> Result<Shares, String> {
     // The maximum size of the log: between two flushes it grows by half of log_bytes_max.
     let segments = (dstore_node::FLUSHES_MAX * config.log_bytes_max / 2).div_ceil(config.log_segment_bytes) + 4;
-    share(limit, config.clients_max, segments + peers)
+    share(limit, config.clients_max, segments + peers, config.memory_bytes_max)
 }
 
 /// Raises the limit of open files. Returns the new one.
@@ -79,7 +82,7 @@ fn raise_limit() -> usize {
 }
 
 /// Distributes `limit` descriptors, of which log and peers need `reserved`.
-fn share(limit: usize, clients_max: usize, reserved: usize) -> Result<Shares, String> {
+fn share(limit: usize, clients_max: usize, reserved: usize, memory_bytes: usize) -> Result<Shares, String> {
     let least = clients_max.min(CLIENTS_MIN);
     let needed = OTHERS + reserved + TABLES_MIN + least;
     if limit < needed {
@@ -89,7 +92,8 @@ fn share(limit: usize, clients_max: usize, reserved: usize) -> Result<Shares, St
         ));
     }
     let rest = limit - OTHERS - reserved;
-    let tables = rest.saturating_sub(clients_max).max(rest / 4).clamp(TABLES_MIN, TABLES_MAX);
+    let tables_max = (memory_bytes / MEMORY_BYTES_PER_TABLE).max(TABLES_USUAL);
+    let tables = rest.saturating_sub(clients_max).clamp((rest / 4).clamp(TABLES_MIN, TABLES_USUAL), tables_max);
     Ok(Shares { clients: clients_max.min(rest - tables), tables })
 }
 
@@ -99,17 +103,24 @@ mod tests {
 
     #[test]
     fn clients_get_what_the_files_leave_over() {
-        assert_eq!(share(1 << 20, 10_000, 100), Ok(Shares { clients: 10_000, tables: TABLES_MAX }));
-        assert_eq!(share(usize::MAX, 10_000, 100), Ok(Shares { clients: 10_000, tables: TABLES_MAX }));
-        assert_eq!(share(1024, 10_000, 100), Ok(Shares { clients: 597, tables: 199 }));
-        assert_eq!(share(1024, 300, 100), Ok(Shares { clients: 300, tables: 496 }));
+        assert_eq!(share(1 << 20, 10_000, 100, 64 << 20), Ok(Shares { clients: 10_000, tables: TABLES_USUAL }));
+        assert_eq!(share(usize::MAX, 10_000, 100, 64 << 20), Ok(Shares { clients: 10_000, tables: TABLES_USUAL }));
+        assert_eq!(share(1024, 10_000, 100, 64 << 20), Ok(Shares { clients: 597, tables: 199 }));
+        assert_eq!(share(1024, 300, 100, 64 << 20), Ok(Shares { clients: 300, tables: 496 }));
+    }
+
+    #[test]
+    fn more_memory_keeps_more_tables_open_but_takes_nothing_from_clients() {
+        assert_eq!(share(1 << 20, 10_000, 100, 1 << 30), Ok(Shares { clients: 10_000, tables: 8192 }));
+        assert_eq!(share(12_228, 10_000, 100, 1 << 30), Ok(Shares { clients: 10_000, tables: 2000 }));
+        assert_eq!(share(8_228, 10_000, 100, 1 << 30), Ok(Shares { clients: 7_488, tables: TABLES_USUAL }));
     }
 
     #[test]
     fn all_shares_fit_into_the_limit_or_there_are_none() {
         for limit in 0..3000 {
             for clients_max in [1, CLIENTS_MIN, 500, 10_000] {
-                match share(limit, clients_max, 50) {
+                match share(limit, clients_max, 50, 1 << 30) {
                     Ok(Shares { clients, tables }) => {
                         assert!(clients + tables + 50 + OTHERS <= limit, "{limit} {clients_max}");
                         assert!(

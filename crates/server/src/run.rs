@@ -428,7 +428,8 @@ fn engine_bytes(config: &Config) -> usize {
 fn check_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Result<Checked> {
     let (total, _) = space::measure(&dir.engine_dir()).context("cannot tell how much room there is")?;
     let (memory_bytes, reserve_bytes) = (engine_bytes(config), config.space.reserve_of(total));
-    let options = RocksOptions { memory_bytes, reserve_bytes, open_files_max: tables_max, ..RocksOptions::default() };
+    let background_threads = crate::workers::engine_threads(config.memory_bytes_max);
+    let options = RocksOptions { memory_bytes, background_threads, open_files_max: tables_max, reserve_bytes };
     Ok(Checked::new(&dir.engine_dir(), &options)?)
 }
 

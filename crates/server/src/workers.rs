@@ -20,8 +20,8 @@ use crate::allocator;
 /// A job that takes less processor time has not freed much memory. A needless purge costs page faults, and breaks up huge pages.
 const PURGE_AFTER: Duration = Duration::from_millis(5);
 
-/// Maximum concurrent reads. Twice as many add little throughput on one disk, and cost memory.
-const READERS_MAX: usize = 8;
+/// More scans over much data take turns.
+const SCANNERS_MAX: usize = 8;
 
 /// Searches get a thread for each core, within these limits.
 const SEARCHERS_MIN: usize = 2;
@@ -41,6 +41,20 @@ const SUMS_MAX: usize = 2;
 
 /// By how much threads for searches, browsing, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
 pub const YIELDING: i32 = 5;
+
+/// The number of concurrent reads. They mostly wait for the disk, so a core serves several. Each may hold a few MiB.
+fn readers(cores: usize, memory_bytes_max: usize) -> usize {
+    (4 * cores).min(memory_bytes_max / (64 << 20)).clamp(8, 64)
+}
+
+/// The number of the engine's threads for flushes and compactions. They leave half of the cores to requests, and need memory for buffers.
+pub fn engine_threads(memory_bytes_max: usize) -> usize {
+    (cores() / 2).min(memory_bytes_max / (256 << 20)).clamp(2, 8)
+}
+
+fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
 
 /// The engine of a node, shared between its loop and its workers.
 pub type SharedEngine = Arc<RocksEngine>;
@@ -70,13 +84,13 @@ impl Workers {
         // Steps of indexers follow each other closely and reuse their memory, so they return it only near the bound of the process.
         let of_indexers = Shared { purge_above: Some(memory_bytes_max as u64 / 4 * 5), ..Shared::default() };
         let yielding = |lane| Lane { shared: Arc::new(of_readers()), niceness: YIELDING, ..lane };
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let cores = cores();
         Workers {
             write_back: Lane::new("write-back", 1),
             flusher: Lane::new("flusher", 1),
-            readers: Lane { shared: Arc::new(of_readers()), ..Lane::new("reader", READERS_MAX) },
+            readers: Lane { shared: Arc::new(of_readers()), ..Lane::new("reader", readers(cores, memory_bytes_max)) },
             searchers: yielding(Lane::new("searcher", cores.clamp(SEARCHERS_MIN, SEARCHERS_MAX))),
-            scanners: yielding(Lane::new("scanner", READERS_MAX)),
+            scanners: yielding(Lane::new("scanner", SCANNERS_MAX)),
             indexers: Lane { shared: Arc::new(of_indexers), ..Lane::new("indexer", INDEXERS_MAX) },
             snapshots: Lane { niceness: YIELDING, ..Lane::new("snapshot", SNAPSHOTS_MAX) },
             installs: Lane::new("install", 1),

@@ -53,6 +53,7 @@ pub(crate) struct Database {
     pub(crate) ranges_removed: AtomicU64,
     pub(crate) removals: Removals,
     pub(crate) file_bytes: u64,
+    pub(crate) compactions_max: u64,
     pub(crate) reserve_bytes: u64,
     /// Automatic compactions are held for good. Locked while their limits change.
     pub(crate) has_stopped_compacting: Mutex<bool>,
@@ -123,6 +124,7 @@ impl Database {
             ranges_removed: AtomicU64::new(0),
             removals: Removals::default(),
             file_bytes: options.file_bytes(),
+            compactions_max: options.compactions_max(),
             reserve_bytes: options.reserve_bytes,
             has_stopped_compacting: Mutex::new(false),
             guard,

@@ -47,6 +47,12 @@ impl RocksOptions {
         (self.memory_bytes / 3 * 2 / MEMTABLES_MAX).clamp(1 << 20, usual)
     }
 
+    /// How many compactions may run at once. RocksDB keeps a quarter of the threads for flushes.
+    pub(crate) fn compactions_max(&self) -> u64 {
+        let threads = self.background_threads.max(2) as u64;
+        threads - (threads / 4).max(1)
+    }
+
     /// Size of the block cache, to which the memtables are charged too.
     pub(crate) fn cache_bytes(&self) -> usize {
         self.memory_bytes.max(CACHE_BYTES_MIN)
@@ -159,8 +165,8 @@ fn table_options(cache: &Cache) -> BlockBasedOptions {
     table.set_cache_index_and_filter_blocks_with_high_priority(true);
     table.set_pin_top_level_index_and_filter(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    // A compromise between RocksDB's 4 KiB (good for point reads) and 16 to 32 KiB (good for compression).
-    table.set_block_size(8 << 10);
+    // A cold read unpacks a whole block. With 8 KiB it takes a third longer or more, and files of text are only 6 % smaller.
+    table.set_block_size(4 << 10);
     table
 }
 

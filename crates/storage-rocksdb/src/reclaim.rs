@@ -135,7 +135,7 @@ impl RocksEngine {
     pub fn limits(&self, free_bytes: u64) -> Result<Limits, EngineError> {
         let database = self.database();
         let room = free_bytes.saturating_sub(database.reserve_bytes.max(SPARE_BYTES));
-        let largest = database.upper_levels_bytes()? + TABLES_TOGETHER * database.file_bytes;
+        let largest = database.upper_levels_bytes()? + database.compactions_max * TABLES_TOGETHER * database.file_bytes;
         let held = room < largest.min(database.disk_bytes().0);
         let moved = database.blobs().moved_within(room, BLOBS_MOVED);
         Ok(Limits { held, moved, deletes_slowly: !held && free_bytes >= PLENTY_BYTES })
