@@ -89,6 +89,8 @@ pub(crate) enum Read {
     Refused(Refused),
     /// The answer of a prefetch.
     Prefetched(Box<Prefetched>),
+    /// The records that a prefetch has read from the engine.
+    Records(dstore_cache::Misses),
     /// The result of a long write.
     Written(Box<Written>),
     /// A survey of keys to evict: its lap, and the candidates.

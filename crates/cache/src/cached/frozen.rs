@@ -30,6 +30,12 @@ pub struct Misses {
     records: Arc<Mutex<Vec<Record>>>,
 }
 
+impl std::fmt::Debug for Misses {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Misses")
+    }
+}
+
 impl State {
     /// A change since the freeze is either still in the write buffer, or has been counted as a write to the engine.
     fn is_unchanged(&self, key: &[u8], frozen_at: EngineWrites) -> bool {
@@ -47,9 +53,15 @@ impl<E: Engine> Cached<E> {
     /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.
     pub fn freeze_with_misses(&self) -> (Box<dyn Reader + Send + Sync>, Misses) {
         let layers = self.state().buffer.layers();
+        let (below, misses) = self.freeze_inner_with_misses();
+        (self.counted(layers.over_view(below)), misses)
+    }
+
+    /// The same without the write buffer, as [`Cached::freeze_inner`].
+    pub fn freeze_inner_with_misses(&self) -> (Box<dyn Reader + Send + Sync>, Misses) {
         let frozen = self.frozen();
         let misses = Misses { frozen_at: frozen.frozen_at, records: Arc::default() };
-        (self.counted(layers.over_view(Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen }))), misses)
+        (Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen }), misses)
     }
 
     /// Caches those of the records that are still current. Returns the number of all.

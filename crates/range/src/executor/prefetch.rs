@@ -11,14 +11,16 @@
 //! same way.) If the data is still missing after several prefetches, because it was evicted again or has changed, the loop reads
 //! it from the disk itself.
 //!
+//! The prefetch of a batch also returns the records that it has looked up. They enter the record cache, so the engine is not asked again.
+//!
 //! A single read is the exception: its prefetch keeps the result. The loop sends it, unless a record that it has seen is newer
 //! above the engine, or the engine was written meanwhile. The read then takes effect at the moment when it was parked. Its records
 //! enter the cache of records only if they are read again.
 
 use dstore_cache::EngineWrites;
 use dstore_kv::{Mode, View, ViewError};
-use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
+use dstore_storage::{Engine, Reader};
 use dstore_wire::{Item, Now, Work};
 
 use super::Executor;
@@ -47,7 +49,8 @@ impl Prefetches {
     ) {
         let token = scheduler.next_token();
         *self = Prefetches { count: self.count.saturating_add(1), running: Some(token) };
-        spawn(token, replica, scheduler, |view, _| read(view).map(|()| Read::Nothing));
+        let (data, _) = replica.state().engine().freeze_inner();
+        spawn(token, data, replica, scheduler, |view| read(view).map(|()| Read::Nothing));
     }
 
     /// A prefetch has ended; perhaps that of other work.
@@ -82,14 +85,21 @@ pub(crate) fn park(
     task.prefetches += 1;
     let is_single_read = resume == Resume::Read
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
+    let engine = replica.state().engine();
     if is_single_read {
-        let read = with_answer(now, &task, replica, executor);
-        spawn(scheduler.park(now.mono, task, Reason::Disk, resume), replica, scheduler, read);
-    } else {
-        let read = of_batch(now, &task, replica, executor);
+        let (read, (data, frozen_at)) = (with_answer(now, &task, replica, executor), engine.freeze_inner());
         let token = scheduler.park(now.mono, task, Reason::Disk, resume);
-        spawn(token, replica, scheduler, |view, _| read(view).map(|()| Read::Nothing));
+        return spawn(token, data, replica, scheduler, move |view| read(view, frozen_at));
     }
+    let read = of_batch(now, &task, replica, executor);
+    let (data, result) = if executor.settings.limits.caches_prefetched {
+        let (data, misses) = engine.freeze_inner_with_misses();
+        (data, Read::Records(misses))
+    } else {
+        (engine.freeze_inner().0, Read::Nothing)
+    };
+    let token = scheduler.park(now.mono, task, Reason::Disk, resume);
+    spawn(token, data, replica, scheduler, |view| read(view).map(|()| result));
 }
 
 /// Reads what a batch will need.
@@ -147,19 +157,19 @@ fn with_answer<E: Engine>(
     }
 }
 
-/// Runs a read over the engine alone, on another thread.
+/// Runs a read over a frozen state of the engine alone, on another thread.
 fn spawn(
     token: Token,
+    data: Box<dyn Reader + Send + Sync>,
     replica: &mut Replica<impl Engine>,
     scheduler: &mut Scheduler,
-    read: impl FnOnce(&dyn View, EngineWrites) -> Result<Read, ViewError> + Send + 'static,
+    read: impl FnOnce(&dyn View) -> Result<Read, ViewError> + Send + 'static,
 ) {
     replica.counts_mut().prefetches += 1;
-    // A frozen state, so that the reads are consistent with each other.
-    let (range, (data, frozen_at)) = (replica.id(), replica.state().engine().freeze_inner());
+    let range = replica.id();
     let ownership = replica.state().ownership().cloned();
     scheduler.spawn(range, token, move || {
-        match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref()), frozen_at) {
+        match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(Read::Nothing),
             // The engine alone may lack the split that has given this range its counts. The loop will find real damage.
             Err(ViewError::Corrupt { .. }) => Ok(Read::Nothing),

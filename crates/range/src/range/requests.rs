@@ -367,6 +367,7 @@ impl<E: Engine> Range<E> {
             Read::Refused(_)
             | Read::Nothing
             | Read::Prefetched(_)
+            | Read::Records(_)
             | Read::Written(_)
             | Read::Tally(_)
             | Read::Survey(_)
@@ -387,6 +388,9 @@ impl<E: Engine> Range<E> {
 
     /// Sends the answer of a prefetch if it has one that is current; otherwise runs the batch again.
     fn resume_prefetched(&mut self, now: Now, waiter: ParkedTask, read: Read) -> Result<(), NodeError> {
+        if let Read::Records(misses) = &read {
+            self.replica.state().engine().cache_misses(misses);
+        }
         let Read::Prefetched(prefetched) = read else { return self.resume(now, waiter, Reason::Disk) };
         let Prefetched { done, events, read, frozen_at } = *prefetched;
         if !read.is_current(self.replica.state().engine(), frozen_at) {
