@@ -1,6 +1,7 @@
 //! Side by side against peers: the load that drives both, what was measured, and how it is put beside another's.
 
 pub mod base;
+pub mod cap;
 pub mod clients;
 pub mod disk;
 pub mod load;

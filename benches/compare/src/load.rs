@@ -4,6 +4,7 @@
 //! first byte sent to the last one received.
 
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,13 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Each distinct value is a part of these bytes.
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| noise(16 << 20, 1));
 
+/// Each value of text is a part of these bytes.
+static TEXT: LazyLock<Vec<u8>> = LazyLock::new(|| text(16 << 20));
+
+/// The size of a string of text, and of all values of a hash together.
+pub const TEXT_BYTES: usize = 1000;
+const HASH_FIELDS: usize = 20;
+
 /// What is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
@@ -33,22 +41,30 @@ pub enum Verb {
     Get,
     /// GET of a key by Zipf's law, as most data is read: few keys often, most seldom.
     GetZipf,
-    /// So many keys in order from a random one on: `KV.RANGE`, which Redis does not have.
-    Range(usize),
     /// SET of every key, in order, with a value of so many bytes. Ends when all are written.
     Fill(usize),
-    /// Three reads to one write of a value of so many bytes.
-    Mixed(usize),
     /// A fill whose values all differ, so that compression saves little.
     FillDistinct(usize),
     /// As many reads as writes of such values.
     MixedDistinct(usize),
+    /// MGET of so many random keys.
+    MultiGet(usize),
+    /// A fill with text that compresses to about a half.
+    FillText,
+    /// SET of such text under a random key.
+    SetText,
+    /// A fill with hashes of such text.
+    FillHashes,
+    /// HGETALL of a random hash.
+    GetHash,
+    /// HSET of one field of a random hash.
+    SetField,
 }
 
 impl Verb {
     /// Whether a run ends when as many requests are answered as there are keys.
     fn is_counted(self) -> bool {
-        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_))
+        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_) | Verb::FillText | Verb::FillHashes)
     }
 }
 
@@ -147,7 +163,7 @@ struct Run {
 impl Run {
     fn new(load: Load, during: Duration, seed: u64) -> Run {
         let value = match load.verb {
-            Verb::Set(bytes) | Verb::Fill(bytes) | Verb::Mixed(bytes) => noise(bytes, seed),
+            Verb::Set(bytes) | Verb::Fill(bytes) => noise(bytes, seed),
             _ => Vec::new(),
         };
         Run {
@@ -167,6 +183,17 @@ impl Run {
         pack(output, &[b"SET", key.as_bytes(), &NOISE[self.random.choose(NOISE.len() - bytes)..][..bytes]]);
     }
 
+    fn text(&mut self, bytes: usize) -> &'static [u8] {
+        &TEXT[self.random.choose(TEXT.len() - bytes)..][..bytes]
+    }
+
+    fn set_fields(&mut self, output: &mut Vec<u8>, key: &str, fields: Range<usize>) {
+        let names = Vec::from_iter(fields.map(|number| format!("field{number}")));
+        let mut request = vec![b"HSET", key.as_bytes()];
+        request.extend(names.iter().flat_map(|name| [name.as_bytes(), self.text(TEXT_BYTES / HASH_FIELDS)]));
+        pack(output, &request);
+    }
+
     fn request(&mut self, output: &mut Vec<u8>) {
         let (keys, number) = (self.load.keys, self.made);
         self.made += 1;
@@ -178,23 +205,23 @@ impl Run {
                 let number = self.zipf.draw(self.random.next_u64());
                 pack(output, &[b"GET", key(number).as_bytes()]);
             }
-            Verb::Range(many) => {
-                let first = random_key();
-                pack(output, &[b"KV.RANGE", first.as_bytes(), b"key;", b"LIMIT", many.to_string().as_bytes()]);
-            }
             Verb::Fill(_) => pack(output, &[b"SET", key(number).as_bytes(), &self.value]),
             Verb::FillDistinct(bytes) => self.set_distinct(output, &key(number), bytes),
             Verb::MixedDistinct(bytes) => match (random_key(), self.random.choose(2)) {
                 (key, 0) => self.set_distinct(output, &key, bytes),
                 (key, _) => pack(output, &[b"GET", key.as_bytes()]),
             },
-            Verb::Mixed(_) => {
-                let key = random_key();
-                if self.random.choose(4) == 0 {
-                    pack(output, &[b"SET", key.as_bytes(), &self.value]);
-                } else {
-                    pack(output, &[b"GET", key.as_bytes()]);
-                }
+            Verb::MultiGet(many) => {
+                let words = Vec::from_iter(["MGET".to_owned()].into_iter().chain((0..many).map(|_| random_key())));
+                pack(output, &Vec::from_iter(words.iter().map(String::as_bytes)));
+            }
+            Verb::FillText => pack(output, &[b"SET", key(number).as_bytes(), self.text(TEXT_BYTES)]),
+            Verb::SetText => pack(output, &[b"SET", random_key().as_bytes(), self.text(TEXT_BYTES)]),
+            Verb::FillHashes => self.set_fields(output, &format!("hash-{}", key(number)), 0..HASH_FIELDS),
+            Verb::GetHash => pack(output, &[b"HGETALL", format!("hash-{}", random_key()).as_bytes()]),
+            Verb::SetField => {
+                let (key, field) = (format!("hash-{}", random_key()), number % HASH_FIELDS);
+                self.set_fields(output, &key, field..field + 1);
             }
         }
     }
@@ -233,4 +260,18 @@ impl Player for Run {
 pub fn noise(bytes: usize, seed: u64) -> Vec<u8> {
     let mut random = Seeded::new(seed);
     (0..bytes).map(|_| b' ' + random.choose(90) as u8).collect()
+}
+
+/// Made-up words, with letters as frequent as in English, that occur by Zipf's law.
+fn text(bytes: usize) -> Vec<u8> {
+    const LETTERS: &[u8] = b"eeeeetttaaaooiinnsshhrrdlcumwfgypbvk";
+    const WORDS: usize = 20_000;
+    let (mut random, zipf, mut text) = (Seeded::new(1), Zipf::new(WORDS), Vec::new());
+    let mut word = || Vec::from_iter((0..2 + random.choose(8)).map(|_| LETTERS[random.choose(LETTERS.len())]));
+    let words = Vec::from_iter((0..WORDS).map(|_| word()));
+    while text.len() < bytes {
+        text.extend_from_slice(&words[zipf.draw(random.next_u64())]);
+        text.push(b' ');
+    }
+    text
 }

@@ -1,85 +1,139 @@
-//! Ten times more data than memory: 5 GB under the budget of 512 MiB. The values are all alike, so the files are much smaller.
+//! Eight times more data than memory, beside Kvrocks with as much memory. Both sync each write.
 
 use std::path::Path;
 use std::time::Duration;
 
-use dstore_bench::base::{self, Build};
-use dstore_bench::load::{Load, UNTIL_FILLED, Verb};
-use dstore_bench::servers::start_dstore;
-use dstore_bench::{options, shown, usage};
+use anyhow::Context;
+use dstore_bench::cap::Cap;
+use dstore_bench::load::{Load, TEXT_BYTES, UNTIL_FILLED, Verb};
+use dstore_bench::report::{Report, print_ratios};
+use dstore_bench::servers::{DATA, start_dstore};
+use dstore_bench::{Run, in_turn, middle, options, usage};
+use dstore_testkit::process::{Server, start_redis_like};
+use dstore_testkit::python::{kvrocks, requirements};
 use dstore_testkit::scratch::Scratch;
 
-const VALUE_BYTES: usize = 1000;
-const KEYS: usize = 5_000_000;
+/// The number of keys. One in four is a hash, and the others are strings.
+const KEYS: usize = 1_100_000;
+const DATA_PER_MEMORY: usize = 8;
+const MEMORY_MIB_MIN: usize = 64;
 
-/// The budget is so many MiB for [`KEYS`], and in proportion for another number.
-const BUDGET_MIB: usize = 512;
-const BUDGET_MIB_MIN: usize = 64;
+const ROUNDS: usize = 3;
+const ROW_SECONDS: usize = 3;
 
-/// Name, requests and connections.
-type Row = (&'static str, Verb, usize);
-
-const ROWS: [Row; 7] = [
-    ("get-uniform", Verb::Get, 50),
-    ("get-zipf", Verb::GetZipf, 50),
-    ("get-zipf-c1", Verb::GetZipf, 1),
-    ("range-100", Verb::Range(100), 10),
-    ("mixed", Verb::Mixed(VALUE_BYTES), 50),
-    ("set", Verb::Set(VALUE_BYTES), 50),
-    (LONG, Verb::Mixed(VALUE_BYTES), 50),
+/// Reads come first, since writes would leave their keys in memory.
+const ROWS: [(&str, Verb); 6] = [
+    ("get-uniform", Verb::Get),
+    ("get-zipf", Verb::GetZipf),
+    ("mget-16", Verb::MultiGet(16)),
+    ("hgetall", Verb::GetHash),
+    ("set", Verb::SetText),
+    ("hset", Verb::SetField),
 ];
 
-/// The last row takes eight times as long, and shows what stays resident. A comparison of builds leaves it out.
-const LONG: &str = "long-mixed";
-const LONG_TIMES: u32 = 8;
+/// A server has ended its compactions if it uses less than a tenth of a core for this long.
+const IDLE_LOOK: Duration = Duration::from_millis(500);
+const IDLE_LOOKS_MAX: usize = 600;
 
-/// How long each row takes: on one build, and in each round of a comparison.
-const ROW_SECONDS: usize = 15;
-const DURING_ROUND: Duration = Duration::from_millis(1500);
+/// A server with its files. The fields are dropped in this order.
+struct Side {
+    server: Server,
+    _cap: Option<Cap>,
+    scratch: Scratch,
+}
+
+impl Side {
+    fn start(start: impl FnOnce(&Scratch) -> anyhow::Result<Server>) -> anyhow::Result<Side> {
+        let (scratch, cap_mib) = (Scratch::new("bench-large"), options::number("CAP_MIB", 0)?);
+        let server = start(&scratch)?;
+        let cap = (cap_mib > 0).then(|| Cap::of_memory(server.pid(), cap_mib << 20)).transpose()?;
+        Ok(Side { server, _cap: cap, scratch })
+    }
+
+    /// Runs a load, and waits for its compactions. Their processor time counts too.
+    fn measure(&self, load: Load, during: Duration, seed: u64) -> anyhow::Result<Run> {
+        let cpu = || usage::cpu(&[self.server.pid()]);
+        let before = cpu();
+        let figures = load.run(self.server.address(), during, seed)?;
+        for _ in 0..IDLE_LOOKS_MAX {
+            let spent = cpu();
+            std::thread::sleep(IDLE_LOOK);
+            if cpu() - spent < IDLE_LOOK / 10 {
+                break;
+            }
+        }
+        Ok(Run::of(figures, cpu() - before))
+    }
+}
 
 pub(crate) fn run() -> anyhow::Result<()> {
-    let (rows, keys) = (options::rows(&ROWS, |row| row.0)?, options::number("KEYS", KEYS)?);
+    let (rows, keys) = (options::rows(&ROWS, |row| row.0)?, options::number("KEYS", KEYS)?.max(4));
     let during = Duration::from_secs(options::number("ROW_SECONDS", ROW_SECONDS)? as u64);
-    let budget = format!("{}MiB", (BUDGET_MIB * keys / KEYS).max(BUDGET_MIB_MIN));
-    let flags = ["--memory-bytes-max", &budget];
-    let fill = Load { verb: Verb::Fill(VALUE_BYTES), connections: 50, pipeline: 16, keys };
-    println!("one dstore node, budget {budget}, {keys} keys with values of {VALUE_BYTES} bytes\n");
-    if let Some(program) = options::base() {
-        return beside_base(&program, &flags, fill, rows);
+    let rounds = options::number("ROUNDS", ROUNDS)?;
+    let memory_mib = ((keys * TEXT_BYTES / DATA_PER_MEMORY) >> 20).max(MEMORY_MIB_MIN);
+    println!("{keys} keys with {TEXT_BYTES} bytes of text each, and {memory_mib} MiB of memory\n");
+
+    let flags = ["--memory-bytes-max", &format!("{memory_mib}MiB")];
+    let ours = Side::start(|scratch| start_dstore(scratch, None, &flags))?;
+    let (peer, theirs) = match options::base() {
+        Some(base) => ("base", Side::start(|scratch| start_dstore(scratch, Some(&base), &flags))?),
+        None => ("kvrocks", Side::start(|scratch| start_kvrocks(scratch, memory_mib))?),
+    };
+    let (mut report, mut seed) = (Report::new([""; 0]), 0);
+    let mut compare = |name, verb, pipeline, during| {
+        let is_of_hashes = matches!(verb, Verb::FillHashes | Verb::GetHash | Verb::SetField);
+        let load =
+            Load { verb, connections: 50, pipeline, keys: if is_of_hashes { keys / 4 } else { keys - keys / 4 } };
+        // With the same seed, a load would find the keys of the one before it in the cache.
+        seed += 1;
+        let runs = in_turn(seed as usize, || ours.measure(load, during, seed), || theirs.measure(load, during, seed))?;
+        let row = report.row(name);
+        report.add(row, runs);
+        anyhow::Ok(())
+    };
+    compare("fill-hashes", Verb::FillHashes, 16, UNTIL_FILLED)?;
+    compare("fill-strings", Verb::FillText, 16, UNTIL_FILLED)?;
+    let files = [table_mib(ours.scratch.path())?, table_mib(theirs.scratch.path())?];
+    for (name, verb) in rows {
+        (0..rounds).try_for_each(|_| compare(name, verb, 1, during))?;
     }
-    let scratch = Scratch::new("bench-large");
-    let server = start_dstore(&scratch, None, &flags)?;
-    println!("{:<14}{:>12}{:>10}{:>10}{:>10}{:>14}", "", "req/s", "p50 ms", "p99 ms", "CPU us", "resident MiB");
-    let mut loads = vec![("fill", fill, UNTIL_FILLED)];
-    loads.extend(
-        rows.iter().map(|row| (row.0, load(row, keys), if row.0 == LONG { during * LONG_TIMES } else { during })),
-    );
-    for (at, (name, load, during)) in loads.into_iter().enumerate() {
-        let run = load.measure(&server, during, at as u64)?;
-        println!("{name:<14}{}{:>14.0}", shown(&[run]), usage::memory_mib(server.pid()));
+
+    report.print("dstore", peer);
+    let peak = [&ours, &theirs].map(|side| usage::peak_memory_mib(side.server.pid()));
+    println!("table files after the fill: {:.0} MiB, {peer} {:.0}", files[0], files[1]);
+    println!("most resident memory: {:.0} MiB, {peer} {:.0}", peak[0], peak[1]);
+    let mut ratios = vec![("large-files".to_owned(), files[1] / files[0])];
+    for (row, name) in report.names().iter().enumerate() {
+        ratios.push((format!("large-{name}"), middle(&report.rates(row))));
+        ratios.push((format!("cpu-large-{name}"), middle(&report.cpus(row))));
     }
+    print_ratios(&ratios);
     Ok(())
 }
 
-fn load(&(_, verb, connections): &Row, keys: usize) -> Load {
-    Load { verb, connections, pipeline: 1, keys }
+/// Half of its memory is for cached blocks, and the other half for the memtables of the two column families that get data.
+fn start_kvrocks(scratch: &Scratch, memory_mib: usize) -> anyhow::Result<Server> {
+    let (cache_mib, memtable_mib) = (memory_mib / 2, memory_mib / 8);
+    let settings = format!(
+        "--log-dir stdout --workers 8 --rocksdb.write_options.sync yes --rocksdb.compression lz4 \
+         --rocksdb.block_cache_size {cache_mib} --rocksdb.write_buffer_size {memtable_mib} --rocksdb.max_write_buffer_number 2"
+    );
+    let directory = scratch.path().join(DATA);
+    std::fs::create_dir(&directory)?;
+    Ok(start_redis_like(&kvrocks(&requirements()), scratch, &directory, &Vec::from_iter(settings.split(' '))))
 }
 
-/// The same loads on this build and on another one, in turns. A fill takes long, so the default is seven rounds on one fill.
-fn beside_base(program: &Path, flags: &[&str], fill: Load, mut rows: Vec<Row>) -> anyhow::Result<()> {
-    rows.retain(|row| row.0 != LONG);
-    let ratios = |name| (format!("large-{name}"), format!("cpu-large-{name}"));
-    let named =
-        Vec::from_iter(rows.iter().map(|(name, ..)| base::Row { title: name.to_string(), ratios: ratios(name) }));
-    let start = |build| {
-        let scratch = Scratch::new("bench-large");
-        let server = start_dstore(&scratch, (build == Build::Base).then_some(program), flags)?;
-        fill.run(server.address(), UNTIL_FILLED, 0)?;
-        // The server comes first, since it must end before its files go.
-        Ok((server, scratch))
-    };
-    base::compare(&named, options::number("ROUNDS", options::ROUNDS)?, start, |(server, _), at, round| {
-        // With the same seed, a load would find the keys of the one before it in the cache.
-        load(&rows[at], fill.keys).measure(server, DURING_ROUND, round * ROWS.len() as u64 + at as u64)
-    })
+/// The size of RocksDB's table files below a directory.
+fn table_mib(directory: &Path) -> anyhow::Result<f64> {
+    let mut mib = 0.0;
+    for entry in std::fs::read_dir(directory).with_context(|| directory.display().to_string())? {
+        let path = entry?.path();
+        if path.is_dir() {
+            mib += table_mib(&path)?;
+        } else if path.extension().is_some_and(|extension| extension == "sst") {
+            // A replaced table may be deleted just now.
+            mib += path.metadata().map_or(0, |file| file.len()) as f64 / f64::from(1 << 20);
+        }
+    }
+    Ok(mib)
 }

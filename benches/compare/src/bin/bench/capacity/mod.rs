@@ -2,17 +2,15 @@
 //!
 //! Each node gets an eighth of a core, so that it is the nodes that run out of time, and not the machine.
 
-mod cap;
-
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use dstore_bench::cap::Cap;
 use dstore_bench::report::print_ratios;
 use dstore_bench::{options, usage};
 use dstore_testkit::cluster::Cluster;
 
 use crate::shapes::{self, Crowd, Shape};
-use cap::Cap;
 
 /// The number of nodes that share a core.
 const NODES_PER_CORE: u32 = 8;
@@ -35,7 +33,7 @@ fn measure(cluster: &Cluster, shape: &Shape, keys: usize, during: Duration) -> a
     // Compactions of the last run would take the next one's time.
     usage::wait_for_quiet();
     let pids = Vec::from_iter(cluster.nodes().map(|node| cluster.pid(node)));
-    let _caps = pids.iter().map(|pid| Cap::new(*pid, NODES_PER_CORE)).collect::<anyhow::Result<Vec<_>>>()?;
+    let _caps = pids.iter().map(|pid| Cap::of_processor(*pid, NODES_PER_CORE)).collect::<anyhow::Result<Vec<_>>>()?;
     let nodes = cluster.addresses(cluster.nodes());
     let play = |seed, during| {
         let begun = Instant::now();
@@ -56,7 +54,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     ensure!(keys <= KEYS_MAX, "KEYS must be at most {KEYS_MAX}");
     let during = Duration::from_secs(options::number("ROW_SECONDS", 5)? as u64);
     // Find out at once whether this user may do it.
-    drop(Cap::new(std::process::id(), 1)?);
+    drop(Cap::of_processor(std::process::id(), 1)?);
     let (mut one_range_rates, mut ratios) = (Vec::new(), Vec::new());
     println!(
         "a pipeline is one request; `busy` is the part of their time that the least and the most busy node have used"
