@@ -128,16 +128,17 @@ fn a_mistake_across_ranges_is_one_event() {
 fn the_history_of_a_key_has_its_members_deadlines_and_transactions() {
     let cluster = Plan::new("history").nodes(1).flags(&FILES).flags(&PATIENT).cuts("m").start();
     let node = cluster.address(0);
-    send(node, &format!("HSET h {} v; XADD x 1-1 f v", names("field", 600).join(" v ")));
+    // The long field has a record of its own. A short one that changes its size might split or merge pages.
+    send(node, &format!("HSET h {} v field2 {}; XADD x 1-1 f v", names("field", 600).join(" v "), "v".repeat(200)));
     let following = start_archive(&cluster);
-    send(node, "HSET h field1 new; HDEL h field2; EXPIREAT h 7258118400; PERSIST h; XGROUP CREATE x g 0; DEL h");
+    send(node, "HSET h field1 w; HDEL h field2; EXPIREAT h 7258118400; PERSIST h; XGROUP CREATE x g 0; DEL h");
     send(node, "MSET h one z one; GET h; MSET h two z two");
     following.stop();
     let listed = list(&cluster, "history", &["h"]);
     let expected = [
         "in the backup: hash",
         "changed: hash; records: 1 written, 0 removed",
-        "changed: hash; records: 0 written, 1 removed",
+        "changed: hash; records: 0 written, 1 removed; members: from 600 to 599",
         "changed: hash; deadline 2200-01-01 00:00:00.000",
         "changed: hash; deadline removed",
         "deleted",

@@ -9,6 +9,9 @@ pub struct Limits {
     pub key_bytes_max: usize,
     /// Maximum value length; values are copied into log entries. Redis calls this `proto-max-bulk-len`.
     pub value_bytes_max: usize,
+    /// Work that has rewritten so much of the pages of hashes, sets and sorted sets gives further members records of their own, which
+    /// take less of its log entry.
+    pub rewritten_page_bytes_max: usize,
     /// Maximum size of a reply, which must fit into memory. KEYS on a huge database reaches it.
     pub reply_bytes_max: usize,
     /// Maximum pattern length for KEYS and SCAN: matching takes up to (pattern length x key length) steps per key.
@@ -62,6 +65,7 @@ impl Default for Limits {
         Limits {
             key_bytes_max: 64 << 10,
             value_bytes_max: 64 << 20,
+            rewritten_page_bytes_max: 16 << 20,
             reply_bytes_max: 256 << 20,
             pattern_bytes_max: 1 << 10,
             walk_keys_max: 10_000_000,

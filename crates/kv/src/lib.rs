@@ -92,7 +92,7 @@ pub use search::indexer::{
     Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, check_indexes,
 };
 pub use search::queries::answer_survey;
-pub use types::collection::members::NamedMember;
+pub use types::collection::members::{NamedMember, member_count};
 pub use types::string::commands::get_plain;
 
 pub use dstore_storage::Direction;

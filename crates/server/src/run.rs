@@ -454,6 +454,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         commands: dstore_kv::Limits {
             value_bytes_max: config.value_bytes_max,
             script_memory_bytes_max: script_bytes(config),
+            rewritten_page_bytes_max: log.payload_bytes_max() / 4,
             // The client of a larger reply would be disconnected before it could read it.
             reply_bytes_max: limits.commands.reply_bytes_max.min(config.clients_bytes_max()),
             ..limits.commands.clone()

@@ -33,7 +33,8 @@ impl Bug {
         if self.is_about_sections() {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
-        if self == Bug::Core(CoreBug::ForgetDetachedPages) {
+        habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
+        if habits.trims_hash || self == Bug::Core(CoreBug::ForgetDetachedPages) {
             habits.trimmers = 1;
         }
         if matches!(
@@ -56,10 +57,13 @@ impl Bug {
         }
     }
 
-    /// Keeps the nodes at level 14, where they neither finalize a level nor hear of a primary. No bug needs these messages, and
-    /// they would change the course of the seeds that are known to catch it.
-    pub(crate) fn choose_level(self, limits: &mut dstore_node::NodeLimits) {
-        limits.level_max = dstore_node::AUTOMATIC_MAX;
+    /// Keeps the nodes at level 14 unless the bug needs more, and prefetched records out of their caches. Anything else would change
+    /// the course of the seeds that are known to catch it.
+    pub(crate) fn choose_limits(self, limits: &mut dstore_node::NodeLimits) {
+        limits.caches_prefetched = false;
+        if self != Bug::Core(CoreBug::KeepMergedPage) {
+            limits.level_max = dstore_node::AUTOMATIC_MAX;
+        }
     }
 
     /// Whether it shows only with I/O threads. These are the first in the list.

@@ -51,6 +51,8 @@ pub struct ClusterSettings {
     pub has_churn: bool,
     /// Whether an operator moves replicas.
     pub has_moves: bool,
+    /// Whether the nodes begin at an older feature level, and are upgraded.
+    pub has_upgrade: bool,
     /// Number of I/O threads of each node.
     pub io_threads: usize,
     /// Number of zones; 0 if nodes have no places.

@@ -114,6 +114,8 @@ pub struct Outcome {
     pub reshapes: (u64, u64),
     /// Number of replicas that nodes have dropped after a move.
     pub drops: u64,
+    /// Whether a rolling upgrade was finalized.
+    pub is_upgraded: bool,
     /// Number of nodes that have detected damage on their disk.
     pub rot_noticed: u64,
     /// Number of operations in all transactions.
@@ -176,8 +178,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     let wardens = if dates_are_bounded { choose_wardens(&options, &temper) } else { 0 };
     let mut habits = Habits { wardens, ..draw_habits(&options, &temper, &mut random) };
     let mut limits = node_limits(&mut random, options.seed, lease_reads, &habits, &temper);
-    #[cfg(feature = "planted")]
-    options.planted.iter().for_each(|bug| bug.choose_level(&mut limits));
+    let has_upgrade = choose_level(&options, !temper.is_calm() && outage.is_none(), &mut limits);
     let (cuts, churn, lossy_until) = draw_ranges(&options, &temper, &mut habits, &mut limits);
     let mover = has_moves(&options).then(|| draw_mover(options.seed, &mut limits));
     let mut settings = ClusterSettings {
@@ -188,6 +189,7 @@ fn run_to_verdict(mut options: Options) -> Outcome {
         cuts,
         has_churn: churn.is_some(),
         has_moves: mover.is_some(),
+        has_upgrade,
         io_threads: io_threads(&options),
         zones: mover.as_ref().map_or(0, Mover::zones),
         lossy_until,
@@ -232,6 +234,20 @@ fn run_to_verdict(mut options: Options) -> Outcome {
     world.recover();
     settle(&mut world, &habits, request_timeout, clock_error_ms);
     judge(world)
+}
+
+/// Sets the feature level at which the nodes begin. Returns whether they are upgraded later, as in half of the seeds with a trimmer.
+fn choose_level(options: &Options, may_restart: bool, limits: &mut NodeLimits) -> bool {
+    #[cfg(feature = "planted")]
+    if let Some(bug) = options.planted {
+        bug.choose_limits(limits);
+        return false;
+    }
+    let has_upgrade = may_restart && options.seed >= CUTS_SEED_MIN && options.seed % 23 == 6;
+    if has_upgrade {
+        limits.level_max = dstore_node::LEVEL - 1;
+    }
+    has_upgrade
 }
 
 /// The faults and clocks of a seed, and whether the error of its dates is bounded.
@@ -521,6 +537,7 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         // Sometimes so little that most long evaluations spill.
         fetched_bytes_max: *Random::new(!seed.rotate_left(9)).pick(&[64 << 20, 2_000]),
         warm_up_records: 0,
+        caches_prefetched: seed % 3 != 1,
         group_commit_max: Duration::ZERO,
         ..NodeLimits::default()
     };
@@ -548,6 +565,8 @@ fn node_limits(random: &mut Random, seed: u64, lease_reads: bool, habits: &Habit
         limits.staged_records_max = limits.staged_records_max.max(100);
     }
     limits.commands.measures_scripts = false;
+    // Sometimes so little that writes leave tombstones.
+    limits.commands.rewritten_page_bytes_max = *Random::new(!seed.rotate_left(11)).pick(&[1 << 20, 1 << 20, 1_000]);
     limits
 }
 
@@ -602,6 +621,7 @@ fn judge(mut world: World) -> Outcome {
         snapshots: world.snapshots,
         reshapes: world.reshapes_done(),
         drops: world.drops,
+        is_upgraded: world.is_upgraded(),
         rot_noticed: world.rot_noticed,
         operations: world.recorder.operations() + world.recorder.jobs.succeeded() + world.recorder.sightings.told(),
         timed,

@@ -103,6 +103,18 @@ fn bulk_removal_is_exact_with_and_without_moves() {
 }
 
 #[test]
+fn collections_stay_exact_through_a_rolling_upgrade() {
+    let mut upgrades = 0;
+    // These seeds have a trimmer and an upgrade.
+    for seed in (2_300_029..).step_by(23).take(4) {
+        let outcome = run(options(seed, epoch()));
+        assert_good(seed, "", &outcome);
+        upgrades += u64::from(outcome.is_upgraded);
+    }
+    assert!(upgrades > 0, "no upgrade was finalized");
+}
+
+#[test]
 fn contenders_agree_with_and_without_moves() {
     // This seed and the next have them.
     for moves in [false, true] {

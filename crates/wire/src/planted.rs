@@ -330,4 +330,6 @@ KeepWholeSections,
     MixFetchedStates,
     /// A leader answers a fetch for keys that it does not own.
     FetchPastSpan,
+    /// When two pages of members merge, the second one is not deleted.
+    KeepMergedPage,
 }

@@ -131,6 +131,8 @@ pub struct Features {
     pub has_sections: bool,
     /// Vector sets and FT.HYBRID.
     pub has_vector_sets: bool,
+    /// Pages for the short members of hashes, sets and sorted sets.
+    pub has_member_pages: bool,
 }
 
 impl Features {
@@ -164,6 +166,7 @@ impl Default for Features {
             has_documents: true,
             has_sections: true,
             has_vector_sets: true,
+            has_member_pages: true,
         }
     }
 }

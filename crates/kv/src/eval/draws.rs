@@ -1,6 +1,9 @@
 //! Random numbers for commands, and the counts of the commands that draw members.
 
+use std::hash::BuildHasher;
+
 use bytes::Bytes;
+use siphasher::sip::SipHasher13;
 
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
@@ -11,6 +14,22 @@ use crate::eval::stop::Stop;
 pub(crate) fn below(evaluation: &mut Evaluation<'_>, bound: u64) -> u64 {
     // The upper half of the product: as uniform as 64 bits allow.
     ((u128::from(evaluation.context.cursors.draw()) * u128::from(bound)) >> 64) as u64
+}
+
+/// A hasher for a table of names, keyed so that clients cannot choose names that collide.
+pub(crate) fn keyed_hasher(evaluation: &mut Evaluation<'_>) -> KeyedHasher {
+    KeyedHasher(SipHasher13::new_with_keys(evaluation.context.cursors.draw(), 0))
+}
+
+/// See [`keyed_hasher`].
+pub(crate) struct KeyedHasher(SipHasher13);
+
+impl BuildHasher for KeyedHasher {
+    type Hasher = SipHasher13;
+
+    fn build_hasher(&self) -> SipHasher13 {
+        self.0
+    }
 }
 
 /// Parses the count of HRANDFIELD and similar commands.

@@ -65,6 +65,8 @@ pub struct Meter<'a> {
     shown_version: Cell<u64>,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
+    /// The size of the pages of members that its commands have rewritten. A page counts once for each command.
+    pub(crate) rewritten_page_bytes: Cell<usize>,
 }
 
 impl<'a> Meter<'a> {
@@ -92,6 +94,7 @@ impl<'a> Meter<'a> {
             protocol: Cell::default(),
             shown_version: Cell::new(0),
             miss_bytes: Cell::new(0),
+            rewritten_page_bytes: Cell::new(0),
         }
     }
 

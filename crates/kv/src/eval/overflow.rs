@@ -33,12 +33,6 @@ pub trait Overflow {
     /// Whether a span lies within a generation that has spilled records.
     fn covers(&self, span: &Range<&[u8]>) -> bool;
 
-    /// The number of spilled records of a generation.
-    ///
-    /// # Errors
-    /// If the records cannot be read.
-    fn count(&self, generation: &[u8]) -> Result<u64, ViewError>;
-
     /// As [`View::scan`], for a span that it [covers](Overflow::covers). The visitor may spill to another generation.
     ///
     /// # Errors

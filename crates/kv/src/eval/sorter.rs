@@ -5,7 +5,8 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use dstore_storage::layout::{collection, key};
+use dstore_storage::layout::collection;
+use dstore_storage::layout::key::{self, KeyBuf};
 use dstore_storage::{Direction, join};
 
 use crate::eval::evaluation::Evaluation;
@@ -37,6 +38,20 @@ impl<'a> Sorter<'a> {
         if self.buffer_bytes >= self.overflow.buffer_bytes_max() {
             self.spill();
         }
+    }
+
+    /// Spills entries that are sorted already. They replace spilled entries with the same keys.
+    pub(crate) fn spill_run<'e>(&mut self, entries: impl Iterator<Item = (KeyBuf, &'e [u8])>) {
+        self.overflow.spill(&mut entries.map(|(key, value)| {
+            let mut entry = join(&[&self.prefix, &key, value]);
+            (entry.split_to(self.prefix.len() + key.len()), entry)
+        }));
+        self.has_spilled = true;
+    }
+
+    /// See [`Overflow::buffer_bytes_max`].
+    pub(crate) fn buffer_bytes_max(&self) -> usize {
+        self.overflow.buffer_bytes_max()
     }
 
     pub(crate) fn has_spilled(&self) -> bool {

@@ -105,7 +105,7 @@ type Sink<'a> = dyn FnMut(Element<'_>) -> Result<(), Stop> + 'a;
 
 fn each_field(evaluation: &Evaluation<'_>, hash: &Hash<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
     hash.each(evaluation, &mut |name, field| {
-        let (name, value) = (name[..].into(), field.value[..].into());
+        let (name, value) = (name.into(), field.value.into());
         sink(Element::Field { name, value, deadline_ms: field.deadline_ms }).map(ControlFlow::Continue)
     })
 }
@@ -115,7 +115,7 @@ fn each_item(list: &List<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
 }
 
 fn each_member(set: &Set<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {
-    set.each(&mut |member| sink(Element::Member(member[..].into())).map(ControlFlow::Continue))
+    set.each(&mut |member| sink(Element::Member(member.into())).map(ControlFlow::Continue))
 }
 
 fn each_scored(set: &SortedSet<'_>, sink: &mut Sink<'_>) -> Result<(), Stop> {

@@ -1,8 +1,6 @@
 //! OBJECT and MEMORY USAGE: how Redis would store a value. For a string this is derived from the value, as after a SET;
 //! a collection stores which encoding Redis would have chosen.
 
-use std::ops::ControlFlow;
-
 use dstore_resp::{CommandId, Reply, help};
 use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::{Stamp, key};
@@ -14,8 +12,7 @@ use crate::eval::number::parse_i64;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
-use crate::types::collection::members;
-use crate::types::collection::records::Records;
+use crate::types::collection::members::MemberTable;
 use crate::types::hash::Hash;
 use crate::types::json;
 use crate::types::list::List;
@@ -128,8 +125,8 @@ pub(crate) fn key_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8]
 /// The estimated size of a large collection's records, from `samples` of them.
 fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
     let Some(generation) = record.head.generation else { return Ok(0) };
-    // The number of members, and of records per member.
-    let (members, records_each) = match record.head.kind {
+    // The number of members, and how often each is stored.
+    let (members, copies) = match record.head.kind {
         Kind::String => return Ok(0),
         Kind::Json => return json::part_bytes(evaluation, record),
         Kind::Suggestions => return Ok(Suggestions::read(evaluation, key)?.map_or(0, |all| all.bytes())),
@@ -140,13 +137,8 @@ fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], sample
         Kind::Set => (Set::open(evaluation, key)?.len(), 1),
         Kind::SortedSet => (SortedSet::open(evaluation, key)?.len(), 2),
     };
-    let (mut seen, mut bytes) = (0, 0);
-    members::walk(&Records::new(evaluation.view, record.data_key(), generation), 0, &mut |member, value| {
-        seen += 1;
-        bytes += (record.data_key().len() + member.len() + value.len() + RECORD_OVERHEAD_BYTES) as u64;
-        if seen < samples { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
-    })?;
-    Ok(bytes * members * records_each / seen.max(1) as u64)
+    let (table, ..) = MemberTable::open(evaluation.view, record, generation)?;
+    Ok(table.estimate_bytes(members, samples, record.data_key().len() + RECORD_OVERHEAD_BYTES)? * copies)
 }
 
 /// `OBJECT HELP`

@@ -302,7 +302,7 @@ fn each_element(
         Kind::Set => match Set::open(evaluation, key)? {
             // These few members must come in the order of their numbers.
             set if set.encoding() == "intset" => set.all(evaluation)?.into_iter().try_for_each(visit),
-            set => set.each(&mut |member| visit(member).map(ControlFlow::Continue)),
+            set => set.each(&mut |member| visit(Bytes::copy_from_slice(member)).map(ControlFlow::Continue)),
         },
         Kind::SortedSet => {
             SortedSet::open(evaluation, key)?

@@ -57,12 +57,12 @@ fn scan(
 ) -> Result<Option<Pairs>, Stop> {
     let (mut pairs, mut bytes, mut skipped_bytes) = (Vec::new(), 0, 0);
     hash.each(evaluation, &mut |name, field| {
-        if fields.has(&name) {
-            bytes += bytes_of(&name, &field.value);
+        if fields.has(name) {
+            bytes += bytes_of(name, field.value);
             hold(bytes)?;
-            pairs.push((name, field.value));
+            pairs.push((Bytes::copy_from_slice(name), Bytes::copy_from_slice(field.value)));
         } else {
-            skipped_bytes += bytes_of(&name, &field.value) as u64;
+            skipped_bytes += bytes_of(name, field.value) as u64;
         }
         Ok(if skipped_bytes > skipped_bytes_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;

@@ -85,12 +85,15 @@ fn name(number: u64) -> String {
 
 #[test]
 fn members_that_were_removed_in_bulk_stay_gone_and_may_return_before_the_sweep() {
-    for (seed, has_redis_8) in [(1, true), (2, true), (3, true), (4, false)] {
+    for (seed, has_redis_8, pages_from) in [(1, true, 0), (2, true, 10), (3, true, 60), (4, false, 60)] {
         let (mut store, mut random, mut model) = (Store::new(1_000), Random(seed), Model::default());
         store.state.features.has_redis_8 = has_redis_8;
+        store.state.features.has_member_pages = pages_from == 0;
         model.add(&mut store, (0..MEMBERS).map(|number| (number / 2, number)));
         let mut has_detached = false;
-        for _ in 0..60 {
+        for step in 0..60 {
+            store.state.features.has_member_pages = step >= pages_from;
+            store.limits.rewritten_page_bytes_max = if step % 5 == 0 { 1_000 } else { usize::MAX };
             let (from, count, mut order) = (random.below(MEMBERS - 300), 1 + random.below(600), model.in_order());
             let mut gone = Vec::new();
             match random.below(10) {
@@ -134,7 +137,8 @@ fn members_that_were_removed_in_bulk_stay_gone_and_may_return_before_the_sweep()
         model.check(&mut store, &mut random);
         assert!(store.data.heads() == heads && store.data.expiry_index().is_empty());
         assert!(table(&store, collection::DETACHED_TABLE).is_empty());
-        assert_eq!(table(&store, 1).len(), model.0.len(), "records of members");
+        let paged: usize = table(&store, 35).iter().map(|bytes| (bytes - 1) / (14 + NAME_BYTES)).sum();
+        assert_eq!(table(&store, 1).len() + paged - table(&store, 36).len(), model.0.len(), "stored members");
         assert_eq!(table(&store, 2).iter().sum::<usize>(), model.0.len() * (9 + NAME_BYTES), "bytes of pages");
     }
 }

@@ -27,6 +27,9 @@ fn compare(members: u64, seed: u64, requests: u64) {
             redis.pipeline(&[&[Bytes::from("HELLO"), Bytes::from(name)]]);
             version = next;
         }
+        // Collections in the older form arise again and again, and are converted.
+        ours.state.features.has_member_pages = !(number / TURN).is_multiple_of(3);
+        ours.limits.rewritten_page_bytes_max = if number.is_multiple_of(4) { 0 } else { usize::MAX };
         let request = generator.request();
         let name = std::str::from_utf8(&request[0]).unwrap().to_owned();
         let theirs = redis.pipeline(&[&request]).remove(0);

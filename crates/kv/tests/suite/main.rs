@@ -8,6 +8,7 @@
 mod block;
 mod bulk;
 mod collections;
+mod counts;
 mod cursors;
 mod differential;
 mod differential_collections;
@@ -20,6 +21,7 @@ mod indexes;
 mod json;
 mod json_model;
 mod loops;
+mod member_pages;
 mod meter;
 mod model;
 mod partial_reads;

@@ -95,7 +95,8 @@ fn whatever_takes_long_costs_much() {
 #[test]
 fn copies_of_a_long_name_cost_more_than_their_memory() {
     let mut store = Store::new(1_000_000);
-    let members: Vec<String> = (0..1_000).map(|number| format!("{number} member{number}")).collect();
+    // These members are too long for a page, so each takes a copy.
+    let members: Vec<String> = (0..1_000).map(|number| format!("{number} {number:0200}")).collect();
     let (name, members) = ("n".repeat(10_000), members.join(" "));
     store.run(&words(&format!("hset short {members}")));
     for line in [format!("hset {name} {members}"), format!("zadd {name} {members}"), format!("copy short {name}")] {

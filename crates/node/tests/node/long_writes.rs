@@ -179,7 +179,8 @@ fn with_a_large_set() -> (Driver, SessionId) {
     let limits = NodeLimits { read_bytes_max: 1_600, staged_records_max: 20, ..limits() };
     let mut driver = Driver::with_limits(limits);
     let client = driver.connect();
-    let members: Vec<String> = (0..300).map(|number| format!("m{number}")).collect();
+    // Such long members have a record each.
+    let members: Vec<String> = (0..300).map(|number| format!("m{number:0170}")).collect();
     assert_eq!(driver.run(client, &format!("SADD s {}", members.join(" "))), ":300");
     (driver, client)
 }

@@ -88,7 +88,7 @@ fn members_that_were_removed_in_bulk_are_swept_after_a_restart_unnoticed_by_watc
     let mut driver = driver.restart_with(limits());
     let client = driver.connect();
     assert_eq!(driver.run(client, "ZADD z 7 member7"), ":1");
-    assert!(driver.records() > 1_000);
+    assert!(driver.records() > 200);
     driver.run(client, "WATCH z");
     sweep_for_a_while(&mut driver);
     assert!(driver.records() < 20, "{}", driver.records());

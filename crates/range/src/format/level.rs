@@ -16,6 +16,7 @@
 //! level 13   sections of indexes; suggestions and dictionaries
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history
 //! level 15   data directories that record the level they need
+//! level 16   pages for the short members of hashes, sets and sorted sets
 //! ```
 
 use bytes::Bytes;
@@ -24,7 +25,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 
 /// The highest level that this build supports.
-pub const LEVEL: u32 = 15;
+pub const LEVEL: u32 = 16;
 
 /// The highest level that a cluster rises to by itself. A higher one waits until the operator finalizes the upgrade.
 pub const AUTOMATIC_MAX: u32 = 14;
@@ -80,6 +81,9 @@ pub const BACKUP_RECORDS: u32 = 14;
 /// The level that adds the copies of all nodes' samples for the web console.
 pub const SHARED_HISTORY: u32 = 14;
 
+/// The level that adds pages for the short members of hashes, sets and sorted sets.
+const MEMBER_PAGES: u32 = 16;
+
 /// The features that commands may use at a level.
 pub(crate) fn features(level: u32) -> Features {
     Features {
@@ -94,6 +98,7 @@ pub(crate) fn features(level: u32) -> Features {
         has_documents: level >= DOCUMENTS,
         has_sections: level >= SECTIONS,
         has_vector_sets: level >= VECTOR_SETS,
+        has_member_pages: level >= MEMBER_PAGES,
     }
 }
 

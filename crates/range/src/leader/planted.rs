@@ -20,6 +20,9 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
             let table = if bug == Planted::LoseMembers { MEMBERS } else { collection::DETACHED_TABLE };
             effects.retain(|op| !matches!(op, WriteOp::Put { key, .. } if table_of(key) == Some(table)));
         }
+        Planted::KeepMergedPage => {
+            effects.retain(|op| !matches!(op, WriteOp::Delete { key } if table_of(key) == Some(MEMBER_PAGES)));
+        }
         Planted::OrphansUnnamed => effects.retain(|op| !names_orphans(op) && !removes_chunk(op)),
         Planted::LoseLateCounts => effects.iter_mut().for_each(lose_late_counts),
         _ => {}
@@ -43,8 +46,9 @@ fn head_of(key: &[u8], value: &[u8]) -> Option<Head> {
     is_head.then(|| Head::decode(value).ok())?
 }
 
-/// The table of members in a large collection: see `dstore_kv`.
+/// The tables of members in a large collection: see `dstore_kv`.
 const MEMBERS: u8 = 1;
+const MEMBER_PAGES: u8 = 35;
 
 /// The table of a large collection that a record belongs to.
 fn table_of(key: &[u8]) -> Option<u8> {

@@ -207,7 +207,12 @@ fn describe_change(change: &KeyChange) -> String {
         (0, 0) => String::new(),
         (written, removed) => format!("; records: {} written, {} removed", HumanCount(written), HumanCount(removed)),
     };
-    format!("{verb}: {}{records}{}", describe_value(after), describe_deadlines(before, after))
+    // Members share records, so only their number shows that some were removed.
+    let members = match [before, Some(after)].map(|state| dstore_kv::member_count(&state?.head, &state?.value)) {
+        [Some(old), Some(new)] if old != new => format!("; members: from {} to {}", HumanCount(old), HumanCount(new)),
+        _ => String::new(),
+    };
+    format!("{verb}: {}{records}{members}{}", describe_value(after), describe_deadlines(before, after))
 }
 
 fn describe_value(KeyState { head, value }: &KeyState) -> String {

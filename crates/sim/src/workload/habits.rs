@@ -66,6 +66,8 @@ pub struct Habits {
     pub bankers: usize,
     /// Number of clients that remove members in bulk.
     pub trimmers: usize,
+    /// Whether they keep a hash with the same members as their sorted set.
+    pub trims_hash: bool,
     /// Number of clients that search.
     pub searchers: usize,
     /// Number of clients that search for near vectors.
@@ -151,6 +153,7 @@ impl Habits {
             publishers: 0,
             bankers: 0,
             trimmers: 0,
+            trims_hash: true,
             searchers: 0,
             seekers: 0,
             contenders: 0,

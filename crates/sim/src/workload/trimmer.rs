@@ -2,6 +2,8 @@
 //!
 //! The members are numbers, in *stripes*. A string, the *map*, says which stripes the set has. One MULTI reads both and changes both, so they
 //! must agree whatever became of earlier requests. SWAPDB rewrites both elsewhere.
+//!
+//! A hash may have the same members. Its pages split and merge with each change, and some of its values are too long for a page.
 
 use std::ops::Range;
 
@@ -17,6 +19,7 @@ use crate::time::Moment;
 pub(super) const DB: u8 = 9;
 pub(super) const MAP: &str = "map";
 pub(super) const SET: &str = "scores";
+const HASH: &str = "values";
 
 const STRIPES: u64 = 6;
 /// Four stripes are enough for a removal to leave pages to the sweep.
@@ -25,6 +28,7 @@ const STRIPE_MEMBERS: u64 = 80;
 /// The task of a trimmer.
 #[derive(Debug, Default)]
 pub struct Trim {
+    has_hash: bool,
     /// Number of replies that are still due.
     owed: usize,
     /// Whether the set was mostly full at the last look.
@@ -35,6 +39,23 @@ pub struct Trim {
 
 /// See [`Trim`].
 pub type Trimmer = Caller<Trim>;
+
+impl Trim {
+    /// A task that has not begun.
+    pub fn new(has_hash: bool) -> Trim {
+        Trim { has_hash, ..Trim::default() }
+    }
+}
+
+/// The request that adds these stripes to the hash, or removes them.
+fn change_hash(stripes: Range<u64>, adds: bool, random: &mut Random) -> Vec<u8> {
+    let mut words = vec![if adds { "HSET" } else { "HDEL" }.to_owned(), HASH.to_owned()];
+    for member in stripes.start * STRIPE_MEMBERS..stripes.end * STRIPE_MEMBERS {
+        words.push(member.to_string());
+        words.extend(adds.then(|| "v".repeat(if random.one_in(100) { 200 } else { 1 })));
+    }
+    encode(&words)
+}
 
 /// The requests that add or remove these stripes.
 fn change(stripes: Range<u64>, adds: bool) -> [Vec<u8>; 2] {
@@ -49,9 +70,9 @@ fn change(stripes: Range<u64>, adds: bool) -> [Vec<u8>; 2] {
     [of_set, encode(&["SETRANGE", MAP, &stripes.start.to_string(), &signs])]
 }
 
-/// Compares the map with the size of the set and the score of one member of each stripe. Returns the number of stripes.
-fn check(replies: &[Reply]) -> Result<u64, &'static str> {
-    let [map, Reply::Integer(size), Reply::Array(scores), changes @ ..] = replies else {
+/// Compares the map with the size of a collection and one member of each stripe. Returns the number of stripes.
+fn check(map: &Reply, replies: &[Reply]) -> Result<u64, &'static str> {
+    let [Reply::Integer(size), Reply::Array(scores), changes @ ..] = replies else {
         return Err("a trimmer got an invalid reply");
     };
     let has = |stripe: usize| matches!(map, Reply::Bulk(signs) if signs.get(stripe) == Some(&b'+'));
@@ -60,9 +81,9 @@ fn check(replies: &[Reply]) -> Result<u64, &'static str> {
     if changes.iter().any(|reply| matches!(reply, Reply::Error(_))) {
         Err("a trimmer's change has failed")
     } else if *size as u64 != stripes * STRIPE_MEMBERS {
-        Err("a sorted set has the wrong size")
+        Err("a collection has the wrong size")
     } else if scores.iter().map(|score| *score != Reply::Null).ne(expected) {
-        Err("a sorted set has lost a member, or has one that was removed")
+        Err("a collection has lost a member, or has one that was removed")
     } else {
         Ok(stripes)
     }
@@ -71,12 +92,21 @@ fn check(replies: &[Reply]) -> Result<u64, &'static str> {
 impl Errand for Trim {
     fn ask(&mut self, _: Moment, random: &mut Random, _: &mut Recorder) -> (Vec<u8>, Moment) {
         let samples = (0..STRIPES).map(|stripe| (stripe * STRIPE_MEMBERS + random.below(STRIPE_MEMBERS)).to_string());
-        let scores = encode(&Vec::from_iter(["ZMSCORE", SET].map(str::to_owned).into_iter().chain(samples)));
-        let mut requests = vec![select(DB), encode(&["MULTI"]), encode(&["GET", MAP]), encode(&["ZCARD", SET]), scores];
+        let samples = Vec::from_iter(samples);
+        let look_up = |words: [&str; 2]| encode(&[&words.map(str::to_owned), &samples[..]].concat());
+        let mut requests = vec![select(DB), encode(&["MULTI"]), encode(&["GET", MAP])];
+        requests.extend([encode(&["ZCARD", SET]), look_up(["ZMSCORE", SET])]);
+        if self.has_hash {
+            requests.extend([encode(&["HLEN", HASH]), look_up(["HMGET", HASH])]);
+        }
         match random.below(32) {
             _ if self.is_recovering => {}
             0 => requests.push(encode(&["SWAPDB", &DB.to_string(), &(DB + 1).to_string()])),
-            1..8 => requests.extend(change(random.below(2)..STRIPES - random.below(2), !self.is_full)),
+            1..8 => {
+                let stripes = random.below(2)..STRIPES - random.below(2);
+                requests.extend(change(stripes.clone(), !self.is_full));
+                requests.extend(self.has_hash.then(|| change_hash(stripes, !self.is_full, random)));
+            }
             _ => {}
         }
         requests.push(encode(&["EXEC"]));
@@ -89,7 +119,10 @@ impl Errand for Trim {
         let stripes = match reply {
             Reply::Error(text) if refusal(text).is_some() || text.starts_with(b"EXECABORT ") => return Ok(()),
             Reply::Status(_) if self.owed > 0 => return Ok(()),
-            Reply::Array(replies) => check(replies),
+            Reply::Array(replies) if replies.len() >= 3 => {
+                let of_set = check(&replies[0], &replies[1..]);
+                if self.has_hash { of_set.and(check(&replies[0], &replies[3..])) } else { of_set }
+            }
             _ => Err("a trimmer got an invalid reply"),
         };
         // The first line names the failure for the shrinker.

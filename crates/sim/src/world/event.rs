@@ -27,6 +27,10 @@ pub(super) enum Event {
     Reshape,
     /// The next request to move a replica or change the policy.
     Relocate,
+    /// The rolling upgrade begins.
+    Upgrade,
+    /// The next request to finalize it.
+    Finalize,
     /// A fault ends.
     End(Ending),
 }

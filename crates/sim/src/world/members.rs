@@ -298,6 +298,9 @@ impl World {
     }
 
     fn answered(&mut self, number: MachineId) {
+        if Some(number) == self.upgrading_machine() {
+            return;
+        }
         if number == self.reshaping_machine() {
             return self.reshaped();
         }

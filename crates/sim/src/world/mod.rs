@@ -13,6 +13,7 @@ mod non_member;
 mod outage;
 mod reshapes;
 mod rollback;
+mod upgrade;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
@@ -181,6 +182,7 @@ fn visitors(
     ]: [usize; 12],
     founders: &[MachineId],
     cache: fn() -> Cache,
+    trims_hash: bool,
     random: &mut Random,
 ) -> Vec<Connected> {
     let mut others = Vec::new();
@@ -195,7 +197,7 @@ fn visitors(
     others.extend((0..publishers).map(|_| publisher(random.fork())));
     let banker = |random: Random| Connected::new(Banker::new(random, founders.to_vec(), Bank::default()));
     others.extend((0..bankers).map(|_| banker(random.fork())));
-    let trimmer = |random: Random| Connected::new(Trimmer::new(random, founders.to_vec(), Trim::default()));
+    let trimmer = |random: Random| Connected::new(Trimmer::new(random, founders.to_vec(), Trim::new(trims_hash)));
     others.extend((0..trimmers).map(|_| trimmer(random.fork())));
     let contender = |random: Random| Connected::new(Contender::new(random, founders.to_vec(), Contend::default()));
     others.extend((0..contenders).map(|_| contender(random.fork())));
@@ -234,8 +236,9 @@ impl World {
         random: &mut Random,
         (epoch, narrow): (Instant, Narrow),
     ) -> World {
-        // The last machines belong to the operator, to a non-member, to an operator who splits and merges, and to one who moves.
-        let machines = settings.machines + 2 + usize::from(settings.has_churn) + usize::from(settings.has_moves);
+        // The last machines belong to the operator, to a non-member, and to operators who split and merge, move, and upgrade.
+        let operators = [settings.has_churn, settings.has_moves, settings.has_upgrade];
+        let machines = settings.machines + 2 + operators.map(usize::from).iter().sum::<usize>();
         let clients = (random.between(3, 6) as usize).min(narrow.clients_max);
         let others = visitor_counts(habits).map(|some| some.min(narrow.clients_max));
         let readers = machines + 1;
@@ -260,7 +263,7 @@ impl World {
         let client = |_| Connected::new(Client::new(random.fork(), habits.clone(), founders.clone()));
         let mut clients: Vec<Connected> = (0..clients).map(client).collect();
         let cache = if settings.has_moves { Cache::roaming } else { Cache::blank };
-        clients.extend(visitors(others, &founders, cache, random));
+        clients.extend(visitors(others, &founders, cache, habits.trims_hash, random));
         clients.extend(clients_with_tasks(habits, &founders, random));
         let mut world = World {
             now: 0,
@@ -306,6 +309,9 @@ impl World {
         }
         let first = self.temper.next(&mut self.nemesis, 0);
         self.push(first, Event::Fault);
+        if self.settings.has_upgrade {
+            self.push(self.temper.faults_until / 4, Event::Upgrade);
+        }
     }
 
     /// Begins the trace, with the spans of the ranges if there are cuts.
@@ -547,6 +553,8 @@ impl World {
             Event::Aimed(kind, fault, duration) => self.begin_fault(kind, fault, duration),
             Event::Reshape => self.reshape(),
             Event::Relocate => self.relocate(),
+            Event::Upgrade => self.upgrade(),
+            Event::Finalize => self.finalize(),
             Event::End(ending) => self.end(ending),
         }
     }

@@ -1,6 +1,6 @@
 //! Code shared by hashes, lists, sets and sorted sets.
 //!
-//! A small collection is stored behind its head, in a listpack as in Redis. A large one has a record for each member below its head, under
+//! A small collection is stored behind its head, in a listpack as in Redis. A large one has further records below its head, under
 //! a *generation*. When the collection is replaced or removed, the sweep deletes these records later, so this takes constant time.
 //!
 //! ```text
@@ -33,13 +33,14 @@ use bytes::Bytes;
 use dstore_rdb::{Listpack, ListpackBuf};
 use dstore_storage::layout::head::Head;
 
+use self::members::MemberTable;
 use self::records::{Records, Table};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
 
 /// Maximum size of a listpack behind the head. Each change writes all of it to the log, so it must be short. On the
-/// other hand, a record per member costs two lookups and two writes instead of one.
+/// other hand, a separate record costs two lookups and two writes instead of one.
 pub(crate) const SMALL_BYTES_MAX: usize = 1 << 10;
 
 /// Redis would use its encoding for large collections: the collection once had a long member or many members. The flag is never cleared.
@@ -97,6 +98,21 @@ pub(crate) fn parts(slot: &Slot, record: &Record, evaluation: &Evaluation<'_>) -
     }
 }
 
+/// Copies the records of a collection without a layout. Its members get new places, since their hashes depend on the generation.
+fn copy_rehashed<'a>(records: &Records<'_>, copies: Records<'a>) -> Result<Records<'a>, Stop> {
+    let mut table = MemberTable::empty(copies, false);
+    records.each(&mut |rest, record| {
+        match rest.strip_prefix(&[Table::Members as u8]) {
+            Some(place) => table.put_unpaged(members::split_place(place).1, record),
+            None => table.records.put_at(rest, record),
+        }
+        table.records.maybe_spill(&[]);
+        ControlFlow::Continue(())
+    })?;
+    table.records.maybe_spill_rest();
+    Ok(table.records)
+}
+
 impl<'a> Evaluation<'a> {
     /// Copies the collection in `record` into a slot, with its records in a new generation.
     pub(crate) fn copy_collection(
@@ -108,19 +124,12 @@ impl<'a> Evaluation<'a> {
         self.check_key(&slot)?;
         let version = self.next_version();
         if let Some(generation) = record.head.generation {
-            let mut copies = Records::new(self.view, slot.data_key(), version);
-            Records::new(self.view, record.data_key(), generation).each(&mut |rest, record| {
-                match rest.split_first() {
-                    // Members get a new place, since their hash depends on the generation.
-                    Some((table, place)) if *table == Table::Members as u8 => {
-                        members::put(&mut copies, members::of_place(place), &[record]);
-                    }
-                    _ => copies.put_at(rest, Bytes::copy_from_slice(record)),
-                }
-                copies.maybe_spill(&[]);
-                ControlFlow::Continue(())
-            })?;
-            copies.maybe_spill_rest();
+            let records = Records::new(self.view, record.data_key(), generation);
+            let copies = if members::has_layout(record.head.kind, record.behind_head()) {
+                records.copy_to(slot.data_key(), version)?
+            } else {
+                copy_rehashed(&records, Records::new(self.view, slot.data_key(), version))?
+            };
             copies.store(&mut self.changes);
         }
         let value = record.value(self.view)?;

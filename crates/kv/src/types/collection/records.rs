@@ -8,7 +8,7 @@
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
-use std::ops::{Bound, Range};
+use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::layout::collection;
@@ -17,11 +17,12 @@ use dstore_storage::{Direction, join};
 use smallvec::SmallVec;
 
 use crate::eval::change::{Change, Changes};
-use crate::eval::error::ViewError;
+use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::layer::{Bounds, Layer, scan_through};
+use crate::eval::meter::Meter;
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
+use crate::eval::remote::RemoteRanges;
 use crate::eval::stop::Stop;
-use crate::eval::value::Record;
 use crate::eval::view::{View, Visitor};
 
 /// Room for a key behind its prefix that is kept for the next lookup. A command may have thousands of collections open.
@@ -37,7 +38,7 @@ const NAME_BYTE_COST: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(crate) enum Table {
-    /// Members, ordered by hash: see [`members`](super::members).
+    /// Single members, ordered by hash: see [`members`](super::members).
     Members = 1,
     /// Members of a sorted set, ordered by score.
     Order = 2,
@@ -89,6 +90,10 @@ pub(crate) enum Table {
     Parents = 33,
     /// The rows of a vector set's matrix.
     Projection = 34,
+    /// Pages of short members, ordered by hash.
+    MemberPages = 35,
+    /// The entries of these pages that no longer count.
+    Tombstones = 36,
 }
 
 /// See the [module](self).
@@ -150,9 +155,13 @@ impl<'a> Records<'a> {
         }
     }
 
-    /// The generation, which also keys the hash of members.
     pub(crate) fn generation(&self) -> u64 {
         self.generation
+    }
+
+    /// The length of the part that all keys share.
+    pub(crate) fn prefix_len(&self) -> usize {
+        self.prefix_len
     }
 
     /// The key of a record, in place of the last one.
@@ -186,9 +195,44 @@ impl<'a> Records<'a> {
         self.changed.0.get(&key[..]).map_or_else(|| self.view.get_unread(&key), |record| Ok(record.clone()))
     }
 
+    /// As [`Records::get`], for a record in which the command only looks for one entry.
+    pub(crate) fn get_searched(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let key = self.at(table, rest);
+        match self.changed.0.get(&key[..]) {
+            Some(record) => self.count_unread(0).map(|()| record.clone()),
+            None => self.view.get_unread(&key),
+        }
+    }
+
     /// The error for a record that is missing or invalid.
+    pub(crate) fn corruption(&self) -> ViewError {
+        ViewError::corrupt(&self.prefix(), CorruptReason::Collection)
+    }
+
+    /// [`Records::corruption`], as the end of a command.
     pub(crate) fn corrupt(&self) -> Stop {
-        Record::corrupt(&self.prefix())
+        self.corruption().into()
+    }
+
+    /// Whether the records may have to be fetched from another node.
+    pub(crate) fn may_be_remote(&self) -> bool {
+        self.view.remote().is_some_and(|remote| {
+            let start = self.prefix();
+            !remote.spans(&start..&self.key(Table::Members, &[])).is_empty()
+        })
+    }
+
+    pub(crate) fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.view.remote()
+    }
+
+    pub(crate) fn meter(&self) -> Option<&Meter<'_>> {
+        self.view.meter()
+    }
+
+    /// Fails if the meter would stop work of this size.
+    pub(crate) fn expect(&self, bytes: u64) -> Result<(), ViewError> {
+        self.view.meter().map_or(Ok(()), |meter| meter.expect(bytes))
     }
 
     /// Counts work as expensive as reading this many bytes.
@@ -270,9 +314,9 @@ impl<'a> Records<'a> {
         self.has_spilled
     }
 
-    /// The number of spilled records; none if it has not spilled.
-    pub(crate) fn spilled_count(&self) -> Result<Option<u64>, ViewError> {
-        self.overflow().filter(|_| self.has_spilled).map(|overflow| overflow.count(&self.prefix())).transpose()
+    /// Whether the command has written or removed this record.
+    pub(crate) fn has_changed(&self, table: Table, rest: &[u8]) -> bool {
+        !self.changed.0.is_empty() && self.changed.0.contains_key(&self.at(table, rest)[..])
     }
 
     /// Writes a record.
@@ -285,7 +329,7 @@ impl<'a> Records<'a> {
     pub(crate) fn put_parts(&mut self, table: Table, rest: &[u8], parts: &[&[u8]]) {
         let (key, record) = {
             let key = self.at(table, rest);
-            let mut all = SmallVec::<[&[u8]; 4]>::from_slice(&[&key]);
+            let mut all = SmallVec::<[&[u8]; 12]>::from_slice(&[&key]);
             all.extend_from_slice(parts);
             let mut record = join(&all);
             (record.split_to(key.len()), record)
@@ -308,9 +352,18 @@ impl<'a> Records<'a> {
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
         let span = self.span(table, bounds);
-        let rest_at = self.prefix_len + 1;
-        let visit = &mut |key: &[u8], value: &[u8]| visit(&key[rest_at..], value);
-        let span = &span.start[..]..&span.end[..];
+        self.scan_span(&span.start..&span.end, self.prefix_len + 1, direction, visit)
+    }
+
+    /// Visits the records in a span, without the first `skipped` bytes of their keys.
+    fn scan_span(
+        &self,
+        span: Range<&[u8]>,
+        skipped: usize,
+        direction: Direction,
+        visit: &mut Visitor<'_>,
+    ) -> Result<(), ViewError> {
+        let visit = &mut |key: &[u8], value: &[u8]| visit(&key[skipped..], value);
         if self.changed.0.is_empty() {
             return self.view.scan(span, direction, visit);
         }
@@ -340,17 +393,29 @@ impl<'a> Records<'a> {
         start..end
     }
 
-    /// Visits the stored records of all tables. Their keys are passed without the part up to the generation.
+    /// Visits the records of all tables. Their keys are passed without the part up to the generation.
     pub(crate) fn each(&self, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        debug_assert!(self.changed.0.is_empty(), "the command's own changes are not visited");
         let prefix = self.prefix();
         let end = key::prefix_successor(&prefix).expect("it begins with tag 0x03");
-        self.view.scan(&prefix..&end, Direction::Forward, &mut |key, value| visit(&key[prefix.len()..], value))
+        self.scan_span(&prefix..&end, prefix.len(), Direction::Forward, visit)
     }
 
     /// Writes a record whose key, without the part up to the generation, is `rest`: see [`Records::each`].
-    pub(crate) fn put_at(&mut self, rest: &[u8], record: Bytes) {
-        self.change([&self.prefix(), rest].concat().into(), Some(record));
+    pub(crate) fn put_at(&mut self, rest: &[u8], record: &[u8]) {
+        let mut record = join(&[&self.key.get_mut()[..self.prefix_len], rest, record]);
+        self.change(record.split_to(self.prefix_len + rest.len()), Some(record));
+    }
+
+    /// Copies all records into a new generation of the key at `data_key`.
+    pub(crate) fn copy_to(&self, data_key: &[u8], generation: u64) -> Result<Records<'a>, ViewError> {
+        let mut copies = Records::new(self.view, data_key, generation);
+        self.each(&mut |rest, record| {
+            copies.put_at(rest, record);
+            copies.maybe_spill(&[]);
+            ControlFlow::Continue(())
+        })?;
+        copies.maybe_spill_rest();
+        Ok(copies)
     }
 
     /// Adds the command's changes to `changes`.

@@ -6,8 +6,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::members;
-use super::records::Records;
+use super::members::MemberTable;
 use crate::eval::draws::below;
 use crate::eval::evaluation::{Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
@@ -19,7 +18,10 @@ pub(crate) type Member = (Bytes, Bytes);
 const TRIES: usize = 20;
 
 /// To draw more than one in so many members, one walk over all of them takes less time than a search for each.
-const WALKS_FROM: u64 = 256;
+const WALKS_FROM: u64 = 48;
+
+/// The same if each search takes a scan.
+const WALKS_FROM_WITH_SCANS: u64 = 256;
 
 /// The cost of a draw, as bytes read.
 const DRAW_BYTES: usize = 64;
@@ -29,8 +31,8 @@ pub(crate) trait Sampled {
     /// Number of members.
     fn len(&self) -> u64;
 
-    /// The records, if it is large.
-    fn records(&self) -> Option<&Records<'_>>;
+    /// The table of its members, if it is large.
+    fn table(&self) -> Option<&MemberTable<'_>>;
 
     /// The data of a member as clients see it, if the collection is large.
     fn seen(&self, evaluation: &Evaluation<'_>, member: &Bytes) -> Result<Option<Bytes>, Stop>;
@@ -40,10 +42,9 @@ pub(crate) trait Sampled {
 
     /// One random member.
     fn draw(&self, evaluation: &mut Evaluation<'_>) -> Result<Option<Member>, Stop> {
-        if let Some(records) = self.records() {
+        if let Some(table) = self.table() {
             for _ in 0..TRIES {
-                let drawn = members::draw(records, self.len(), evaluation.context.cursors)?;
-                if let Some((member, _)) = drawn
+                if let Some(member) = table.draw(self.len(), evaluation.context.cursors)?
                     && let Some(beside) = self.seen(evaluation, &member)?
                 {
                     return Ok(Some((member, beside)));
@@ -62,13 +63,13 @@ pub(crate) trait Sampled {
     fn at(
         &self,
         evaluation: &Evaluation<'_>,
-        records: &Records<'_>,
+        table: &MemberTable<'_>,
         positions: &[u64],
         room: &mut ReplyRoom<'_>,
     ) -> Result<Vec<Member>, Stop> {
         let (mut names, mut positions, mut at) = (Vec::new(), positions.iter().peekable(), 0);
         let (mut room_of_names, mut fits) = (ReplyRoom::new(evaluation), Ok(()));
-        members::walk(records, 0, &mut |member, _| {
+        table.walk(&mut |member, _| {
             let mut times = 0;
             while positions.next_if(|position| **position == at).is_some() {
                 times += 1;
@@ -96,22 +97,23 @@ pub(crate) trait Sampled {
     fn sample(&self, evaluation: &mut Evaluation<'_>, count: i64) -> Result<Vec<Member>, Stop> {
         let wanted = count.unsigned_abs();
         let mut room = ReplyRoom::new(evaluation);
-        let walks = wanted.saturating_mul(WALKS_FROM) > self.len();
+        let is_quick = self.table().is_some_and(MemberTable::draws_from_pages);
+        let walks = wanted.saturating_mul(if is_quick { WALKS_FROM } else { WALKS_FROM_WITH_SCANS }) > self.len();
         if count < 0 {
             if self.len() > 0 {
                 room.has_for(wanted)?;
                 evaluation.spend(wanted as usize * DRAW_BYTES)?;
             }
             let mut found = Vec::new();
-            if walks && let Some(records) = self.records() {
+            if walks && let Some(table) = self.table() {
                 let mut positions: Vec<u64> = (0..wanted).map(|_| below(evaluation, self.len())).collect();
                 positions.sort_unstable();
-                found = self.at(evaluation, records, &positions, &mut room)?;
+                found = self.at(evaluation, table, &positions, &mut room)?;
                 for last in (1..found.len()).rev() {
                     found.swap(last, below(evaluation, last as u64 + 1) as usize);
                 }
             }
-            let all = if self.records().is_some() { Vec::new() } else { self.all(evaluation)? };
+            let all = if self.table().is_some() { Vec::new() } else { self.all(evaluation)? };
             for _ in found.len() as u64..wanted {
                 let drawn = if all.is_empty() {
                     self.draw(evaluation)?
@@ -126,7 +128,7 @@ pub(crate) trait Sampled {
             return Ok(found);
         }
         // To draw few of many, draw them one by one; to draw most of them, draw those to leave out.
-        if let Some(records) = self.records()
+        if let Some(table) = self.table()
             && wanted.saturating_mul(3) < self.len()
         {
             let mut found = BTreeMap::new();
@@ -138,7 +140,7 @@ pub(crate) trait Sampled {
                     positions.insert(below(evaluation, self.len()));
                 }
                 let positions: Vec<u64> = positions.into_iter().collect();
-                found.extend(self.at(evaluation, records, &positions, &mut room)?);
+                found.extend(self.at(evaluation, table, &positions, &mut room)?);
             }
             for _ in 0..wanted.saturating_mul(8) {
                 if found.len() as u64 == wanted {

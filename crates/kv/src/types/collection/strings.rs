@@ -8,6 +8,8 @@ const BLOCK_BYTES_MAX: usize = 4 << 10;
 /// A longer member gets its own allocation, so that little of a block stays unused.
 const SHARING_BYTES_MAX: usize = 256;
 
+const RESERVED_ELEMENTS_MAX: usize = 1024;
+
 /// See the [module](self).
 pub(crate) struct Strings {
     block: BytesMut,
@@ -18,6 +20,11 @@ pub(crate) struct Strings {
 impl Strings {
     pub(crate) fn expecting(count: u64) -> Strings {
         Strings { block: BytesMut::new(), left: usize::try_from(count).unwrap_or(usize::MAX) }
+    }
+
+    /// How many elements of the reply may be reserved before they are counted.
+    pub(crate) fn capacity_hint(&self) -> usize {
+        self.left.min(RESERVED_ELEMENTS_MAX)
     }
 
     #[inline]

@@ -1,14 +1,13 @@
 //! Compares the tables of a large collection with plain models.
 
 use std::collections::BTreeMap;
-use std::ops::{Bound, ControlFlow, Range};
+use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use dstore_storage::Direction;
 
 use super::counts::{Counts, Found};
 use super::late::Late;
-use super::members;
 use super::records::{Records, Table};
 use crate::eval::change::{Change, Changes};
 use crate::eval::cursors::{CursorTable as _, Cursors};
@@ -18,7 +17,7 @@ use crate::eval::view::{View, Visitor};
 const HEAD: &[u8] = b"\x03\x00key\x00\x01";
 
 #[derive(Default)]
-struct Data(BTreeMap<Bytes, Bytes>);
+pub(super) struct Data(pub(super) BTreeMap<Bytes, Bytes>);
 
 impl View for Data {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
@@ -44,7 +43,7 @@ impl View for Data {
 }
 
 impl Data {
-    fn records(&self) -> Records<'_> {
+    pub(super) fn records(&self) -> Records<'_> {
         Records::new(self, HEAD, 7)
     }
 
@@ -174,59 +173,4 @@ fn positions_are_those_of_a_walk() {
 #[test]
 fn positions_are_those_of_a_walk_while_changes_wait() {
     compare_with_a_walk(true);
-}
-
-fn members(count: u32) -> Data {
-    let mut data = Data::default();
-    let mut records = data.records();
-    (0..count).for_each(|member| members::put(&mut records, member.to_string().as_bytes(), &[b"v"]));
-    let mut changes = Changes::new();
-    records.store(&mut changes);
-    data.apply(changes);
-    data
-}
-
-#[test]
-fn a_scan_gives_every_member_once() {
-    let data = members(5000);
-    let records = data.records();
-    let (mut found, mut cursor) = (Vec::new(), 0);
-    loop {
-        let before = found.len();
-        cursor = members::page(&records, cursor, 10, &mut |member, _| found.push(member.to_vec())).unwrap();
-        if cursor == 0 {
-            break;
-        }
-        assert!(found.len() >= before + 10);
-    }
-    assert_eq!(found.len(), 5000);
-    found.sort();
-    found.dedup();
-    assert_eq!(found.len(), 5000);
-    let mut first = None;
-    members::walk(&records, 0, &mut |member, _| {
-        first = Some(member.to_vec());
-        ControlFlow::Break(())
-    })
-    .unwrap();
-    assert!(first.is_some_and(|first| members::get(&records, &first).unwrap().is_some()));
-}
-
-/// Pearson's chi-squared test at 0.1 %, on a fixed seed.
-#[test]
-fn every_member_is_drawn_as_often() {
-    for (count, limit) in [(30u32, 58.3), (100, 148.2), (1000, 1143.0)] {
-        let data = members(count);
-        let records = data.records();
-        let (mut random, mut drawn) = (Cursors::new(3), BTreeMap::new());
-        let draws = count * 40;
-        for _ in 0..draws {
-            let (member, _) = members::draw(&records, u64::from(count), &mut random).unwrap().unwrap();
-            *drawn.entry(member).or_insert(0u32) += 1;
-        }
-        let expected = f64::from(draws) / f64::from(count);
-        let missed = (count as usize - drawn.len()) as f64 * expected;
-        let distance = drawn.values().map(|times| (f64::from(*times) - expected).powi(2) / expected).sum::<f64>();
-        assert!(distance + missed < limit, "{count} members: chi-squared {distance}");
-    }
 }

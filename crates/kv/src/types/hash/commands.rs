@@ -5,17 +5,17 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::{Fields, Hash};
+use super::{Field, Fields, Hash};
 use crate::eval::draws::parse_count_with;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::extended::Extended;
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
-use crate::types::collection::members;
-use crate::types::collection::records::Records;
+use crate::types::collection::members::MemberTable;
 use crate::types::collection::sample::Sampled;
 use crate::types::collection::scan::MemberScan;
+use crate::types::collection::strings::Strings;
 
 /// `HSET key field value ...`
 pub(crate) fn hset(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -121,26 +121,36 @@ pub(crate) fn hvals(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 fn list(
     evaluation: &mut Evaluation<'_>,
     command: Command<'_>,
-    choose: fn(Bytes, Bytes) -> Bytes,
+    choose: impl for<'f> Fn(&'f [u8], &'f [u8]) -> &'f [u8],
 ) -> Result<Reply, Stop> {
-    let found = pairs(evaluation, &Hash::open(evaluation, &command.args[1])?)?;
-    Ok(Reply::Array(found.into_iter().map(|(name, value)| Reply::Bulk(choose(name, value))).collect()))
+    let hash = Hash::open(evaluation, &command.args[1])?;
+    let (mut room, mut strings) = (ReplyRoom::new(evaluation), Strings::expecting(hash.len));
+    let mut found = Vec::with_capacity(strings.capacity_hint());
+    hash.table().map_or(Ok(()), MemberTable::expect_walk)?;
+    hash.each(evaluation, &mut |name, field| {
+        let chosen = choose(name, field.value);
+        room.take(chosen.len())?;
+        found.push(Reply::Bulk(strings.copy(chosen)));
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(Reply::Array(found))
 }
 
 /// `HGETALL key`
 pub(crate) fn hgetall(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
-    let found = pairs(evaluation, &Hash::open(evaluation, &command.args[1])?)?;
-    Ok(Reply::Map(found.into_iter().map(|(name, value)| (Reply::Bulk(name), Reply::Bulk(value))).collect()))
+    pairs(evaluation, &Hash::open(evaluation, &command.args[1])?, Reply::Bulk).map(Reply::Map)
 }
 
 /// All fields; an error if they exceed a reply.
-fn pairs(evaluation: &Evaluation<'_>, hash: &Hash<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
+fn pairs<T>(evaluation: &Evaluation<'_>, hash: &Hash<'_>, wrap: impl Fn(Bytes) -> T) -> Result<Vec<(T, T)>, Stop> {
     let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
+    let (mut names, mut values) = (Strings::expecting(hash.len), Strings::expecting(hash.len));
+    let mut found = Vec::with_capacity(names.capacity_hint());
+    hash.table().map_or(Ok(()), MemberTable::expect_walk)?;
     hash.each(evaluation, &mut |name, field| {
         room.take(name.len())?;
         room.take(field.value.len())?;
-        found.push((name, field.value));
+        found.push((wrap(names.copy(name)), wrap(values.copy(field.value))));
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(found)
@@ -158,7 +168,7 @@ pub(crate) fn hincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
         }
     };
     let new = old.checked_add(increment).ok_or_else(|| Stop::error(errors::OVERFLOW))?;
-    hash.put(evaluation, &command.args[2], new.to_string().as_bytes(), deadline_ms)?;
+    hash.put(evaluation, &command.args[2], itoa::Buffer::new().format(new).as_bytes(), deadline_ms)?;
     hash.tell(evaluation, "hincrby", [&command.args[2]]);
     hash.store(evaluation)?;
     Ok(Reply::Integer(new))
@@ -195,33 +205,30 @@ pub(crate) fn hscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     };
     let scan = MemberScan::new(evaluation, cursor, command)?;
     let mut room = ReplyRoom::new(evaluation);
-    let mut found = Vec::new();
-    let mut take = |name: Bytes, value: Bytes| {
-        if scan.wants(evaluation, &name)? {
+    let (mut found, mut strings) = (Vec::new(), Strings::expecting(2 * scan.count(evaluation).min(hash.len)));
+    let mut take = |name: &[u8], field: Field<&[u8]>| {
+        if !evaluation.has_passed(field.deadline_ms)? && scan.wants(evaluation, name)? {
             room.take(name.len())?;
-            found.push(Reply::Bulk(name));
+            found.push(Reply::Bulk(strings.copy(name)));
             if !scan.without_values() {
-                room.take(value.len())?;
-                found.push(Reply::Bulk(value));
+                room.take(field.value.len())?;
+                found.push(Reply::Bulk(strings.copy(field.value)));
             }
         }
         Ok(())
     };
     let next = match &hash.fields {
-        Fields::Large(records) if !MemberScan::is_whole(evaluation, hash.encoding(), hash.len) => {
-            let mut names = Vec::new();
-            let next = members::page(records, scan.cursor, scan.count(evaluation), &mut |name, _| {
-                names.push(Bytes::copy_from_slice(name));
-            })?;
-            for name in names {
-                if let Some(field) = hash.get(evaluation, &name)? {
-                    take(name, field.value)?;
+        Fields::Large(table) if !MemberScan::is_whole(evaluation, hash.encoding(), hash.len) => {
+            let mut taken = Ok(());
+            let next = table.scan(scan.cursor, scan.count(evaluation), &mut |name, data| {
+                if taken.is_ok() {
+                    taken = Field::decode(data).ok_or_else(|| hash.corrupt()).and_then(|field| take(name, field));
                 }
-            }
-            next
+            })?;
+            taken.map(|()| next)?
         }
         _ => {
-            hash.each(evaluation, &mut |name, field| take(name, field.value).map(ControlFlow::Continue))?;
+            hash.each(evaluation, &mut |name, field| take(name, field).map(ControlFlow::Continue))?;
             0
         }
     };
@@ -250,10 +257,10 @@ impl Sampled for Hash<'_> {
         self.len
     }
 
-    fn records(&self) -> Option<&Records<'_>> {
+    fn table(&self) -> Option<&MemberTable<'_>> {
         match &self.fields {
             Fields::Small { .. } => None,
-            Fields::Large(records) => Some(records),
+            Fields::Large(table) => Some(table),
         }
     }
 
@@ -262,6 +269,6 @@ impl Sampled for Hash<'_> {
     }
 
     fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<(Bytes, Bytes)>, Stop> {
-        pairs(evaluation, self)
+        pairs(evaluation, self, |text| text)
     }
 }

@@ -3,9 +3,9 @@
 //! ```text
 //! small    flags | listpack: field, value, field, value ...
 //!                  or, where a field has a deadline: field, value, deadline (0: none) ...
-//! large    flags | fields (u64) | [next rank (u64)]
-//!          member record: tags (u8) | [deadline (u64), tag 1] | [rank (u64), tag 2] | value
-//!          table 5:       deadline (u64) | field  =  nothing
+//! large    flags | layout of its `MemberTable` | fields (u64) | [next rank (u64)]
+//!          data of a field: tags (u8) | [deadline (u64), tag 1] | [rank (u64), tag 2] | value
+//!          table 5:         deadline (u64) | field  =  nothing
 //! ```
 //!
 //! Redis returns the fields of a `listpack` in the order of their insertion. While a large hash has that encoding, *ranks* keep this order.
@@ -27,8 +27,10 @@ use dstore_storage::layout::head::{Head, Kind};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
+use crate::types::collection::members::{Builder, MemberTable};
 use crate::types::collection::records::{Records, Table};
-use crate::types::collection::{FLAG_OUTGROWN, Small, members, parts};
+use crate::types::collection::strings::Strings;
+use crate::types::collection::{FLAG_OUTGROWN, Small, parts};
 
 /// The listpack of a small hash contains deadlines.
 const FLAG_DEADLINES: u8 = 0x01;
@@ -59,36 +61,40 @@ pub(crate) struct Hash<'a> {
 
 enum Fields<'a> {
     /// All fields in a listpack, with this many entries per field: two, or three with deadlines.
-    Small { listpack: Small, entries: usize },
-    /// One record per field.
-    Large(Records<'a>),
+    Small {
+        listpack: Small,
+        entries: usize,
+    },
+    Large(MemberTable<'a>),
 }
 
 /// The value and deadline of a field.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Field {
-    pub(crate) value: Bytes,
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Field<V = Bytes> {
+    pub(crate) value: V,
     pub(crate) deadline_ms: Option<u64>,
     rank: Option<u64>,
 }
 
-impl Field {
-    fn decode(record: &Bytes) -> Option<Field> {
-        let tags = record.first().filter(|tags| **tags <= TAG_DEADLINE | TAG_RANK)?;
-        let mut value = record.slice(1..);
+/// Called with the name and the rest of each field; returns whether to continue.
+pub(crate) type Visit<'v, R = Result<ControlFlow<()>, Stop>> = dyn FnMut(&[u8], Field<&[u8]>) -> R + 'v;
+
+impl<V: Buf> Field<V> {
+    #[inline]
+    fn decode(mut value: V) -> Option<Field<V>> {
+        let tags = value.try_get_u8().ok().filter(|tags| *tags <= TAG_DEADLINE | TAG_RANK)?;
         let mut number = |tag: u8| (tags & tag != 0).then(|| value.try_get_u64()).transpose().ok();
         let (deadline_ms, rank) = (number(TAG_DEADLINE)?, number(TAG_RANK)?);
         Some(Field { value, deadline_ms, rank })
     }
+}
 
-    fn put(records: &mut Records<'_>, name: &[u8], value: &[u8], deadline_ms: Option<u64>, rank: Option<u64>) {
-        let tags = deadline_ms.map_or(0, |_| TAG_DEADLINE) | rank.map_or(0, |_| TAG_RANK);
-        let (deadline, rank) = (deadline_ms.map(u64::to_be_bytes), rank.map(u64::to_be_bytes));
-        members::put(
-            records,
-            name,
-            &[&[tags], deadline.as_slice().as_flattened(), rank.as_slice().as_flattened(), value],
-        );
+impl Field<&[u8]> {
+    /// Passes the parts of its stored form to `write`.
+    fn encode<T>(self, write: impl FnOnce(&[&[u8]]) -> T) -> T {
+        let tags = self.deadline_ms.map_or(0, |_| TAG_DEADLINE) | self.rank.map_or(0, |_| TAG_RANK);
+        let (deadline, rank) = (self.deadline_ms.map(u64::to_be_bytes), self.rank.map(u64::to_be_bytes));
+        write(&[&[tags], deadline.as_slice().as_flattened(), rank.as_slice().as_flattened(), self.value])
     }
 }
 
@@ -132,20 +138,23 @@ impl<'a> Hash<'a> {
     /// The hash in a slot.
     pub(crate) fn of(evaluation: &Evaluation<'a>, slot: Slot) -> Result<Hash<'a>, Stop> {
         let Some(record) = slot.live() else { return Ok(Hash::new(slot)) };
-        let (flags, rest) = parts(&slot, record, evaluation)?;
-        let (fields, len, next_rank) = match record.head.generation {
+        let mut next_rank = None;
+        let (flags, fields, len) = match record.head.generation {
             Some(generation) => {
-                let ([len, next_rank @ ..], []) = rest.as_chunks::<8>() else {
+                let (mut table, flags, rest) = MemberTable::open(evaluation.view, record, generation)?;
+                table.limit_rewrites(evaluation);
+                let ([len, rank @ ..], []) = rest.as_chunks::<8>() else {
                     return Err(Record::corrupt(slot.data_key()));
                 };
-                let records = Records::new(evaluation.view, slot.data_key(), generation);
-                (Fields::Large(records), u64::from_be_bytes(*len), next_rank.first().copied().map(u64::from_be_bytes))
+                next_rank = rank.first().copied().map(u64::from_be_bytes);
+                (flags, Fields::Large(table), u64::from_be_bytes(*len))
             }
             None => {
+                let (flags, rest) = parts(&slot, record, evaluation)?;
                 let entries = if flags & FLAG_DEADLINES != 0 { 3 } else { 2 };
                 let listpack = Small::Stored(rest);
                 let len = listpack.read().len() / entries;
-                (Fields::Small { listpack, entries }, len as u64, None)
+                (flags, Fields::Small { listpack, entries }, len as u64)
             }
         };
         let (outgrown, expire_from_ms) = (flags & FLAG_OUTGROWN != 0, record.head.members_expire_from_ms);
@@ -212,9 +221,9 @@ impl<'a> Hash<'a> {
                 let deadline_ms = if *entries == 3 { deadline(found.next()) } else { None };
                 Ok(Some(Field { value, deadline_ms, rank: None }))
             }
-            Fields::Large(records) => match members::get(records, name)? {
+            Fields::Large(table) => match table.get(name)? {
                 None => Ok(None),
-                Some(record) => Field::decode(&record).map(Some).ok_or_else(|| self.corrupt()),
+                Some(data) => Field::decode(data).map(Some).ok_or_else(|| self.corrupt()),
             },
         }
     }
@@ -240,7 +249,6 @@ impl<'a> Hash<'a> {
                 let found = listpack.read().find(name, *entries);
                 let before_ms =
                     found.filter(|_| *entries == 3).and_then(|at| deadline(listpack.read().iter_from(at).nth(2)));
-                let deadline = deadline_ms.unwrap_or(0).to_string();
                 let listpack = listpack.edit();
                 let mut at = found.unwrap_or_else(|| listpack.as_listpack().end());
                 let mut write = |at: Position, text: &[u8]| match found {
@@ -250,21 +258,22 @@ impl<'a> Hash<'a> {
                 at = write(at, name);
                 at = write(at, value);
                 if *entries == 3 {
-                    write(at, deadline.as_bytes());
+                    write(at, itoa::Buffer::new().format(deadline_ms.unwrap_or(0)).as_bytes());
                 }
                 (found.is_none(), before_ms)
             }
-            Fields::Large(records) => {
-                let before = members::get(records, name)?;
-                let field = before.as_ref().and_then(Field::decode);
-                let before_ms = field.as_ref().and_then(|field| field.deadline_ms);
-                move_deadline(records, name, before_ms, deadline_ms);
-                let rank = field.as_ref().map_or_else(|| take_rank(&mut self.next_rank), |field| field.rank);
+            Fields::Large(table) => {
+                let found = table.find(name)?;
+                let before = found.data().and_then(Field::decode);
+                let before_ms = before.and_then(|field| field.deadline_ms);
+                move_deadline(&mut table.records, name, before_ms, deadline_ms);
+                let rank = before.map_or_else(|| take_rank(&mut self.next_rank), |field| field.rank);
+                let field = Field { value, deadline_ms, rank };
                 // Applications often write all fields of an object, of which few have changed.
-                if before_ms != deadline_ms || field.is_none_or(|field| field.value != value) {
-                    Field::put(records, name, value, deadline_ms, rank);
+                if before != Some(field) {
+                    field.encode(|data| table.put(&found, data))?;
                 }
-                (before.is_none(), before_ms)
+                (found.data().is_none(), before_ms)
             }
         };
         self.len += u64::from(is_new);
@@ -291,50 +300,51 @@ impl<'a> Hash<'a> {
         if !listpack.is_too_large() {
             return Ok(());
         }
-        let generation = evaluation.next_version();
-        self.version = Some(generation);
-        let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
+        let (mut table, mut builder) = (MemberTable::create(evaluation, self.slot.data_key()), Builder::default());
+        self.version = Some(table.records.generation());
         let mut next_rank = (!self.outgrown && evaluation.context.state.features.has_redis_8).then_some(0);
         self.each_stored(&mut |name, field| {
-            move_deadline(&mut records, &name, None, field.deadline_ms);
-            Field::put(&mut records, &name, &field.value, field.deadline_ms, take_rank(&mut next_rank));
+            move_deadline(&mut table.records, name, None, field.deadline_ms);
+            Field { rank: take_rank(&mut next_rank), ..field }.encode(|data| builder.push(&table, name, data));
             ControlFlow::Continue(())
         })?;
-        (self.fields, self.next_rank) = (Fields::Large(records), next_rank);
+        builder.finish(&mut table)?;
+        (self.fields, self.next_rank) = (Fields::Large(table), next_rank);
         Ok(())
     }
 
     /// Removes a field. Returns whether clients saw it.
     pub(crate) fn remove(&mut self, evaluation: &Evaluation<'_>, name: &[u8]) -> Result<bool, Stop> {
         match self.take(name)? {
-            Some(field) => Ok(!evaluation.has_passed(field.deadline_ms)?),
+            Some(deadline_ms) => Ok(!evaluation.has_passed(deadline_ms)?),
             None => Ok(false),
         }
     }
 
-    /// Removes a field, expired or not.
-    fn take(&mut self, name: &[u8]) -> Result<Option<Field>, Stop> {
-        let Some(field) = self.find(name)? else { return Ok(None) };
-        match &mut self.fields {
+    /// Removes a field, expired or not. If it existed, returns its deadline.
+    fn take(&mut self, name: &[u8]) -> Result<Option<Option<u64>>, Stop> {
+        let deadline_ms = match &mut self.fields {
             Fields::Small { listpack, entries } => {
-                let at = listpack.read().find(name, *entries).expect("it has just been found");
+                let Some(at) = listpack.read().find(name, *entries) else { return Ok(None) };
+                let deadline_ms = if *entries == 3 { deadline(listpack.read().iter_from(at).nth(2)) } else { None };
                 listpack.edit().remove(at, *entries);
+                deadline_ms
             }
-            Fields::Large(records) => {
-                move_deadline(records, name, field.deadline_ms, None);
-                members::remove(records, name);
+            Fields::Large(table) => {
+                let found = table.find(name)?;
+                let Some(data) = found.data() else { return Ok(None) };
+                let field = Field::decode(data).ok_or_else(|| table.records.corrupt())?;
+                move_deadline(&mut table.records, name, field.deadline_ms, None);
+                table.remove(&found)?;
+                field.deadline_ms
             }
-        }
+        };
         self.len -= 1;
-        Ok(Some(field))
+        Ok(Some(deadline_ms))
     }
 
     /// Visits the fields that clients see, until `visit` breaks or fails.
-    pub(crate) fn each(
-        &self,
-        evaluation: &Evaluation<'_>,
-        visit: &mut dyn FnMut(Bytes, Field) -> Result<ControlFlow<()>, Stop>,
-    ) -> Result<(), Stop> {
+    pub(crate) fn each(&self, evaluation: &Evaluation<'_>, visit: &mut Visit<'_>) -> Result<(), Stop> {
         let mut ended = Ok(());
         self.each_stored(&mut |name, field| {
             let flow = match evaluation.has_passed(field.deadline_ms) {
@@ -351,34 +361,36 @@ impl<'a> Hash<'a> {
     }
 
     /// Visits all fields, expired or not.
-    fn each_stored(&self, visit: &mut dyn FnMut(Bytes, Field) -> ControlFlow<()>) -> Result<(), Stop> {
-        let records = match &self.fields {
+    fn each_stored(&self, visit: &mut Visit<'_, ControlFlow<()>>) -> Result<(), Stop> {
+        let table = match &self.fields {
             Fields::Small { listpack, entries } => {
                 let mut all = listpack.read().iter();
                 while let (Some(name), Some(value)) = (all.next(), all.next()) {
                     let deadline_ms = if *entries == 3 { deadline(all.next()) } else { None };
-                    if visit(text(name), Field { value: text(value), deadline_ms, rank: None }).is_break() {
+                    if visit(&name.text(), Field { value: &value.text(), deadline_ms, rank: None }).is_break() {
                         break;
                     }
                 }
                 return Ok(());
             }
-            Fields::Large(records) => records,
+            Fields::Large(table) => table,
         };
-        let (mut is_sound, mut ranked) = (true, Vec::new());
-        members::walk(records, 0, &mut |name, record| match Field::decode(&Bytes::copy_from_slice(record)) {
-            Some(field) if self.next_rank.is_some() => {
-                ranked.push((Bytes::copy_from_slice(name), field));
+        let (mut is_sound, mut ranked, mut strings) = (true, Vec::new(), Strings::expecting(2 * self.len));
+        table.walk(&mut |name, data| match Field::decode(data) {
+            Some(Field { value, deadline_ms, rank }) if self.next_rank.is_some() => {
+                ranked.push((strings.copy(name), Field { value: strings.copy(value), deadline_ms, rank }));
                 ControlFlow::Continue(())
             }
-            Some(field) => visit(Bytes::copy_from_slice(name), field),
+            Some(field) => visit(name, field),
             None => {
                 is_sound = false;
                 ControlFlow::Break(())
             }
         })?;
         ranked.sort_unstable_by_key(|(_, field)| field.rank);
-        let _ = ranked.into_iter().try_for_each(|(name, field)| visit(name, field));
+        let _ = ranked.into_iter().try_for_each(|(name, Field { value, deadline_ms, rank })| {
+            visit(&name, Field { value: &value, deadline_ms, rank })
+        });
         if is_sound { Ok(()) } else { Err(self.corrupt()) }
     }
 
@@ -398,13 +410,11 @@ impl<'a> Hash<'a> {
                 let flags = outgrown | if entries == 3 { FLAG_DEADLINES } else { 0 };
                 evaluation.put_collection(self.slot, head, flags, listpack.read().as_bytes())
             }
-            Fields::Large(records) => {
-                let head = Head { generation: Some(records.generation()), ..head };
+            Fields::Large(mut table) => {
                 let numbers = [self.len, self.next_rank.unwrap_or(0)].map(u64::to_be_bytes);
                 let stored = if self.next_rank.is_some() { &numbers[..] } else { &numbers[..1] };
-                evaluation.put_collection(self.slot, head, outgrown, stored.as_flattened())?;
-                records.store(&mut evaluation.changes);
-                Ok(())
+                table.convert_some(evaluation, self.len)?;
+                table.store(evaluation, self.slot, head, outgrown, [stored.as_flattened(), &[]])
             }
         }
     }

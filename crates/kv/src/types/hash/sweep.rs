@@ -9,7 +9,7 @@ use dstore_storage::layout::{Stamp, key};
 
 use super::{Fields, Hash};
 use crate::eval::change::Changes;
-use crate::eval::context::{Context, Mode, RangeState};
+use crate::eval::context::{Context, Features, Mode, RangeState};
 use crate::eval::cursors::Cursors;
 use crate::eval::error::{CorruptReason, ViewError};
 use crate::eval::evaluation::Evaluation;
@@ -17,7 +17,9 @@ use crate::eval::meter::Meter;
 use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::view::View;
+use crate::types::collection::members::MemberTable;
 use crate::types::collection::records::{Records, Table};
+use crate::types::collection::sample::Sampled as _;
 
 /// A field of a large hash has one record for its value, and one for its deadline.
 const RECORDS_PER_FIELD: usize = 2;
@@ -39,12 +41,14 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
     let limits = Limits { key_bytes_max: usize::MAX, ..Limits::default() };
     let (mut cursors, meter) = (Cursors::new(0), Meter::new(u64::MAX));
     let mode = Mode::Write { stamp, ordinal: 0 };
+    // The sweep does not know the range's level, so it converts no hash to pages.
+    let features = Features { has_member_pages: false, ..Features::default() };
     let context = Context {
         db: name.db,
         mode,
         now_ms: stamp.ms(),
         limits: &limits,
-        state: &RangeState::default(),
+        state: &RangeState { features, ..RangeState::default() },
         cursors: &mut cursors,
         meter: &meter,
         user: None,
@@ -54,8 +58,10 @@ pub(crate) fn sweep(view: &dyn View, data_key: &[u8], stamp: Stamp, room: &mut S
     let mut sweep = || {
         let mut hash = Hash::open(&evaluation, &name.key)?;
         hash.version = Some(hash.slot.version());
-        let due =
-            hash.due(stamp.ms(), &mut |name| room.take_member(RECORDS_PER_FIELD * (data_key.len() + name.len())))?;
+        let page_bytes = hash.table().map_or(0, MemberTable::removal_bytes);
+        let has_room =
+            &mut |name: &[u8]| room.take_member(RECORDS_PER_FIELD * (data_key.len() + name.len()) + page_bytes);
+        let due = hash.due(stamp.ms(), has_room)?;
         for field in &due {
             hash.take(field)?;
         }
@@ -77,14 +83,14 @@ impl Hash<'_> {
         let mut due = Vec::new();
         match &self.fields {
             Fields::Small { .. } => self.each_stored(&mut |name, field| {
-                if field.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) && has_room(&name) {
-                    due.push(name);
+                if field.deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) && has_room(name) {
+                    due.push(Bytes::copy_from_slice(name));
                 }
                 ControlFlow::Continue(())
             })?,
-            Fields::Large(records) => {
+            Fields::Large(table) => {
                 let end = (now_ms + 1).to_be_bytes();
-                each_deadline(records, self.expire_from_ms, Bound::Excluded(&end), &mut |_, name| {
+                each_deadline(&table.records, self.expire_from_ms, Bound::Excluded(&end), &mut |_, name| {
                     if !has_room(name) {
                         return ControlFlow::Break(());
                     }
@@ -104,8 +110,8 @@ impl Hash<'_> {
                 next_ms = next_ms.into_iter().chain(field.deadline_ms).min();
                 ControlFlow::Continue(())
             })?,
-            Fields::Large(records) => {
-                each_deadline(records, self.expire_from_ms, Bound::Unbounded, &mut |deadline_ms, _| {
+            Fields::Large(table) => {
+                each_deadline(&table.records, self.expire_from_ms, Bound::Unbounded, &mut |deadline_ms, _| {
                     next_ms = Some(deadline_ms);
                     ControlFlow::Break(())
                 })?

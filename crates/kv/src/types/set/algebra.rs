@@ -1,16 +1,19 @@
 //! Operations on several sets: SINTER, SUNION, SDIFF, and their storing forms.
 
-use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
+use indexmap::IndexSet;
 
-use super::Set;
+use super::{Set, Visit};
+use crate::eval::draws::keyed_hasher;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
+use crate::types::collection::members::Lookups;
+use crate::types::collection::strings::Strings;
 
 /// The operation.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,7 +62,7 @@ pub(crate) fn sintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     };
     let limit = parse_limit(options)?;
     let mut found = 0;
-    combine(open_all(evaluation, keys)?, Operation::Intersection, &mut |_| {
+    combine(open_all(evaluation, keys)?, Operation::Intersection, limit, &mut |_| {
         found += 1;
         Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
@@ -80,11 +83,24 @@ pub(crate) fn parse_limit(options: &[Bytes]) -> Result<u64, Stop> {
 }
 
 fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -> Result<Reply, Stop> {
-    let mut room = ReplyRoom::new(evaluation);
+    let sets = open_all(evaluation, keys)?;
+    let (mut room, mut strings) = (ReplyRoom::new(evaluation), Strings::expecting(sets.iter().map(Set::len).sum()));
+    if operation == Operation::Union {
+        let mut found =
+            IndexSet::<Bytes, _>::with_capacity_and_hasher(strings.capacity_hint(), keyed_hasher(evaluation));
+        combine(sets, operation, 0, &mut |member| {
+            if !found.contains(member) {
+                room.take(member.len())?;
+                found.insert(strings.copy(member));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        return Ok(Reply::Set(found.into_iter().map(Reply::Bulk).collect()));
+    }
     let mut found = Vec::new();
-    combine(open_all(evaluation, keys)?, operation, &mut |member| {
+    combine(sets, operation, 0, &mut |member| {
         room.take(member.len())?;
-        found.push(Reply::Bulk(member));
+        found.push(Reply::Bulk(strings.copy(member)));
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(Reply::Set(found))
@@ -93,13 +109,7 @@ fn tell(evaluation: &mut Evaluation<'_>, keys: &[Bytes], operation: Operation) -
 fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Operation) -> Result<Reply, Stop> {
     let sources = open_all(evaluation, &command.args[2..])?;
     let mut set = Set::new(evaluation.open(&command.args[1])?);
-    let mut add = |member: Bytes| set.fill(evaluation, &member).map(ControlFlow::Continue);
-    match operation {
-        // The new set drops repeated members itself.
-        Operation::Union => sources.iter().try_for_each(|source| source.each(&mut add))?,
-        Operation::Intersection | Operation::Difference => combine(sources, operation, &mut add)?,
-    }
-    set.end_fill()?;
+    set.fill(evaluation, |add| combine(sources, operation, 0, add))?;
     let len = set.len() as i64;
     set.store(evaluation)?;
     Ok(Reply::Integer(len))
@@ -109,35 +119,25 @@ fn open_all<'a>(evaluation: &Evaluation<'a>, keys: &[Bytes]) -> Result<Vec<Set<'
     keys.iter().map(|key| Set::open(evaluation, key)).collect()
 }
 
-/// Visits each member of the result once, until `visit` breaks or fails.
-fn combine(
-    mut sets: Vec<Set<'_>>,
-    operation: Operation,
-    visit: &mut dyn FnMut(Bytes) -> Result<ControlFlow<()>, Stop>,
-) -> Result<(), Stop> {
+/// Visits the members of the result, until `visit` breaks or fails. Those of a union may repeat. `limit` says after how many members
+/// `visit` will break; 0 for never.
+fn combine(mut sets: Vec<Set<'_>>, operation: Operation, limit: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
     match operation {
-        Operation::Union => {
-            let mut seen = BTreeSet::new();
-            for set in &sets {
-                set.each(&mut |member| {
-                    if seen.contains(&member) {
-                        return Ok(ControlFlow::Continue(()));
-                    }
-                    seen.insert(member.clone());
-                    visit(member)
-                })?;
-            }
-            return Ok(());
-        }
+        Operation::Union => return sets.iter().try_for_each(|set| set.expect_walk().and_then(|()| set.each(visit))),
         // Start with the smallest set: it has the fewest members to look up in the others.
         Operation::Intersection => sets.sort_by_key(Set::len),
         Operation::Difference => {}
     }
-    let Some((first, others)) = sets.split_first() else { return Ok(()) };
+    let Some((first, others)) = sets.split_first_mut() else { return Ok(()) };
+    if limit == 0 {
+        first.expect_walk()?;
+    }
+    let mut lookups = Lookups::new(first.len(), limit);
+    others.iter_mut().try_for_each(|other| other.prepare(&mut lookups))?;
     let wanted = operation == Operation::Intersection;
     first.each(&mut |member| {
-        for other in others {
-            if other.contains(&member)? != wanted {
+        for other in &*others {
+            if other.contains(member)? != wanted {
                 return Ok(ControlFlow::Continue(()));
             }
         }

@@ -9,10 +9,10 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
-use crate::types::collection::members;
-use crate::types::collection::records::Records;
+use crate::types::collection::members::MemberTable;
 use crate::types::collection::sample::{Member, Sampled};
 use crate::types::collection::scan::MemberScan;
+use crate::types::collection::strings::Strings;
 
 /// `SADD key member ...`
 pub(crate) fn sadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
@@ -100,8 +100,12 @@ pub(crate) fn spop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
         Some(count) => set.sample(evaluation, count)?,
         None => set.draw(evaluation)?.into_iter().collect(),
     };
-    for (member, _) in &found {
-        set.remove(member)?;
+    if found.len() as u64 == set.len {
+        set.len = 0;
+    } else {
+        for (member, _) in &found {
+            set.remove(member)?;
+        }
     }
     set.store(evaluation)?;
     let mut found = found.into_iter().map(|(member, _)| Reply::Bulk(member));
@@ -137,10 +141,9 @@ pub(crate) fn sscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
     let scan = MemberScan::new(evaluation, cursor, command)?;
     let mut found = Vec::new();
     let next = match &set.members {
-        Members::Large(records) if !MemberScan::is_whole(evaluation, set.encoding(), set.len()) => {
-            members::page(records, scan.cursor, scan.count(evaluation), &mut |member, _| {
-                found.push(Bytes::copy_from_slice(member));
-            })?
+        Members::Large(table) if !MemberScan::is_whole(evaluation, set.encoding(), set.len()) => {
+            let mut strings = Strings::expecting(scan.count(evaluation));
+            table.scan(scan.cursor, scan.count(evaluation), &mut |member, _| found.push(strings.copy(member)))?
         }
         _ => {
             found = set.all(evaluation)?;
@@ -164,9 +167,9 @@ impl Sampled for Set<'_> {
         self.len
     }
 
-    fn records(&self) -> Option<&Records<'_>> {
+    fn table(&self) -> Option<&MemberTable<'_>> {
         match &self.members {
-            Members::Large(records) => Some(records),
+            Members::Large(table) => Some(table),
             _ => None,
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! small    flags | listpack, or intset as long as all members are integers
-//! large    flags | members (u64);   member record: empty
+//! large    flags | layout of its `MemberTable` | members (u64);   data of a member: none
 //! ```
 
 pub(crate) mod algebra;
@@ -20,14 +20,21 @@ use crate::eval::evaluation::{Evaluation, ReplyRoom, Slot};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
-use crate::types::collection::records::Records;
-use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, members, parts};
+use crate::types::collection::members::{Builder, Lookups, MemberTable};
+use crate::types::collection::strings::Strings;
+use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX, Small, parts};
 
 /// All members are integers, and few enough for Redis's intset.
 const FLAG_INTEGERS: u8 = 0x01;
 
 /// Maximum number of integers stored behind the head.
 const INTEGERS_MAX: usize = SMALL_BYTES_MAX / size_of::<i64>();
+
+/// Called with each member; returns whether to continue.
+pub(crate) type Visit<'v> = dyn FnMut(&[u8]) -> Result<ControlFlow<()>, Stop> + 'v;
+
+/// What the meter charges for each member of a set that is built in bulk.
+const FILL_COST: usize = 128;
 
 /// A set that a command reads or changes.
 pub(crate) struct Set<'a> {
@@ -43,7 +50,7 @@ pub(crate) struct Set<'a> {
 enum Members<'a> {
     Integers(IntsetBuf),
     Small(Small),
-    Large(Records<'a>),
+    Large(MemberTable<'a>),
 }
 
 /// The encoding of a set in Redis. It never returns to an earlier one.
@@ -57,6 +64,9 @@ enum Encoding {
 impl Encoding {
     /// The encoding after adding a member, with `len` members in total.
     fn with(self, limits: &Limits, member: &[u8], len: u64) -> Encoding {
+        if self == Encoding::Hashtable {
+            return self;
+        }
         let is_listpack = len <= limits.set_max_listpack_entries && member.len() <= limits.set_max_listpack_value;
         let needed = if parse_i64(member).is_some() {
             match self {
@@ -84,27 +94,29 @@ impl<'a> Set<'a> {
     pub(crate) fn open(evaluation: &Evaluation<'a>, key: &[u8]) -> Result<Set<'a>, Stop> {
         let slot = evaluation.open_as(Kind::Set, key)?;
         let Some(record) = slot.live() else { return Ok(Set::new(slot)) };
-        let (flags, rest) = parts(&slot, record, evaluation)?;
+        let (flags, members, len) = match record.head.generation {
+            Some(generation) => {
+                let (mut table, flags, len) = MemberTable::open(evaluation.view, record, generation)?;
+                table.limit_rewrites(evaluation);
+                let len = len.try_into().map_err(|_| Record::corrupt(slot.data_key()))?;
+                (flags, Members::Large(table), u64::from_be_bytes(len))
+            }
+            None => match parts(&slot, record, evaluation)? {
+                (FLAG_INTEGERS, rest) => {
+                    let integers = Intset::trusted(&rest);
+                    (FLAG_INTEGERS, Members::Integers(integers.into()), integers.len() as u64)
+                }
+                (flags, rest) => {
+                    let len = Listpack::trusted(&rest).len() as u64;
+                    (flags, Members::Small(Small::Stored(rest)), len)
+                }
+            },
+        };
         let encoding = match flags {
             0 => Encoding::Listpack,
             FLAG_INTEGERS => Encoding::Intset,
             FLAG_OUTGROWN => Encoding::Hashtable,
             _ => return Err(Record::corrupt(slot.data_key())),
-        };
-        let (members, len) = match record.head.generation {
-            Some(generation) => {
-                let len = rest[..].try_into().map_err(|_| Record::corrupt(slot.data_key()))?;
-                (Members::Large(Records::new(evaluation.view, slot.data_key(), generation)), u64::from_be_bytes(len))
-            }
-            None if encoding == Encoding::Intset => {
-                let integers = IntsetBuf::from(Intset::trusted(&rest));
-                let len = integers.as_intset().len() as u64;
-                (Members::Integers(integers), len)
-            }
-            None => {
-                let len = Listpack::trusted(&rest).len() as u64;
-                (Members::Small(Small::Stored(rest)), len)
-            }
         };
         let expires_at_ms = slot.expires_at_ms();
         Ok(Set { slot, members, len, encoding, expires_at_ms, version: None })
@@ -137,124 +149,159 @@ impl<'a> Set<'a> {
                 parse_i64(member).is_some_and(|integer| integers.as_intset().contains(integer))
             }
             Members::Small(listpack) => listpack.read().find(member, 1).is_some(),
-            Members::Large(records) => members::get(records, member)?.is_some(),
+            Members::Large(table) => table.read(member, |_| ())?.is_some(),
         })
+    }
+
+    /// See [`MemberTable::prepare`].
+    pub(crate) fn prepare(&mut self, lookups: &mut Lookups) -> Result<(), Stop> {
+        if let Members::Large(table) = &mut self.members {
+            table.prepare(lookups)?;
+        }
+        Ok(())
     }
 
     /// Adds a member. Returns whether it is new.
     pub(crate) fn add(&mut self, evaluation: &mut Evaluation<'a>, member: &[u8]) -> Result<bool, Stop> {
-        if self.contains(member)? {
-            return Ok(false);
+        let is_new = self.insert(evaluation.context.limits, member)?;
+        if self.is_too_large() {
+            let mut builder = Builder::default();
+            let mut table = self.enlarge(evaluation, &mut builder)?;
+            builder.finish(&mut table)?;
+            self.members = Members::Large(table);
+        }
+        Ok(is_new)
+    }
+
+    /// Adds a member, but leaves a small set small.
+    fn insert(&mut self, limits: &Limits, member: &[u8]) -> Result<bool, Stop> {
+        let encoding = self.encoding.with(limits, member, self.len + 1);
+        match &mut self.members {
+            Members::Integers(integers) => match parse_i64(member) {
+                Some(integer) if integers.as_intset().contains(integer) => return Ok(false),
+                Some(integer) if encoding == Encoding::Intset => _ = integers.insert(integer),
+                _ => {
+                    let mut listpack = Small::Changed(integers.as_intset().iter().collect());
+                    listpack.edit().push(member);
+                    self.members = Members::Small(listpack);
+                }
+            },
+            Members::Small(listpack) if listpack.read().find(member, 1).is_some() => return Ok(false),
+            Members::Small(listpack) => listpack.edit().push(member),
+            Members::Large(table) => match table.find(member)? {
+                found if found.data().is_some() => return Ok(false),
+                found => table.put(&found, &[])?,
+            },
         }
         self.len += 1;
-        self.encoding = self.encoding.with(evaluation.context.limits, member, self.len);
-        if self.encoding != Encoding::Intset
-            && let Members::Integers(integers) = &self.members
-        {
-            self.members = Members::Small(Small::Changed(integers.as_intset().iter().collect()));
-        }
-        match &mut self.members {
-            Members::Integers(integers) => {
-                integers.insert(parse_i64(member).expect("only integers keep this encoding"));
-            }
-            Members::Small(listpack) => listpack.edit().push(member),
-            Members::Large(records) => members::put(records, member, &[]),
-        }
-        self.enlarge(evaluation)?;
+        self.encoding = encoding;
         Ok(true)
     }
 
-    /// Adds a member to a set that the command has created, and that may outgrow its memory. [`Set::end_fill`] must follow.
-    fn fill(&mut self, evaluation: &mut Evaluation<'a>, member: &[u8]) -> Result<(), Stop> {
-        match &mut self.members {
-            // A repeated member replaces itself, so no lookup is needed.
-            Members::Large(records) if records.has_spilled() => members::put(records, member, &[]),
-            _ => _ = self.add(evaluation, member)?,
-        }
-        // The other encodings depend on the number of members.
-        if let (Members::Large(records), Encoding::Hashtable) = (&mut self.members, self.encoding) {
-            records.maybe_spill(&[]);
-        }
+    /// Fills an empty set in bulk. The members may repeat, and need not fit into memory.
+    pub(crate) fn fill(
+        &mut self,
+        evaluation: &mut Evaluation<'a>,
+        each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
+        let (limits, mut large) = (evaluation.context.limits, None::<(Builder<'a>, MemberTable<'a>)>);
+        each_member(&mut |member| {
+            evaluation.spend(FILL_COST)?;
+            if let Some((builder, table)) = &mut large {
+                self.encoding = self.encoding.with(limits, member, self.len);
+                builder.push(table, member, &[]);
+            } else if self.insert(limits, member)? && self.is_too_large() {
+                let mut builder = Builder::spilling(evaluation);
+                let table = self.enlarge(evaluation, &mut builder)?;
+                large = Some((builder, table));
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        let Some((builder, mut table)) = large else { return Ok(()) };
+        self.len = builder.finish(&mut table)?;
+        // Every encoding takes this member, so only the final count matters.
+        self.encoding = self.encoding.with(limits, b"0", self.len);
+        table.records.maybe_spill_rest();
+        self.members = Members::Large(table);
         Ok(())
     }
 
-    /// Counts the members after the last [`Set::fill`].
-    fn end_fill(&mut self) -> Result<(), Stop> {
-        if let Members::Large(records) = &mut self.members {
-            records.maybe_spill_rest();
-            self.len = records.spilled_count()?.unwrap_or(self.len);
-        }
-        Ok(())
-    }
-
-    /// Converts a small set that has become too large into records.
-    fn enlarge(&mut self, evaluation: &mut Evaluation<'a>) -> Result<(), Stop> {
-        let is_too_large = match &self.members {
+    fn is_too_large(&self) -> bool {
+        match &self.members {
             Members::Integers(integers) => integers.as_intset().len() > INTEGERS_MAX,
             Members::Small(listpack) => listpack.is_too_large(),
             Members::Large(_) => false,
-        };
-        if !is_too_large {
-            return Ok(());
         }
-        let generation = evaluation.next_version();
-        self.version = Some(generation);
-        let mut records = Records::new(evaluation.view, self.slot.data_key(), generation);
+    }
+
+    /// Begins the table for a small set that has become too large, and gives the members to its builder.
+    fn enlarge(&mut self, evaluation: &mut Evaluation<'a>, builder: &mut Builder<'_>) -> Result<MemberTable<'a>, Stop> {
+        let table = MemberTable::create(evaluation, self.slot.data_key());
+        self.version = Some(table.records.generation());
         self.each(&mut |member| {
-            members::put(&mut records, &member, &[]);
+            builder.push(&table, member, &[]);
             Ok(ControlFlow::Continue(()))
         })?;
-        self.members = Members::Large(records);
-        Ok(())
+        Ok(table)
     }
 
     /// Removes a member. Returns whether it existed.
     pub(crate) fn remove(&mut self, member: &[u8]) -> Result<bool, Stop> {
-        if !self.contains(member)? {
-            return Ok(false);
-        }
-        match &mut self.members {
-            Members::Integers(integers) => {
-                integers.remove(parse_i64(member).expect("it is a member"));
-            }
+        let existed = match &mut self.members {
+            Members::Integers(integers) => parse_i64(member).is_some_and(|integer| integers.remove(integer)),
             Members::Small(listpack) => {
-                let at = listpack.read().find(member, 1).expect("it is a member");
+                let Some(at) = listpack.read().find(member, 1) else { return Ok(false) };
                 listpack.edit().remove(at, 1);
+                true
             }
-            Members::Large(records) => members::remove(records, member),
+            Members::Large(table) => {
+                let found = table.find(member)?;
+                table.remove(&found)?;
+                found.data().is_some()
+            }
+        };
+        self.len -= u64::from(existed);
+        Ok(existed)
+    }
+
+    /// See [`MemberTable::expect_walk`].
+    pub(crate) fn expect_walk(&self) -> Result<(), Stop> {
+        if let Members::Large(table) = &self.members {
+            table.expect_walk()?;
         }
-        self.len -= 1;
-        Ok(true)
+        Ok(())
     }
 
     /// Visits the members, until `visit` breaks or fails.
-    pub(crate) fn each(&self, visit: &mut dyn FnMut(Bytes) -> Result<ControlFlow<()>, Stop>) -> Result<(), Stop> {
+    pub(crate) fn each(&self, visit: &mut Visit<'_>) -> Result<(), Stop> {
         let mut ended = Ok(());
         let mut visit = |member: &[u8]| {
-            visit(Bytes::copy_from_slice(member)).unwrap_or_else(|stop| {
+            visit(member).unwrap_or_else(|stop| {
                 ended = Err(stop);
                 ControlFlow::Break(())
             })
         };
         match &self.members {
             Members::Integers(integers) => {
-                let _ = integers.as_intset().iter().try_for_each(|integer| visit(integer.to_string().as_bytes()));
+                let mut text = itoa::Buffer::new();
+                let _ = integers.as_intset().iter().try_for_each(|integer| visit(text.format(integer).as_bytes()));
             }
             Members::Small(listpack) => {
                 let _ = listpack.read().iter().try_for_each(|entry| visit(&entry.text()));
             }
-            Members::Large(records) => members::walk(records, 0, &mut |member, _| visit(member))?,
+            Members::Large(table) => table.walk(&mut |member, _| visit(member))?,
         }
         ended
     }
 
     /// All members; an error if they exceed a reply. Integers are sorted, as long as Redis keeps them sorted.
     pub(crate) fn all(&self, evaluation: &Evaluation<'_>) -> Result<Vec<Bytes>, Stop> {
-        let mut room = ReplyRoom::new(evaluation);
-        let mut found = Vec::new();
+        self.expect_walk()?;
+        let (mut room, mut strings) = (ReplyRoom::new(evaluation), Strings::expecting(self.len));
+        let mut found = Vec::with_capacity(strings.capacity_hint());
         self.each(&mut |member| {
             room.take(member.len())?;
-            found.push(member);
+            found.push(strings.copy(member));
             Ok(ControlFlow::Continue(()))
         })?;
         if self.encoding == Encoding::Intset && matches!(self.members, Members::Large(_)) {
@@ -280,11 +327,9 @@ impl<'a> Set<'a> {
         match self.members {
             Members::Integers(integers) => evaluation.put_collection(self.slot, head, flags, &integers.into_bytes()),
             Members::Small(listpack) => evaluation.put_collection(self.slot, head, flags, listpack.read().as_bytes()),
-            Members::Large(records) => {
-                let head = Head { generation: Some(records.generation()), ..head };
-                evaluation.put_collection(self.slot, head, flags, &self.len.to_be_bytes())?;
-                records.store(&mut evaluation.changes);
-                Ok(())
+            Members::Large(mut table) => {
+                table.convert_some(evaluation, self.len)?;
+                table.store(evaluation, self.slot, head, flags, [&self.len.to_be_bytes(), &[]])
             }
         }
     }

@@ -1,23 +1,25 @@
 //! Operations on several sorted sets or sets: ZUNION, ZINTER, ZDIFF, and their storing forms.
 
-use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Kind;
+use indexmap::IndexMap;
 
 use super::bounds::parse_score;
 use super::place::{END, short_place};
-use super::{SortedSet, page};
+use super::{SortedSet, page, sort_by_place};
+use crate::eval::draws::keyed_hasher;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
 use crate::eval::overflow::Overflow;
 use crate::eval::sorter::Sorter;
 use crate::eval::stop::Stop;
+use crate::types::collection::members::Lookups;
+use crate::types::collection::strings::Strings;
 use crate::types::set::Set;
 use crate::types::set::algebra::parse_limit;
 
@@ -52,7 +54,7 @@ impl Aggregate {
 }
 
 /// Called with a member and its weighed score; returns whether to continue.
-type Visit<'v> = dyn FnMut(Bytes, f64) -> Result<ControlFlow<()>, Stop> + 'v;
+type Visit<'v> = dyn FnMut(&[u8], f64) -> Result<ControlFlow<()>, Stop> + 'v;
 
 /// Members of a sorted set that are read before the next look at whether to continue.
 const MEMBERS_AT_ONCE: u64 = 1_000;
@@ -112,7 +114,7 @@ impl<'a> Source<'a> {
         for skip in (0..set.len()).step_by(MEMBERS_AT_ONCE as usize) {
             set.each((&[], END), false, (skip, MEMBERS_AT_ONCE), &mut |member, score| {
                 if flow.is_continue() {
-                    flow = visit(Bytes::copy_from_slice(member), self.weighed(score))?;
+                    flow = visit(member, self.weighed(score))?;
                 }
                 Ok(())
             })?;
@@ -184,11 +186,19 @@ impl<'a> Request<'a> {
     }
 
     /// Visits the members of the first set that all others have, or that none of them has.
-    fn select(&self, operation: Operation, visit: &mut Visit<'_>) -> Result<(), Stop> {
-        let Some((first, others)) = self.sources.split_first() else { return Ok(()) };
+    /// `limit` says after how many members `visit` will break; 0 for never.
+    fn select(mut self, operation: Operation, limit: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
+        let Some((first, others)) = self.sources.split_first_mut() else { return Ok(()) };
+        let mut lookups = Lookups::new(first.len(), limit);
+        for other in &mut *others {
+            match &mut other.members {
+                Members::Set(set) => set.prepare(&mut lookups)?,
+                Members::SortedSet(set) => set.prepare(&mut lookups)?,
+            }
+        }
         first.each(&mut |member, mut score| {
-            for other in others {
-                score = match (other.score(&member)?, operation) {
+            for other in &*others {
+                score = match (other.score(member)?, operation) {
                     (Some(other), Operation::Intersection) => self.aggregate.of(score, other),
                     (None, Operation::Difference) => score,
                     _ => return Ok(ControlFlow::Continue(())),
@@ -210,7 +220,7 @@ impl<'a> Request<'a> {
             let mut room = ReplyRoom::new(evaluation);
             source.each(&mut |member, score| {
                 room.take_on_disk(member.len())?;
-                let key = [&(member.len() as u32).to_be_bytes()[..], &member, &number.to_be_bytes()].concat();
+                let key = [&(member.len() as u32).to_be_bytes()[..], member, &number.to_be_bytes()].concat();
                 sorter.push(&key, &score.to_be_bytes());
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -229,27 +239,32 @@ impl<'a> Request<'a> {
     }
 
     /// The resulting members, ordered by score.
-    fn combine(self, evaluation: &Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
+    fn combine(self, evaluation: &mut Evaluation<'_>, operation: Operation) -> Result<Vec<(Bytes, f64)>, Stop> {
         let mut room = ReplyRoom::new(evaluation);
-        let mut found = BTreeMap::new();
-        let aggregate = self.aggregate;
-        let mut add = |member: Bytes, score| {
-            match found.entry(member) {
-                Entry::Occupied(mut sum) => *sum.get_mut() = aggregate.of(*sum.get(), score),
-                Entry::Vacant(new) => {
-                    room.take(new.key().len())?;
-                    new.insert(score);
+        let mut strings = Strings::expecting(self.sources.iter().map(Source::len).sum());
+        let mut found = Vec::new();
+        if operation == Operation::Union {
+            let hasher = keyed_hasher(evaluation);
+            let mut sums = IndexMap::<Bytes, f64, _>::with_capacity_and_hasher(strings.capacity_hint(), hasher);
+            let mut add = |member: &[u8], score| {
+                if let Some(sum) = sums.get_mut(member) {
+                    *sum = self.aggregate.of(*sum, score);
+                } else {
+                    room.take(member.len())?;
+                    sums.insert(strings.copy(member), score);
                 }
-            }
-            Ok(ControlFlow::Continue(()))
-        };
-        match operation {
-            Operation::Union => self.sources.iter().try_for_each(|source| source.each(&mut add))?,
-            _ => self.select(operation, &mut add)?,
+                Ok(ControlFlow::Continue(()))
+            };
+            self.sources.iter().try_for_each(|source| source.each(&mut add))?;
+            found.extend(sums);
+        } else {
+            self.select(operation, 0, &mut |member, score| {
+                room.take(member.len())?;
+                found.push((strings.copy(member), score));
+                Ok(ControlFlow::Continue(()))
+            })?;
         }
-        // They are ordered by name already, so a stable sort by score is enough.
-        let mut found: Vec<(Bytes, f64)> = found.into_iter().collect();
-        found.sort_by(|(_, one), (_, other)| (one + 0.0).total_cmp(&(other + 0.0)));
+        sort_by_place(&mut found);
         Ok(found)
     }
 }
@@ -319,7 +334,7 @@ fn store(evaluation: &mut Evaluation<'_>, command: Command<'_>, operation: Opera
             let sorter = Sorter::new(evaluation, overflow);
             return request.unite(evaluation, sorter, visit);
         }
-        request.select(operation, &mut |member, score| visit(&member, score).map(ControlFlow::Continue))
+        request.select(operation, 0, &mut |member, score| visit(member, score).map(ControlFlow::Continue))
     })
 }
 
@@ -361,7 +376,7 @@ pub(crate) fn zintercard(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     let mut request = Request { sources, aggregate: Aggregate::default(), with_scores: false };
     request.sources.sort_by_key(Source::len);
     let mut found = 0;
-    request.select(Operation::Intersection, &mut |_, _| {
+    request.select(Operation::Intersection, limit, &mut |_, _| {
         found += 1;
         Ok(if found == limit { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;

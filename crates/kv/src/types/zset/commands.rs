@@ -14,10 +14,10 @@ use crate::eval::draws::{below, parse_count_with};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::stop::Stop;
-use crate::types::collection::members;
-use crate::types::collection::records::Records;
+use crate::types::collection::members::MemberTable;
 use crate::types::collection::sample::{Member, Sampled};
 use crate::types::collection::scan::MemberScan;
+use crate::types::collection::strings::Strings;
 
 const NAN: &str = "ERR resulting score is not a number (NaN)";
 
@@ -216,7 +216,7 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         return Ok(MemberScan::reply(0, Vec::new()));
     };
     let scan = MemberScan::new(evaluation, cursor, command)?;
-    let mut found = Vec::new();
+    let (mut found, mut strings) = (Vec::new(), Strings::expecting(2 * scan.count(evaluation).min(set.len())));
     let next = match &set.members {
         Members::Small(members) => {
             found.clone_from(members);
@@ -227,12 +227,10 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
             found.extend(set.all(evaluation)?.into_iter().map(|(member, beside)| (member, score(beside))));
             0
         }
-        Members::Large(large) => {
-            members::page(&large.records, scan.cursor, scan.count(evaluation), &mut |member, record| {
-                let score = record.try_into().map_or(f64::NAN, f64::from_be_bytes);
-                found.push((Bytes::copy_from_slice(member), score));
-            })?
-        }
+        Members::Large(large) => large.table.scan(scan.cursor, scan.count(evaluation), &mut |member, record| {
+            let score = record.try_into().map_or(f64::NAN, f64::from_be_bytes);
+            found.push((strings.copy(member), score));
+        })?,
     };
     let mut room = ReplyRoom::new(evaluation);
     let mut wanted = Vec::new();
@@ -243,7 +241,7 @@ pub(crate) fn zscan(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
         room.take(member.len())?;
         wanted.push(Reply::Bulk(member));
         if !scan.without_values() {
-            wanted.push(Reply::Bulk(Bytes::copy_from_slice(&ScoreText::new(score))));
+            wanted.push(Reply::Bulk(strings.copy(&ScoreText::new(score))));
         }
     }
     Ok(MemberScan::reply(next, wanted))
@@ -271,10 +269,10 @@ impl Sampled for SortedSet<'_> {
         self.len
     }
 
-    fn records(&self) -> Option<&Records<'_>> {
+    fn table(&self) -> Option<&MemberTable<'_>> {
         match &self.members {
             Members::Small(_) => None,
-            Members::Large(large) => Some(&large.records),
+            Members::Large(large) => Some(&large.table),
         }
     }
 
@@ -293,7 +291,7 @@ impl Sampled for SortedSet<'_> {
     fn at(
         &self,
         _: &Evaluation<'_>,
-        _: &Records<'_>,
+        _: &MemberTable<'_>,
         positions: &[u64],
         room: &mut ReplyRoom<'_>,
     ) -> Result<Vec<Member>, Stop> {

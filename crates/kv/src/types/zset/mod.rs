@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! small    flags | listpack: member, score, member, score ... in order
-//! large    flags | members (u64) | levels (u8) | nodes (u32);   records: see `page` and `detached`
+//! large    flags | layout of its `MemberTable` | members (u64) | levels (u8) | nodes (u32);   records: see `page` and `detached`
 //! ```
 //!
 //! A *place* is the sort key of a member: the score as eight order-preserving bytes, then the member. All range
@@ -33,7 +33,7 @@ use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::value::Record;
 use crate::eval::view::View;
-use crate::types::collection::records::Records;
+use crate::types::collection::members::{Builder, Lookups};
 use crate::types::collection::{FLAG_OUTGROWN, SMALL_BYTES_MAX};
 
 /// Maximum overhead of a member and its score in a listpack.
@@ -54,6 +54,7 @@ pub(crate) struct SortedSet<'a> {
     version: Option<u64>,
 }
 
+#[allow(clippy::large_enum_variant)] // a box would cost each command an allocation
 enum Members<'a> {
     /// Ordered by place.
     Small(Vec<(Bytes, f64)>),
@@ -84,7 +85,8 @@ impl<'a> SortedSet<'a> {
             }
             Some(generation) => {
                 let counts_late = evaluation.context.state.features.has_late_counts;
-                let (large, len) = Large::open(evaluation.view, record, generation, counts_late)?;
+                let (mut large, len) = Large::open(evaluation.view, record, generation, counts_late)?;
+                large.table.limit_rewrites(evaluation);
                 (Members::Large(large), len)
             }
         };
@@ -114,6 +116,14 @@ impl<'a> SortedSet<'a> {
             Members::Small(members) => Ok(members.iter().find(|(name, _)| name == member).map(|(_, score)| *score)),
             Members::Large(large) => large.score(member),
         }
+    }
+
+    /// Gets ready for many calls of [`SortedSet::score`]. The set must not be changed afterwards.
+    fn prepare(&mut self, lookups: &mut Lookups) -> Result<(), Stop> {
+        if let Members::Large(large) = &mut self.members {
+            large.table.prepare(lookups)?;
+        }
+        Ok(())
     }
 
     /// Whether a member's record with this score is left from a bulk removal.
@@ -159,7 +169,7 @@ impl<'a> SortedSet<'a> {
         members: impl IntoIterator<Item = (Bytes, f64)>,
     ) -> Result<(), Stop> {
         let mut members: Vec<(Bytes, f64)> = members.into_iter().collect();
-        members.sort_unstable_by(|(one, low), (other, high)| (ordered(*low), one).cmp(&(ordered(*high), other)));
+        sort_by_place(&mut members);
         let limits = evaluation.context.limits;
         self.len = members.len() as u64;
         self.outgrown = self.len > limits.zset_max_listpack_entries
@@ -174,9 +184,8 @@ impl<'a> SortedSet<'a> {
         evaluation: &mut Evaluation<'a>,
         each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
     ) -> Result<(), Stop> {
-        let (generation, limits) = (evaluation.next_version(), evaluation.context.limits);
-        let records = Records::new(evaluation.view, self.slot.data_key(), generation);
-        let mut large = Large::new(records, evaluation.context.state.features.has_late_counts);
+        let (builder, limits) = (Builder::spilling(evaluation), evaluation.context.limits);
+        let mut large = Large::create(evaluation, self.slot.data_key());
         let counted = |visit: &mut Visit<'_>| {
             each_member(&mut |member, score| {
                 self.len += 1;
@@ -185,8 +194,8 @@ impl<'a> SortedSet<'a> {
                 visit(member, score)
             })
         };
-        large.fill(counted, &|bytes| evaluation.context.meter.count_own_record(bytes))?;
-        self.version = Some(generation);
+        large.fill(builder, counted)?;
+        self.version = Some(large.table.records.generation());
         self.members = Members::Large(large);
         Ok(())
     }
@@ -196,16 +205,16 @@ impl<'a> SortedSet<'a> {
         let Members::Small(members) = &self.members else { return Ok(()) };
         let names: usize = members.iter().map(|(name, _)| name.len() + ENTRY_OVERHEAD_BYTES).sum();
         let scores = || members.iter().map(|(_, score)| ScoreText::new(*score).len()).sum::<usize>();
-        if names + members.len() * SCORE_BYTES_MAX <= SMALL_BYTES_MAX || names + scores() <= SMALL_BYTES_MAX {
+        if names + members.len() * SCORE_BYTES_MAX <= SMALL_BYTES_MAX
+            || (names <= SMALL_BYTES_MAX && names + scores() <= SMALL_BYTES_MAX)
+        {
             return Ok(());
         }
-        let generation = evaluation.next_version();
-        self.version = Some(generation);
-        let records = Records::new(evaluation.view, self.slot.data_key(), generation);
-        let mut large = Large::new(records, evaluation.context.state.features.has_late_counts);
-        large.fill(|visit| members.iter().try_for_each(|(member, score)| visit(member, *score)), &|bytes| {
-            evaluation.context.meter.count_own_record(bytes)
-        })?;
+        let has_pages = evaluation.context.state.features.has_member_pages;
+        let builder = if has_pages { Builder::spilling(evaluation) } else { Builder::default() };
+        let mut large = Large::create(evaluation, self.slot.data_key());
+        self.version = Some(large.table.records.generation());
+        large.fill(builder, |visit| members.iter().try_for_each(|(member, score)| visit(member, *score)))?;
         self.members = Members::Large(large);
         Ok(())
     }
@@ -297,13 +306,7 @@ impl<'a> SortedSet<'a> {
                 }
                 evaluation.put_collection(self.slot, head, flags, &listpack.into_bytes())
             }
-            Members::Large(large) => {
-                let head = Head { generation: Some(large.records.generation()), ..head };
-                let (fields, late) = large.encode(flags, self.len);
-                evaluation.put_whole(self.slot, head, [&fields, late])?;
-                large.records.store(&mut evaluation.changes);
-                Ok(())
-            }
+            Members::Large(large) => large.store(evaluation, self.slot, head, flags, self.len),
         }
     }
 }
@@ -322,13 +325,20 @@ pub(crate) fn sweep(
     let Some(head) = Record::get(view, data_key)?.filter(is_current) else { return Ok(true) };
     let swept = Large::open(view, &head, generation, false).and_then(|(mut large, _)| {
         let is_done = large.sweep(data_key.len(), room)?;
-        large.records.store(changes);
+        large.table.records.store(changes);
         Ok(is_done)
     });
     swept.map_err(|stop| match stop {
         Stop::View(error) => error,
         Stop::Reply(_) | Stop::NeedsTime => ViewError::corrupt(data_key, CorruptReason::Collection),
     })
+}
+
+fn sort_by_place(members: &mut [(Bytes, f64)]) {
+    // Adding 0 makes both zeros equal.
+    members.sort_unstable_by(|(one, low), (other, high)| {
+        (low + 0.0).total_cmp(&(high + 0.0)).then_with(|| one.cmp(other))
+    });
 }
 
 /// Whether a member is ordered before a place.

@@ -1,7 +1,7 @@
 //! [`Large`]: a sorted set with too many members for one record. Neighbouring members share *pages*, one record each.
 //!
 //! ```text
-//! table 1:  hash of the member, member                       =  score (f64)
+//! data of a member, in the `MemberTable`                     =  score (f64)
 //! table 2:  place, the first that belongs to the page        =  score (8) | length (varint) | member ...   in the order of their places
 //! ```
 //!
@@ -12,19 +12,20 @@ use std::cmp::Ordering;
 use std::ops::Range;
 
 use bytes::Bytes;
+use dstore_storage::layout::head::Head;
 use smallvec::SmallVec;
 
 use super::detached::Detached;
 use super::place::{ordered, place, score_of, short_place};
-use crate::eval::error::ViewError;
+use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::value::Record;
 use crate::eval::view::View;
 use crate::types::collection::counts::{Counts, Found};
 use crate::types::collection::late::Late;
-use crate::types::collection::members;
-use crate::types::collection::records::{Records, Table, spliced};
+use crate::types::collection::members::{Builder, MemberTable};
+use crate::types::collection::records::{Table, spliced};
 
 /// Called with each member and its score.
 pub(super) type Visit<'v> = dyn FnMut(&[u8], f64) -> Result<(), Stop> + 'v;
@@ -48,7 +49,7 @@ const DETACHED_MEMBERS_MIN: u64 = 256;
 
 /// See the [module](self).
 pub(super) struct Large<'a> {
-    pub(super) records: Records<'a>,
+    pub(super) table: MemberTable<'a>,
     counts: Counts,
     detached: Detached,
 }
@@ -145,46 +146,56 @@ fn boundary(before: &[u8], behind: &[u8]) -> Vec<u8> {
 }
 
 impl<'a> Large<'a> {
-    /// Creates an empty one. With `counts_late`, changed members may wait in the head before they are counted.
-    pub(super) fn new(records: Records<'a>, counts_late: bool) -> Large<'a> {
-        let counts = Counts { late: Late::new(counts_late), ..Counts::default() };
-        Large { records, counts, detached: Detached::default() }
+    /// Creates an empty one, in a new generation.
+    pub(super) fn create(evaluation: &mut Evaluation<'a>, data_key: &[u8]) -> Large<'a> {
+        let counts = Counts { late: Late::new(evaluation.context.state.features.has_late_counts), ..Counts::default() };
+        Large { table: MemberTable::create(evaluation, data_key), counts, detached: Detached::default() }
     }
 
-    /// What follows the head, in two parts.
-    pub(super) fn encode(&self, flags: u8, len: u64) -> ([u8; 14], &[u8]) {
+    /// Stores the head and the changed records.
+    pub(super) fn store(
+        mut self,
+        evaluation: &mut Evaluation<'a>,
+        slot: Slot,
+        head: Head,
+        flags: u8,
+        len: u64,
+    ) -> Result<(), Stop> {
+        if self.detached.is_empty() {
+            self.table.correct_counts(len);
+        }
+        // A conversion cannot begin while there are stale members: their number is unknown.
+        if self.detached.is_empty() || self.table.has_pages() {
+            self.table.convert_some(evaluation, len)?;
+        }
         let Counts { levels, nodes, late } = &self.counts;
-        let mut fields = [0; 14];
-        fields[0] = if self.detached.is_empty() { flags } else { flags | FLAG_DETACHED };
-        fields[1..9].copy_from_slice(&len.to_be_bytes());
-        fields[9] = *levels;
-        fields[10..].copy_from_slice(&nodes.to_be_bytes());
-        (fields, late.as_bytes())
+        let mut fields = [0; 13];
+        fields[..8].copy_from_slice(&len.to_be_bytes());
+        fields[8] = *levels;
+        fields[9..].copy_from_slice(&nodes.to_be_bytes());
+        let flags = if self.detached.is_empty() { flags } else { flags | FLAG_DETACHED };
+        self.table.store(evaluation, slot, head, flags, [&fields, late.as_bytes()])
     }
 
-    /// The set of this generation with this head record, and the number of its members.
+    /// The set of this generation with this head record, and the number of its members. With `counts_late`, changed members may wait
+    /// in the head before they are counted.
     pub(super) fn open(
         view: &'a dyn View,
         head: &Record,
         generation: u64,
         counts_late: bool,
     ) -> Result<(Large<'a>, u64), Stop> {
-        let decode = |stored: &[u8]| {
-            let (flags, rest) = stored.split_first()?;
-            let (len, rest) = rest.split_first_chunk::<8>()?;
+        let decode = |fields: &[u8]| {
+            let (len, rest) = fields.split_first_chunk::<8>()?;
             let (levels, rest) = rest.split_first()?;
             let (nodes, late) = rest.split_first_chunk::<4>()?;
             let late = Late::decode(late, *levels, counts_late)?;
-            Some((
-                *flags,
-                u64::from_be_bytes(*len),
-                Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late },
-            ))
+            Some((u64::from_be_bytes(*len), Counts { levels: *levels, nodes: u32::from_be_bytes(*nodes), late }))
         };
-        let (flags, len, counts) = decode(head.behind_head()).ok_or_else(|| Record::corrupt(head.data_key()))?;
-        let records = Records::new(view, head.data_key(), generation);
-        let detached = if flags & FLAG_DETACHED == 0 { Detached::default() } else { Detached::read(&records)? };
-        Ok((Large { records, counts, detached }, len))
+        let (table, flags, fields) = MemberTable::open(view, head, generation)?;
+        let (len, counts) = decode(fields).ok_or_else(|| Record::corrupt(head.data_key()))?;
+        let detached = if flags & FLAG_DETACHED == 0 { Detached::default() } else { Detached::read(&table.records)? };
+        Ok((Large { table, counts, detached }, len))
     }
 
     /// The score of a member.
@@ -194,8 +205,8 @@ impl<'a> Large<'a> {
     }
 
     fn recorded_score(&self, member: &[u8]) -> Result<Option<f64>, Stop> {
-        let decode = |record: Bytes| record[..].try_into().map(f64::from_be_bytes).map_err(|_| Record::corrupt(member));
-        members::get(&self.records, member)?.map(decode).transpose()
+        let decode = |data: &[u8]| data.try_into().map(f64::from_be_bytes).map_err(|_| Record::corrupt(member));
+        self.table.read(member, decode)?.transpose()
     }
 
     /// Whether a member's record with this score is left from a bulk removal.
@@ -204,44 +215,49 @@ impl<'a> Large<'a> {
             return Ok(false);
         }
         let place = short_place(score, member);
-        let Some(path) = self.counts.path(&self.records, &place)? else { return Ok(true) };
+        let Some(path) = self.counts.path(&self.table.records, &place)? else { return Ok(true) };
         Ok(!entries(&self.page(&path.place)?).any(|entry| entry.compare(&place).is_eq()))
     }
 
     fn page(&self, place: &[u8]) -> Result<Bytes, Stop> {
-        self.records.get(Table::Order, place)?.ok_or_else(|| Record::corrupt(place))
+        self.table.records.get(Table::Order, place)?.ok_or_else(|| Record::corrupt(place))
     }
 
     fn put_page(&mut self, at: &[u8], parts: &[&[u8]]) {
-        self.records.put_parts(Table::Order, at, parts);
+        self.table.records.put_parts(Table::Order, at, parts);
     }
 
-    /// Adds members to an empty one, in the order of their places. `count` is told of each.
+    /// Adds members to an empty one, in the order of their places.
     pub(super) fn fill(
         &mut self,
+        mut builder: Builder<'_>,
         each_member: impl FnOnce(&mut Visit<'_>) -> Result<(), Stop>,
-        count: &dyn Fn(usize) -> Result<(), ViewError>,
     ) -> Result<(), Stop> {
-        let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, Vec::new());
+        let (mut at, mut page, mut len, mut last) = (Vec::new(), Vec::new(), 0, SmallVec::new());
         each_member(&mut |member, score| {
-            count(member.len())?;
-            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
-            let place = place(score, member);
+            self.table.records.count_unread(member.len())?;
+            if self.table.has_pages() {
+                builder.push(&self.table, member, &[&score.to_be_bytes()]);
+            } else {
+                self.table.put_unpaged(member, &score.to_be_bytes());
+            }
+            let place = short_place(score, member);
             let entry = encode(&place);
             if len > 0 && page.len() + entry.len() > NEW_PAGE_BYTES_MAX {
                 self.put_page(&at, &[&page]);
                 page.clear();
-                self.counts.added(&mut self.records, &at, len)?;
+                self.counts.added(&mut self.table.records, &at, len)?;
                 (at, len) = (boundary(&last, &place), 0);
             }
             page.extend_from_slice(&entry);
             (last, len) = (place, len + 1);
-            self.records.maybe_spill(&[Table::Counts, Table::Boundaries]);
+            self.table.records.maybe_spill(&[Table::Counts, Table::Boundaries]);
             Ok(())
         })?;
         self.put_page(&at, &[&page]);
-        self.counts.added(&mut self.records, &at, len)?;
-        self.records.maybe_spill_rest();
+        self.counts.added(&mut self.table.records, &at, len)?;
+        builder.finish(&mut self.table)?;
+        self.table.records.maybe_spill_rest();
         Ok(())
     }
 
@@ -249,7 +265,7 @@ impl<'a> Large<'a> {
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
         // In this order: until a page has the member, its record would count as stale.
         self.add(place(score, member))?;
-        members::put(&mut self.records, member, &[&score.to_be_bytes()]);
+        self.table.set(member, Some(&score.to_be_bytes()))?;
         Ok(())
     }
 
@@ -257,7 +273,7 @@ impl<'a> Large<'a> {
     pub(super) fn rescore(&mut self, member: &[u8], before: f64, score: f64) -> Result<(), Stop> {
         let (before, after) = (short_place(before, member), short_place(score, member));
         if self.shift(&before, &after)? {
-            members::put(&mut self.records, member, &[&score.to_be_bytes()]);
+            self.table.set(member, Some(&score.to_be_bytes()))?;
             return Ok(());
         }
         self.take(&before)?;
@@ -266,12 +282,12 @@ impl<'a> Large<'a> {
 
     /// Moves a member from one place to another, if each page stays where it is and neither becomes empty or too large.
     fn shift(&mut self, before: &[u8], after: &[u8]) -> Result<bool, Stop> {
-        let [from, to] = self.counts.paths(&self.records, [before, after])?;
+        let [from, to] = self.counts.paths(&self.table.records, [before, after])?;
         let (Some(from), Some(to)) = (from, to) else { return Err(Record::corrupt(before)) };
         if after < &to.place[..] {
             return Ok(false);
         }
-        self.records.preload(Table::Order, [&from.place, &to.place]);
+        self.table.records.preload(Table::Order, [&from.place, &to.place]);
         let (old, entry) = (self.page(&from.place)?, encode(after));
         let Some(left) = without(&old, before)? else { return Ok(false) };
         if from.place == to.place {
@@ -284,35 +300,35 @@ impl<'a> Large<'a> {
         }
         self.put_page(&from.place, &left);
         self.put_page(&to.place, &with(&into, after, &entry));
-        self.counts.changed_along(&mut self.records, &from, -1)?;
-        self.counts.changed_along(&mut self.records, &to, 1)?;
+        self.counts.changed_along(&mut self.table.records, &from, -1)?;
+        self.counts.changed_along(&mut self.table.records, &to, 1)?;
         Ok(true)
     }
 
     /// Adds a member to the pages.
     fn add(&mut self, place: Vec<u8>) -> Result<(), Stop> {
-        let Some(mut path) = self.counts.path(&self.records, &place)? else {
+        let Some(mut path) = self.counts.path(&self.table.records, &place)? else {
             self.vacate(&[])?;
             self.put_page(&[], &[&encode(&place)]);
-            return Ok(self.counts.added(&mut self.records, &[], 1)?);
+            return Ok(self.counts.added(&mut self.table.records, &[], 1)?);
         };
         let old = self.page(&path.place)?;
         if place < path.place {
             // No earlier page covers this place, so this page must start earlier from now on.
             let members = entries(&old).count() as u64;
             self.vacate(&place)?;
-            self.records.remove(Table::Order, &path.place);
+            self.table.records.remove(Table::Order, &path.place);
             self.put_page(&place, &[&old]);
-            self.counts.removed(&mut self.records, &path.place, members)?;
-            self.counts.added(&mut self.records, &place, members)?;
-            path = self.counts.path(&self.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
+            self.counts.removed(&mut self.table.records, &path.place, members)?;
+            self.counts.added(&mut self.table.records, &place, members)?;
+            path = self.counts.path(&self.table.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
         }
         let at = path.place.clone();
         let new = encode(&place);
         let parts = with(&old, &place, &new);
         if old.len() + new.len() <= PAGE_BYTES_MAX || old.is_empty() {
             self.put_page(&at, &parts);
-            return Ok(self.counts.changed_along(&mut self.records, &path, 1)?);
+            return Ok(self.counts.changed_along(&mut self.table.records, &path, 1)?);
         }
         let page = parts.concat();
         // Split in the middle; or at the new entry if it is the last, so that ordered insertion fills pages.
@@ -326,8 +342,8 @@ impl<'a> Large<'a> {
                 self.vacate(&second)?;
                 self.put_page(&at, &[&page[..entry.start]]);
                 self.put_page(&second, &[&page[entry.start..]]);
-                self.counts.changed_along(&mut self.records, &path, 1 - moved as i64)?;
-                return Ok(self.counts.added(&mut self.records, &second, moved)?);
+                self.counts.changed_along(&mut self.table.records, &path, 1 - moved as i64)?;
+                return Ok(self.counts.added(&mut self.table.records, &second, moved)?);
             }
             before = Some(entry);
         }
@@ -336,17 +352,17 @@ impl<'a> Large<'a> {
 
     /// Removes an existing member with this score.
     pub(super) fn remove(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
-        members::remove(&mut self.records, member);
+        self.table.set(member, None)?;
         self.take(&short_place(score, member))
     }
 
     /// Removes the members at these positions. With `may_detach`, whole pages may be left to the sweep.
     pub(super) fn remove_span(&mut self, mut span: Range<u64>, may_detach: bool) -> Result<(), Stop> {
         if span.end - span.start >= CUT_MEMBERS_MIN {
-            let cut = self.counts.cut(&mut self.records, span.clone())?;
+            let cut = self.counts.cut(&mut self.table.records, span.clone())?;
             span.end -= cut.elements;
             if may_detach && cut.elements >= DETACHED_MEMBERS_MIN {
-                self.detached.extend(&mut self.records, &cut.places);
+                self.detached.extend(&mut self.table.records, &cut.places);
             } else {
                 cut.places.iter().try_for_each(|at| self.delete_page(at))?;
             }
@@ -362,10 +378,10 @@ impl<'a> Large<'a> {
     /// Deletes a page that this command has cut, with its members.
     fn delete_page(&mut self, at: &[u8]) -> Result<(), Stop> {
         for entry in entries(&self.page(at)?) {
-            self.records.count_unread(entry.member.len())?;
-            members::remove(&mut self.records, entry.member);
+            self.table.records.count_unread(entry.member.len())?;
+            self.table.set(entry.member, None)?;
         }
-        self.records.remove(Table::Order, at);
+        self.table.records.remove(Table::Order, at);
         Ok(())
     }
 
@@ -374,7 +390,7 @@ impl<'a> Large<'a> {
         if self.detached.is_empty() {
             return Ok(());
         }
-        self.records.get(Table::Order, at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
+        self.table.records.get(Table::Order, at)?.map_or(Ok(()), |page| self.delete_detached(at, &page))
     }
 
     /// Deletes a detached page, and the records of its members that were not added again.
@@ -384,45 +400,45 @@ impl<'a> Large<'a> {
                 && ordered(score) == *entry.score
                 && self.is_stale(entry.member, score)?
             {
-                members::remove(&mut self.records, entry.member);
+                self.table.set(entry.member, None)?;
             }
         }
-        self.records.remove(Table::Order, at);
+        self.table.records.remove(Table::Order, at);
         Ok(())
     }
 
     /// Deletes detached pages while there is room. The set's key has `key_bytes`. Returns whether none is left.
     pub(super) fn sweep(&mut self, key_bytes: usize, room: &mut SweepRoom) -> Result<bool, Stop> {
-        while let Some(at) = self.detached.front(&self.records)? {
-            let is_counted = self.counts.path(&self.records, &at)?.is_some_and(|path| path.place == at);
-            let page = if is_counted { None } else { self.records.get(Table::Order, &at)? };
+        while let Some(at) = self.detached.front(&self.table.records)? {
+            let is_counted = self.counts.path(&self.table.records, &at)?.is_some_and(|path| path.place == at);
+            let page = if is_counted { None } else { self.table.records.get(Table::Order, &at)? };
             let (members, bytes) = page.as_ref().map_or((0, 0), |page| (entries(page).count(), page.len()));
-            if !room.take_member((members + 1) * key_bytes + at.len() + bytes) {
+            if !room.take_member((members + 1) * (key_bytes + self.table.removal_bytes()) + at.len() + bytes) {
                 return Ok(false);
             }
             room.records = room.records.saturating_sub(members);
             page.map_or(Ok(()), |page| self.delete_detached(&at, &page))?;
-            self.detached.pop_front(&mut self.records)?;
+            self.detached.pop_front(&mut self.table.records)?;
         }
         Ok(true)
     }
 
     /// Removes a member from the pages.
     fn take(&mut self, place: &[u8]) -> Result<(), Stop> {
-        let path = self.counts.path(&self.records, place)?.ok_or_else(|| Record::corrupt(place))?;
+        let path = self.counts.path(&self.table.records, place)?.ok_or_else(|| Record::corrupt(place))?;
         let at = &path.place[..];
         let page = self.page(at)?;
         let Some(left) = without(&page, place)? else {
-            self.records.remove(Table::Order, at);
-            return Ok(self.counts.removed(&mut self.records, at, 1)?);
+            self.table.records.remove(Table::Order, at);
+            return Ok(self.counts.removed(&mut self.table.records, at, 1)?);
         };
         self.put_page(at, &left);
-        Ok(self.counts.changed_along(&mut self.records, &path, -1)?)
+        Ok(self.counts.changed_along(&mut self.table.records, &path, -1)?)
     }
 
     /// Number of members before this place.
     pub(super) fn position(&self, place: &[u8]) -> Result<u64, Stop> {
-        let Some(Found { place: at, before }) = self.counts.find(&self.records, place)? else { return Ok(0) };
+        let Some(Found { place: at, before }) = self.counts.find(&self.table.records, place)? else { return Ok(0) };
         let page = self.page(&at)?;
         Ok(before + entries(&page).take_while(|entry| entry.compare(place).is_lt()).count() as u64)
     }
@@ -430,7 +446,8 @@ impl<'a> Large<'a> {
     /// Visits the members at these positions, in ascending order.
     pub(super) fn each(&self, mut from: u64, to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
         while from < to {
-            let row = self.counts.row_at(&self.records, from)?.ok_or_else(|| Record::corrupt(&from.to_be_bytes()))?;
+            let row =
+                self.counts.row_at(&self.table.records, from)?.ok_or_else(|| Record::corrupt(&from.to_be_bytes()))?;
             let mut skipped = (from - row.before) as usize;
             for place in row.places() {
                 let (page, first) = (self.page(place)?, from);
@@ -452,7 +469,7 @@ impl<'a> Large<'a> {
     /// The same in descending order.
     pub(super) fn each_reversed(&self, from: u64, mut to: u64, visit: &mut Visit<'_>) -> Result<(), Stop> {
         while from < to {
-            let found = self.counts.at(&self.records, to - 1)?;
+            let found = self.counts.at(&self.table.records, to - 1)?;
             let Found { place, before } = found.ok_or_else(|| Record::corrupt(&to.to_be_bytes()))?;
             let page = self.page(&place)?;
             let skipped = from.saturating_sub(before) as usize;

@@ -7,10 +7,10 @@ use crate::driver::limits;
 
 const MEMBERS: usize = 300;
 
-/// Portions have 20 records, and `a` is a large set.
+/// Portions have 20 records, and `a` is a large set. Its members are so long that they have a record each.
 fn with_a_large_set() -> Cluster {
     let mut cluster = cut_cluster_with(NodeLimits { staged_records_max: 20, ..limits() });
-    let members = Vec::from_iter((0..MEMBERS).map(|number| number.to_string() + "m"));
+    let members = Vec::from_iter((0..MEMBERS).map(|number| format!("{number:0170}m")));
     assert_eq!(run(&mut cluster, 1, &format!("SADD a {}", members.join(" "))), ":300");
     cluster.pass(10);
     cluster

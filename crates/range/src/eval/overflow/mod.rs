@@ -229,10 +229,6 @@ impl Overflow for WorkMemory {
         })
     }
 
-    fn count(&self, generation: &[u8]) -> Result<u64, ViewError> {
-        Ok(self.merged(generation)?[0].blocks().iter().map(|block| block.extent.records as u64).sum())
-    }
-
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.merged(span.start)?[0].scan(span, direction, &self.file, visit)
     }

@@ -1,0 +1,322 @@
+//! [`MemberTable`]: the members of a large hash, set or sorted set, ordered by a 32-bit hash of their names.
+//!
+//! A record for each member would make every walk, copy and draw costly. So short members share [pages](page), from feature level 16 on.
+//! Long members, and all members of an older collection, are *single*: each has its own record.
+//!
+//! A few megabytes of members can touch more pages than a log entry holds. So work that has rewritten too many pages leaves the others
+//! alone: it stores members as single ones, and hides their old entries by *tombstones*. Later writes merge both into the pages.
+//!
+//! ```text
+//! table 1:   hash (u32) | name  =  data: what the type keeps of the member
+//! table 36:  hash (u32) | name  =  nothing: a tombstone
+//! ```
+//!
+//! Invariant: a single member has no entry in its page, or one with a tombstone. A member's hash does not change when it moves, so
+//! neither do cursors.
+//!
+//! - [`layout`]: the fields in the head; [`trie`]: which page has a hash;
+//! - [`walk`]: all members, and the cursor of HSCAN; [`draw`]: random members;
+//! - [`build`]: new collections in bulk; [`loaded`]: many lookups in one command;
+//! - [`store`]: the end of a write, which also converts older collections.
+
+mod build;
+mod draw;
+mod layout;
+mod loaded;
+mod page;
+mod store;
+#[cfg(test)]
+mod tests;
+mod trie;
+mod walk;
+
+use std::cell::Cell;
+use std::ops::Range;
+
+use bytes::Bytes;
+use dstore_resp::{CommandId, CommandSpec};
+use dstore_storage::layout::collection;
+use dstore_storage::layout::head::Head;
+use dstore_storage::layout::key::{self, KeyBuf};
+use smallvec::SmallVec;
+
+pub(crate) use self::build::Builder;
+use self::layout::Layout;
+pub(crate) use self::layout::has_layout;
+pub use self::layout::member_count;
+use self::loaded::Loaded;
+pub(crate) use self::loaded::Lookups;
+use self::page::{HEADER_BYTES, Page, Prefix, SHORT_BYTES_MAX};
+use super::records::{Records, Table};
+use crate::eval::error::ViewError;
+use crate::eval::evaluation::Evaluation;
+use crate::eval::value::Record;
+use crate::eval::view::View;
+
+const HASH_BYTES: usize = size_of::<u32>();
+
+/// The key of a single member within its table.
+fn place(hash: u32, name: &[u8]) -> KeyBuf {
+    let mut place = KeyBuf::from_slice(&hash.to_be_bytes());
+    place.extend_from_slice(name);
+    place
+}
+
+/// The hash and the name in the key of a single member.
+pub(crate) fn split_place(place: &[u8]) -> (u32, &[u8]) {
+    place.split_first_chunk::<HASH_BYTES>().map_or((0, &[]), |(hash, name)| (u32::from_be_bytes(*hash), name))
+}
+
+/// See the [module](self).
+pub(crate) struct MemberTable<'a> {
+    /// All records of the collection. Its type may keep further tables there.
+    pub(crate) records: Records<'a>,
+    layout: Layout,
+    /// The page of the last read, unless a page has changed since. A write of the same member often follows.
+    last_page: Cell<Option<Page>>,
+    loaded: Option<Box<Loaded>>,
+    /// See [`Limits::rewritten_page_bytes_max`](dstore_call::Limits::rewritten_page_bytes_max).
+    rewritten_bytes_max: usize,
+}
+
+/// The result of a lookup. It is valid until the table changes.
+pub(crate) struct Found<'n> {
+    name: &'n [u8],
+    hash: u32,
+    /// The page that has the member or would take it.
+    page: Option<Page>,
+    /// See [`page::locate`].
+    in_page: Range<usize>,
+    has_tombstone: bool,
+    /// The data of a single member.
+    single: Option<Bytes>,
+}
+
+impl Found<'_> {
+    /// The member's data; none if it does not exist.
+    pub(crate) fn data(&self) -> Option<&[u8]> {
+        match self.page.as_ref().filter(|_| !self.in_page.is_empty() && !self.has_tombstone) {
+            Some(page) => Some(&page.body[self.in_page.clone()][HEADER_BYTES + self.name.len()..]),
+            None => self.single.as_deref(),
+        }
+    }
+
+    /// The same for a reply, which must not keep a whole page in memory.
+    pub(crate) fn owned_data(&self) -> Option<Bytes> {
+        self.single.clone().or_else(|| self.data().map(Bytes::copy_from_slice))
+    }
+}
+
+impl<'a> MemberTable<'a> {
+    /// An empty table in a new generation.
+    pub(crate) fn create(evaluation: &mut Evaluation<'a>, data_key: &[u8]) -> MemberTable<'a> {
+        let records = Records::new(evaluation.view, data_key, evaluation.next_version());
+        MemberTable::empty(records, evaluation.context.state.features.has_member_pages)
+    }
+
+    pub(crate) fn empty(records: Records<'a>, has_pages: bool) -> MemberTable<'a> {
+        let layout = Layout::new(records.generation(), has_pages);
+        MemberTable { records, layout, last_page: Cell::new(None), loaded: None, rewritten_bytes_max: usize::MAX }
+    }
+
+    /// The table of the collection with this head, and the flags and fields of its type.
+    pub(crate) fn open<'r>(
+        view: &'a dyn View,
+        head: &'r Record,
+        generation: u64,
+    ) -> Result<(MemberTable<'a>, u8, &'r [u8]), ViewError> {
+        let records = Records::new(view, head.data_key(), generation);
+        let (layout, flags, fields) =
+            Layout::decode(generation, head.behind_head()).ok_or_else(|| records.corruption())?;
+        Ok((MemberTable { layout, ..MemberTable::empty(records, false) }, flags, fields))
+    }
+
+    /// Applies the evaluation's limit on rewritten pages. The head must then be stored with any change.
+    pub(crate) fn limit_rewrites(&mut self, evaluation: &Evaluation<'_>) {
+        self.rewritten_bytes_max = evaluation.context.limits.rewritten_page_bytes_max;
+    }
+
+    /// False for a collection in the format before feature level 16.
+    pub(crate) fn has_pages(&self) -> bool {
+        self.layout.has_pages()
+    }
+
+    /// About how much the removal of a member writes, besides keys.
+    pub(crate) fn removal_bytes(&self) -> usize {
+        if self.has_pages() { page::PAGE_BYTES_MAX } else { 0 }
+    }
+
+    fn page_for(&self, hash: u32) -> Result<Page, ViewError> {
+        match self.last_page.take().filter(|page| page.prefix.has(hash)) {
+            Some(page) => self.records.count_unread(0).map(|()| page),
+            // Empty pages have merged into the root, if there ever were any.
+            None if self.layout.paged == 0 => Ok(Page::empty(Prefix::ALL)),
+            None => trie::find(&self.records, hash, self.layout.depth),
+        }
+    }
+
+    #[inline]
+    fn has_tombstone(&self, hash: u32, name: &[u8]) -> Result<bool, ViewError> {
+        Ok(u64::from(hash) >= self.layout.merged && self.records.get(Table::Tombstones, &place(hash, name))?.is_some())
+    }
+
+    /// Looks a member up, for [`MemberTable::put`] or [`MemberTable::remove`].
+    pub(crate) fn find<'n>(&self, name: &'n [u8]) -> Result<Found<'n>, ViewError> {
+        let hash = self.layout.hash(name);
+        let may_be_paged = name.len() <= SHORT_BYTES_MAX && u64::from(hash) < self.layout.converted;
+        let page = if may_be_paged { Some(self.page_for(hash)?) } else { None };
+        let in_page = page.as_ref().map_or(0..0, |page| page::locate(&page.body, hash, name));
+        let has_tombstone = !in_page.is_empty() && self.has_tombstone(hash, name)?;
+        let single = if (in_page.is_empty() || has_tombstone) && (self.layout.single > 0 || !may_be_paged) {
+            self.records.get(Table::Members, &place(hash, name))?
+        } else {
+            None
+        };
+        Ok(Found { name, hash, page, in_page, has_tombstone, single })
+    }
+
+    /// Decodes the data of a member, if it exists.
+    pub(crate) fn read<T>(&self, name: &[u8], decode: impl FnOnce(&[u8]) -> T) -> Result<Option<T>, ViewError> {
+        if let Some(loaded) = &self.loaded {
+            self.records.spend(walk::MEMBER_COST + name.len())?;
+            return Ok(loaded.get(self.layout.hash(name), name).map(decode));
+        }
+        let found = self.find(name)?;
+        let decoded = found.data().map(decode);
+        self.last_page.set(found.page);
+        Ok(decoded)
+    }
+
+    /// The data of a member, if it exists.
+    pub(crate) fn get(&self, name: &[u8]) -> Result<Option<Bytes>, ViewError> {
+        let found = self.find(name)?;
+        let data = found.owned_data();
+        self.last_page.set(found.page);
+        Ok(data)
+    }
+
+    /// Adds or replaces a member, whose data consists of these parts.
+    pub(crate) fn put(&mut self, found: &Found<'_>, data: &[&[u8]]) -> Result<(), ViewError> {
+        let data_len: usize = data.iter().map(|part| part.len()).sum();
+        if found.name.len() + data_len <= SHORT_BYTES_MAX
+            && let Some(page) = self.claim_page(found)
+        {
+            let header = page::header(found.hash, found.name.len(), data_len);
+            let mut entry = SmallVec::<[&[u8]; 8]>::from_slice(&[&header, found.name]);
+            entry.extend_from_slice(data);
+            self.remove_single(found);
+            return self.replace_entry(found, page, &entry);
+        }
+        self.records.put_parts(Table::Members, &place(found.hash, found.name), data);
+        self.layout.single += u64::from(found.single.is_none());
+        self.remove_entry(found)
+    }
+
+    /// Removes a member, if it exists.
+    pub(crate) fn remove(&mut self, found: &Found<'_>) -> Result<(), ViewError> {
+        self.remove_single(found);
+        self.remove_entry(found)
+    }
+
+    /// Writes a member, or with no data removes an existing one. Only a table with pages must look it up for that.
+    pub(crate) fn set(&mut self, name: &[u8], data: Option<&[u8]>) -> Result<(), ViewError> {
+        match (self.has_pages(), data) {
+            (true, Some(data)) => self.put(&self.find(name)?, &[data])?,
+            (true, None) => self.remove(&self.find(name)?)?,
+            (false, Some(data)) => self.put_unpaged(name, data),
+            (false, None) => self.records.remove(Table::Members, &place(self.layout.hash(name), name)),
+        }
+        Ok(())
+    }
+
+    /// Writes a member of a table without pages.
+    pub(crate) fn put_unpaged(&mut self, name: &[u8], data: &[u8]) {
+        assert!(!self.has_pages(), "the layout would not count the member");
+        self.records.put_parts(Table::Members, &place(self.layout.hash(name), name), &[data]);
+    }
+
+    fn remove_single(&mut self, found: &Found<'_>) {
+        if found.single.is_some() {
+            self.records.remove(Table::Members, &place(found.hash, found.name));
+            self.layout.single = self.layout.single.saturating_sub(1);
+        }
+    }
+
+    /// The member's page, if the work may rewrite it. If it may not, a later conversion will come back to the member.
+    fn claim_page<'f>(&mut self, found: &'f Found<'_>) -> Option<&'f Page> {
+        assert!(self.loaded.is_none(), "a loaded table is only read");
+        let page = found.page.as_ref()?;
+        if let Some(meter) = self.records.meter()
+            && !self.records.has_changed(Table::MemberPages, &page.prefix.start.to_be_bytes())
+        {
+            if meter.rewritten_page_bytes.get() >= self.rewritten_bytes_max {
+                self.layout.merged = self.layout.merged.min(found.hash.into());
+                return None;
+            }
+            meter.rewritten_page_bytes.update(|bytes| bytes + page.body.len());
+        }
+        Some(page)
+    }
+
+    /// Removes a member's entry from its page, or hides it.
+    fn remove_entry(&mut self, found: &Found<'_>) -> Result<(), ViewError> {
+        if !found.in_page.is_empty() {
+            match self.claim_page(found) {
+                Some(page) => self.replace_entry(found, page, &[])?,
+                None => self.records.put_parts(Table::Tombstones, &place(found.hash, found.name), &[]),
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts these parts in the place of a member's entry in its page. Without parts, it removes the entry.
+    fn replace_entry(&mut self, found: &Found<'_>, page: &Page, entry: &[&[u8]]) -> Result<(), ViewError> {
+        let (was_paged, is_paged) = (!found.in_page.is_empty(), !entry.is_empty());
+        if found.has_tombstone {
+            self.records.remove(Table::Tombstones, &place(found.hash, found.name));
+        }
+        let mut body = SmallVec::<[&[u8]; 10]>::from_slice(&[&page.body[..found.in_page.start]]);
+        body.extend_from_slice(entry);
+        body.push(&page.body[found.in_page.end..]);
+        self.last_page.set(None);
+        self.layout.paged = (self.layout.paged + u64::from(is_paged)).saturating_sub(was_paged.into());
+        self.layout.depth = page.prefix.depth;
+        trie::replace(&mut self.records, page, &body)
+    }
+}
+
+/// The member that a command names, so that its record can be loaded in advance.
+pub struct NamedMember<'a> {
+    db: u8,
+    key: &'a [u8],
+    member: &'a [u8],
+}
+
+impl<'a> NamedMember<'a> {
+    /// None for a command that is not about a member.
+    #[inline]
+    pub fn of(spec: &CommandSpec, db: u8, args: &'a [Bytes]) -> Option<NamedMember<'a>> {
+        let at = match spec.id {
+            CommandId::HGet | CommandId::HSet | CommandId::SAdd | CommandId::SIsMember | CommandId::ZScore => 2,
+            CommandId::ZAdd | CommandId::ZIncrBy => 3,
+            _ => return None,
+        };
+        Some(NamedMember { db, key: args.get(1)?, member: args.get(at)? })
+    }
+
+    /// The key of the record that most likely has it; none in a small collection. `get` reads the collection's head.
+    pub fn record_key(&self, get: impl FnOnce(&[u8]) -> Option<Bytes>) -> Option<Bytes> {
+        let data_key = key::encode_buf(self.db, self.key);
+        let record = get(&data_key)?;
+        let head = Head::decode(&record).ok()?;
+        let generation = head.generation?;
+        let (layout, ..) = Layout::decode(generation, &record[head.encoded_len()..])?;
+        let hash = layout.hash(self.member);
+        let (table, rest) = if layout.paged > layout.single {
+            (Table::MemberPages, place(Prefix::of(hash, layout.depth).start, &[]))
+        } else {
+            (Table::Members, place(hash, self.member))
+        };
+        Some(collection::record_key(&data_key, generation, table as u8, &rest))
+    }
+}
