@@ -1,4 +1,4 @@
-//! [`files_in_order`]: reads several files at the same time, and takes them in order.
+//! [`files_in_order`]: read-ahead. Reads several files in parallel, and delivers their contents in order.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -7,7 +7,7 @@ use std::thread;
 
 use crate::error::StoreError;
 
-/// Files that are read at the same time. A file in a bucket takes some time to come, and to unpack a chunk takes processor time.
+/// Number of parallel reads. They overlap the latency of a bucket and the CPU time of decompression.
 const READERS: usize = 4;
 /// Maximum size of a file that is read ahead. Only a single huge record or entry makes a larger one.
 pub(crate) const AHEAD_BYTES_MAX: u64 = 16 << 20;

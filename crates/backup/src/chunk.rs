@@ -20,7 +20,7 @@ impl ChunkId {
         ChunkId(hash(records))
     }
 
-    /// The directory among the chunks that it belongs to.
+    /// The chunk's subdirectory: the first byte of its hash, in hexadecimal.
     pub(crate) fn directory(&self) -> String {
         digits(&self.0[..1])
     }

@@ -1,17 +1,17 @@
-//! Zstandard, with bounds on what is unpacked.
+//! Zstandard compression, with limits on the decompressed size.
 
 use std::io::{self, Read};
 
 /// Zstandard's default: higher levels cost much time and save little.
 const LEVEL: i32 = 3;
-/// The decoder may keep 8 MiB of history. That level needs 2.
+/// Limits the decoder's window to 8 MiB. Data compressed at `LEVEL` needs 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 /// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
 pub(crate) const UNPACKED_BYTES_MAX: u64 = 1 << 30;
-/// Maximum size of a file: as much that does not compress, behind a few MiB of other frames.
+/// Maximum size of a file: `UNPACKED_BYTES_MAX` of incompressible data, after a few MiB of other frames.
 pub(crate) const FILE_BYTES_MAX: u64 = UNPACKED_BYTES_MAX + (16 << 20);
 
-/// Compresses bytes. Refuses what could not be read again.
+/// Compresses bytes. Refuses input above `UNPACKED_BYTES_MAX`, which could not be read back.
 pub(crate) fn pack(bytes: &[u8]) -> io::Result<Vec<u8>> {
     check_size(bytes.len() as u64, UNPACKED_BYTES_MAX)?;
     zstd::bulk::compress(bytes, LEVEL)

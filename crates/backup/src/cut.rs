@@ -1,7 +1,7 @@
-//! [`Cutter`]: cuts the records of a range into chunks and stores them.
+//! [`Cutter`]: content-defined chunking of a range's records, so that backups share their unchanged chunks.
 //!
-//! Where a chunk ends depends only on the record at its end: on the hash of its key, and on its size. So a change affects the chunk that it is
-//! in, and not those behind it, and the next backup finds all others stored. Chunks have [`CHUNK_BYTES`] on average.
+//! Where a chunk ends depends only on the record at its end: on the hash of its key, and on its size. So a change affects the chunk that it is in,
+//! and not the following chunks, and the next backup finds all other chunks already stored. Chunks have [`CHUNK_BYTES`] on average.
 
 use std::hash::Hasher;
 use std::sync::{Arc, Mutex};
@@ -19,10 +19,10 @@ use crate::store::Store;
 
 /// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
 const CHUNK_BYTES: u64 = 1 << 20;
-/// A chunk ends here at the latest. By chance, one in three thousand would be larger.
+/// A chunk is ended when it reaches this size. Otherwise about one chunk in 3,000 would be larger.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
-/// What has become of the records so far.
+/// The chunks that a `Cutter` has stored so far, and its progress counters.
 #[derive(Debug, Default)]
 pub(crate) struct Cut {
     pub(crate) chunks: Vec<ChunkId>,
@@ -32,14 +32,14 @@ pub(crate) struct Cut {
     pub(crate) read_bytes: u64,
     /// Bytes written to the store.
     pub(crate) written_bytes: u64,
-    /// Keys of clients so far, and in all.
+    /// User keys read so far, and the range's total according to its count records.
     pub(crate) keys: u64,
     pub(crate) keys_total: u64,
     /// Why a chunk could not be stored.
     pub(crate) failure: Option<StoreError>,
 }
 
-/// See the [module](self).
+/// A chunker: splits the records of one range into chunks, and writes them to the store.
 pub(crate) struct Cutter {
     range: RangeId,
     store: Arc<Store>,
@@ -48,7 +48,7 @@ pub(crate) struct Cutter {
     cut: Arc<Mutex<Cut>>,
 }
 
-/// Whether a chunk ends behind a record, which it does with a probability of `bytes / CHUNK_BYTES`.
+/// Whether a chunk ends after a record, which it does with a probability of `bytes / CHUNK_BYTES`.
 fn ends_chunk(key: &[u8], bytes: usize) -> bool {
     let mut hasher = SipHasher13::new_with_keys(0, 0);
     hasher.write(key);
@@ -136,7 +136,7 @@ mod tests {
         assert!((10..40).contains(&first.len()), "{} chunks of 20 MB", first.len());
         assert!(written > 0);
         assert_eq!(cut(&store, records.clone().map(|number| (number, 0))), (first.clone(), 0));
-        // One changes, one is removed, one is added.
+        // One record changes, one is removed, one is added.
         let changed = records.filter(|number| *number != 3).map(|number| (number, u8::from(number == 11_000)));
         let (second, _) = cut(&store, changed.chain([(30_000, 0)]));
         let new = second.iter().filter(|id| !first.contains(id)).count();

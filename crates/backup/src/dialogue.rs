@@ -31,12 +31,12 @@ pub(crate) fn numbers<const N: usize>(reply: Reply) -> anyhow::Result<[u64; N]> 
     numbers.try_into().map_err(|other| anyhow::anyhow!("{other:?} are not {N} numbers"))
 }
 
-/// Whether this is a node's error reply with this first word.
+/// Whether `error` is a node's error reply whose first word is `code`.
 pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
     error.root_cause().to_string().split(' ').next() == Some(code)
 }
 
-/// Whether another attempt, or another node, will not help.
+/// Whether an error is permanent: neither a retry nor another node will help.
 pub(crate) fn is_final(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];

@@ -11,13 +11,13 @@ use crate::error::{StoreError, at};
 use crate::files::{Claim, Files, Listed, Use, ms_of, now_ms, unique};
 
 const LOCK: &str = "LOCK";
-/// The end of the names of files that are not complete yet.
+/// The suffix of temporary files, which are renamed when they are complete.
 const UNFINISHED: &str = ".new";
 
-/// A lock on the file.
+/// In a directory, the claim is a file lock on the open `LOCK` file.
 impl Claim for File {}
 
-/// See the [module](self).
+/// The file system implementation of `Files`.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
@@ -82,7 +82,7 @@ impl Files for Directory {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path);
         let added = file.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_data()));
         added.map_err(at("write", &path))?;
-        // The directories above it may be new too.
+        // The ancestor directories of a new file may be new too, so they are synced as well.
         if is_new { directory.ancestors().take(name.split('/').count()).try_for_each(sync_directory) } else { Ok(()) }
     }
 
@@ -100,7 +100,7 @@ impl Files for Directory {
         for entry in entries {
             let entry = entry.map_err(at("read", &path))?;
             let name = entry.file_name().to_string_lossy().into_owned();
-            // Another process may have removed it by now.
+            // Another process may have removed the file by now.
             let Ok(metadata) = entry.metadata() else { continue };
             if !name.ends_with(UNFINISHED) {
                 let name = if directory.is_empty() { name } else { format!("{directory}/{name}") };

@@ -1,4 +1,4 @@
-//! [`Download`]: reads frozen ranges from a node, and stores their chunks. Several threads may share one.
+//! [`Download`]: reads snapshots of ranges (*frozen ranges*) from a node, and stores their chunks.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -15,14 +15,14 @@ use crate::hash::digits;
 use crate::manifest::RangeBackup;
 use crate::store::Store;
 
-/// See the [module](self).
+/// The rate limit and the progress of one backup attempt. Several threads may share it.
 pub(crate) struct Download {
     store: Arc<Store>,
-    /// For all threads together; 0 for no limit.
+    /// The rate limit for all threads together; 0 for no limit.
     bytes_per_second: u64,
     /// When the rate allows the next chunk.
     due: Mutex<Instant>,
-    /// One for each range that was begun.
+    /// The progress of each range whose download has begun.
     cuts: Mutex<Vec<Arc<Mutex<Cut>>>>,
 }
 
@@ -31,12 +31,13 @@ impl Download {
         Download { store, bytes_per_second, due: Mutex::new(Instant::now()), cuts: Mutex::default() }
     }
 
-    /// Adds up a figure of all ranges so far.
+    /// Sums a progress counter over all ranges.
     pub(crate) fn sum(&self, figure: impl Fn(&Cut) -> u64) -> u64 {
         lock(&self.cuts).iter().map(|cut| figure(&lock(cut))).sum()
     }
 
-    /// Stores the range that a connection has begun to read. `watch` runs after each chunk. One more chunk stays asked for.
+    /// Stores the range that a connection has begun to read. `watch` runs after each chunk. On return, the reply to one pipelined `NEXT` is still
+    /// unread.
     pub(crate) fn range(
         &self,
         client: &mut Client,
@@ -91,7 +92,7 @@ impl Download {
         })
     }
 
-    /// Waits as long as these bytes take at the rate.
+    /// Sleeps as long as the rate limit requires for `bytes`.
     fn pace(&self, bytes: usize) {
         let Some(nanos) = (bytes as u64 * 1_000_000_000).checked_div(self.bytes_per_second) else { return };
         let (now, mut due) = (Instant::now(), lock(&self.due));
@@ -102,7 +103,7 @@ impl Download {
     }
 }
 
-/// Why a chunk was refused: if the store has failed, its own error.
+/// Returns the store's original error if the cutter has recorded one, and `error` otherwise.
 fn failure(cut: &Mutex<Cut>, error: impl Into<anyhow::Error>) -> anyhow::Error {
     lock(cut).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use dstore_storage::date::time;
 
-/// Why a place with backups cannot be used.
+/// An error of a backup directory or bucket.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// A file cannot be read or written.
@@ -18,7 +18,7 @@ pub enum StoreError {
         /// The system's error.
         error: io::Error,
     },
-    /// A bucket has failed again and again, in a way that may pass.
+    /// A request to a bucket has used up its retries on transient errors.
     #[error("cannot {verb} {path}: {error}", path = .path.display())]
     Unavailable {
         /// `read`, `write` or `remove`.
@@ -28,58 +28,58 @@ pub enum StoreError {
         /// The last failure.
         error: io::Error,
     },
-    /// It has no backups, but other files.
+    /// The directory or bucket is not a backup store: it has no `FORMAT` file.
     #[error("{path} has no backups: there is no file FORMAT", path = .path.display())]
     Foreign {
         /// The directory.
         path: PathBuf,
     },
-    /// Another version of dstore has written it.
+    /// The store has an unknown format, from another version of dstore.
     #[error("{path} has a format that this version of dstore does not know: {found}", path = .path.display())]
     Format {
         /// The directory.
         path: PathBuf,
-        /// Its format.
+        /// The text of the `FORMAT` file.
         found: String,
     },
-    /// Another process uses it.
+    /// Another process holds a conflicting lock or claim on the store.
     #[error("another process uses the backups in {path}{}", if *.may_be_dead { ", or was killed within the last 10 minutes" } else { "" }, path = .path.display())]
     InUse {
         /// The directory.
         path: PathBuf,
-        /// Whether it may have ended without saying so.
+        /// Whether that process may have died without releasing its claim.
         may_be_dead: bool,
     },
-    /// Its claim on a bucket was not renewed in time.
+    /// This process did not renew its claim (lease) on a bucket in time.
     #[error("{path} could not be reached for minutes, and another process may have removed files meanwhile: start again", path = .path.display())]
     Unclaimed {
-        /// The place.
+        /// The bucket.
         path: PathBuf,
     },
-    /// The log was not archived between a backup and this file.
+    /// The archive of a single range has a gap between a backup and the file `path`.
     #[error("the archived log has a gap: it ends at entry {last}, and {path} begins behind entry {after}", path = .path.display())]
     NotArchived {
-        /// The last entry that is there.
+        /// The index of the last entry before the gap.
         last: u64,
-        /// Everything is archived that was acknowledged until this time, in milliseconds; 0 if nothing is.
+        /// The archive has every write that was acknowledged until this time, in milliseconds; 0 if nothing is.
         covered_ms: u64,
-        /// The entry behind which the file begins.
+        /// The index just before the file's first entry.
         after: u64,
-        /// The file.
+        /// The first file after the gap.
         path: PathBuf,
     },
-    /// The same with several ranges.
+    /// The archive of several ranges has a gap between a backup and the file `path`.
     #[error("the archived log has a gap: it ends at {} UTC, and {path} begins later", time(*.end_ms), path = .path.display())]
     Interrupted {
         /// The last time that can be restored, in milliseconds since the Unix epoch.
         end_ms: u64,
-        /// The file.
+        /// The first file after the gap.
         path: PathBuf,
     },
-    /// The archive goes on behind a new backup with entries that the cluster does not have. A restore would replay them.
+    /// The archive continues after a new backup with entries that the cluster does not have. A restore would replay them.
     #[error("the archive in {path} has writes that this cluster lacks, as if its disks were set back: use a new place for its backups", path = .path.display())]
     OtherHistory {
-        /// The place.
+        /// The directory or bucket.
         path: PathBuf,
     },
     /// There is no backup of this name.
@@ -90,7 +90,7 @@ pub enum StoreError {
         /// The directory.
         path: PathBuf,
     },
-    /// A file is not as it was written.
+    /// A file is corrupt, or inconsistent with other files.
     #[error("{path} is damaged: {why}", path = .path.display())]
     Damaged {
         /// The file.
@@ -107,7 +107,7 @@ impl StoreError {
     }
 }
 
-/// Says what failed, and with which file.
+/// Returns a function for `map_err` that adds the operation and the path to an I/O error.
 pub(crate) fn at(verb: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     let path = path.to_owned();
     move |error| StoreError::Io { verb, path, error }

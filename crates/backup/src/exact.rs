@@ -1,8 +1,8 @@
-//! Replays the archive up to an exact stamp, which need not be a point.
+//! Replays the archive up to an exact stamp (hybrid logical clock time), which may lie between two archived points.
 //!
-//! An entry counts by its last stamp: none of its writes was acknowledged earlier.
-//! A transaction across ranges counts as a whole, by the stamp of its evaluation: that is above all
-//! that it has read, and each Prepare moves its range beyond it. So the writes before any stamp are a consistent state.
+//! An entry is ordered by its last stamp: none of its writes was acknowledged earlier. A transaction across ranges is ordered as a whole, by the
+//! stamp of its evaluation: that stamp is above every version it has read, and each Prepare moves its range's clock beyond that stamp. So the writes
+//! before any stamp are a consistent state.
 //!
 //! Only a Finish proves a commit, and it may come much later than the reply. So the replay reads on, up to a complete point.
 
@@ -22,7 +22,7 @@ use crate::ledger::Settlement;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The first search for a complete point goes so far behind the stamp.
+/// The search for a complete point first looks this far past the target time, and then widens.
 const LOOK_AHEAD_MS: u64 = 1000;
 
 /// What one log entry does to the data and to the feature level.
@@ -30,22 +30,22 @@ const LOOK_AHEAD_MS: u64 = 1000;
 pub struct Effects {
     /// The last stamp of the entry.
     pub stamp: Stamp,
-    /// The writes that belong to the state.
+    /// The writes that belong to the state before the target stamp.
     pub earlier: Vec<WriteOp>,
-    /// The writes of an entry behind the stamp. They include the records that an earlier transaction stages.
+    /// The writes of an entry at or after the target stamp. They include the records that an earlier transaction stages.
     pub later: Vec<WriteOp>,
 }
 
 /// Where a replay has ended.
 #[derive(Debug)]
 pub struct Replayed {
-    /// The time until which it has read the archive, in milliseconds since the Unix epoch.
+    /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// What the state lacks, if no complete point follows the stamp.
+    /// The lagging ranges and open transactions, if no complete point follows the target stamp.
     pub settlement: Option<Settlement>,
 }
 
-/// Divides the logs of several ranges at a stamp.
+/// Sorts the writes of several ranges into those before the stamp `end` and the later ones.
 struct Divider {
     end: Stamp,
     spans: BTreeMap<RangeId, Range<Bytes>>,
@@ -95,7 +95,7 @@ impl Divider {
     }
 }
 
-/// What the Finish of a part writes to the keys of its range.
+/// The operations that committing a prepared part applies. A flush is clipped to the range's span, `owned`.
 fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
     let write = |WireChange { key, record, .. }| match record {
         Some(value) => Some(WriteOp::Put { key, value }),
@@ -110,8 +110,8 @@ fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 }
 
 impl Store {
-    /// Passes the effects of the entries behind a backup to `take`, divided at the stamp `end`. It reads as far as the earlier ones need.
-    /// A gap ends it too, so the caller must check [`Replayed::end_ms`].
+    /// Passes the effects of the entries after a backup to `take`, divided at the stamp `end`. It reads on until all writes before `end` are known. A
+    /// gap also ends the replay, so the caller must check [`Replayed::end_ms`].
     ///
     /// # Errors
     ///

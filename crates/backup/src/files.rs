@@ -10,20 +10,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::StoreError;
 
-/// What a process does with backups.
+/// The access mode of a store, which decides the lock or claim that a process takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// Reads them.
+    /// Reads backups.
     Reads,
-    /// Takes new ones, and counts on chunks that are there.
+    /// Adds backups, and relies on existing chunks not being removed.
     Adds,
-    /// Removes some.
+    /// Removes backups, which needs exclusive access.
     Removes,
 }
 
-/// Until it is dropped, nobody removes what its owner needs, or uses what its owner removes.
+/// A lock or lease on a store. Until it is dropped, no other process removes files that its owner needs, or uses files that its owner removes.
 pub(crate) trait Claim: fmt::Debug + Send + Sync {
-    /// Whether it was valid all the time.
+    /// Whether the claim has been valid without interruption.
     fn is_held(&self) -> bool {
         true
     }
@@ -40,52 +40,52 @@ pub(crate) fn ms_of(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The date in milliseconds.
+/// The current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
     ms_of(SystemTime::now())
 }
 
-/// A number that no other process has.
+/// A random number, for file names that must differ between processes.
 pub(crate) fn unique() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
-/// A file or a directory in a directory.
+/// An entry of a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Listed {
-    /// Its whole name.
+    /// The path, relative to the root of the store.
     pub(crate) name: String,
     pub(crate) bytes: u64,
     pub(crate) is_directory: bool,
-    /// Whether it is in a storage class that cannot be read at once.
+    /// Whether the object is in an archival storage class, such as Glacier, and cannot be read directly.
     pub(crate) is_cold: bool,
-    /// When it was last written, in milliseconds since the Unix epoch. The current time if that is unknown: somebody may still write to it.
+    /// When the file was last written, in milliseconds since the Unix epoch. The current time if that is unknown: somebody may still write to it.
     pub(crate) changed_ms: u64,
 }
 
 impl Listed {
-    /// The last part of its name.
+    /// The last component of the path.
     pub(crate) fn last_part(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or_default()
     }
 }
 
-/// See the [module](self). Can be used from several threads.
+/// The storage backend of a store: a directory or a bucket. Can be used from several threads.
 pub(crate) trait Files: fmt::Debug + Send + Sync {
-    /// How messages name a file.
+    /// The full path or URL of a file, for messages.
     fn shown(&self, name: &str) -> PathBuf;
 
-    /// The content of a file. None if there is none. It stops at `bytes_max`: see [`StoreError::is_too_large`].
+    /// The content of a file; none if it does not exist. Fails above `bytes_max`: see [`StoreError::is_too_large`].
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`Files::sync`].
     fn has(&self, name: &str) -> Result<bool, StoreError>;
 
-    /// Writes a file, which has its name only when it is complete. Failures may be reported by a later call, at the latest by [`Files::sync`].
+    /// Writes a file atomically. Failures may be reported by a later call, at the latest by [`Files::sync`].
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError>;
 
-    /// Returns when everything is durable that this process has written or removed. In a file system, also what others have written to these
-    /// directories.
+    /// Waits until all writes and removals of this process are durable. In a file system, this includes the files that other processes have written
+    /// to `directories`.
     fn sync(&self, directories: &BTreeSet<String>) -> Result<(), StoreError>;
 
     /// Adds to the end of a file, durably, or creates it. `warn` is told why an attempt is repeated.
@@ -94,18 +94,18 @@ pub(crate) trait Files: fmt::Debug + Send + Sync {
     /// Whether files can grow. If not, [`Files::append`] writes the whole file.
     fn can_grow(&self) -> bool;
 
-    /// What is in a directory, in order; nothing if it does not exist.
+    /// The entries of a directory, sorted by name; empty if it does not exist.
     fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError>;
 
     /// All files in a directory and those below it, in order.
     fn list_below(&self, directory: &str) -> Result<Vec<Listed>, StoreError>;
 
-    /// Removes what killed processes have left behind incomplete.
+    /// Removes the temporary files that killed processes have left.
     fn remove_unfinished(&self) -> Result<(), StoreError>;
 
     /// Removes a file. As for [`Files::write`], failures may be reported later.
     fn remove(&self, name: &str) -> Result<(), StoreError>;
 
-    /// Makes sure that no process removes files while others use them.
+    /// Takes a lock or lease, so that no process removes files while others use them.
     fn claim(&self, purpose: Use) -> Result<Box<dyn Claim>, StoreError>;
 }

@@ -1,11 +1,11 @@
 //! [`follow`]: archives the log of a running cluster.
 //!
-//! Twice a second, the program asks the leader for the newest stamp, and a node for the log up to there. Then everything is archived that was
-//! acknowledged before. Where a node fails, another one goes on: committed entries are the same everywhere.
+//! Twice a second, the program asks the leader for the newest stamp, and a node for the log up to that stamp. Then the archive has every write that
+//! was acknowledged before. If a node fails, another node takes over: committed entries are the same everywhere.
 //!
 //! With several ranges it asks for a [`Point`](crate::Point) instead, and [archives](Logs) all logs up to there, and then the point.
 //!
-//! While a bucket fails, entries wait in memory. When that is full, they wait in the cluster's log.
+//! While a bucket fails, entries are queued in memory. When that backlog is full, reading pauses, and they stay in the cluster's log.
 
 mod only_range;
 mod points;
@@ -33,34 +33,34 @@ use crate::place::Place;
 use crate::reporter::Reporter;
 use crate::take::{Cluster, Progress, SHARDED, Taker};
 
-/// Pause between two looks at the log. So much may be lost if the whole cluster is.
+/// Pause between two polls of the log. The writes of this interval may be lost if the whole cluster is lost.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
-/// After the request to stop, new attempts begin for so long. That is enough for an election.
+/// After a stop request, failed attempts are still retried for this time, which is enough for an election.
 const LAST_ATTEMPTS_FOR: Duration = Duration::from_secs(5);
-/// While nothing is written, the archive notes this once in such a time.
+/// While the cluster is idle, a frame without entries advances the archive's covered time at this interval.
 const IDLE_FRAME_MS: u64 = 10_000;
-/// No more of the log is read while so much waits for the bucket.
+/// Reading the log pauses while the upload backlog exceeds this size.
 const BACKLOG_BYTES_MAX: usize = 256 << 20;
-/// After the request to stop, the bucket has so long for each file, and so many rounds of its own retries.
+/// After a stop request, each remaining upload is given up after this time, or after `LAST_UPLOAD_ROUNDS` failed rounds of retries.
 const LAST_UPLOAD_WITHIN: Duration = Duration::from_secs(60);
 const LAST_UPLOAD_ROUNDS: u64 = 5;
 
 /// How archiving the log has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Followed {
-    /// It was stopped, and everything that was acknowledged before is archived.
+    /// The archiver was stopped, and has stored every write that was acknowledged before.
     Stopped {
-        /// When it looked at the log for the last time, in milliseconds since the Unix epoch.
+        /// When the log was last polled, in milliseconds since the Unix epoch.
         covered_ms: u64,
     },
-    /// It was stopped, and the last attempts failed.
+    /// The archiver was stopped, and its last attempts failed.
     Incomplete {
-        /// Everything is archived that was acknowledged until this time, in milliseconds since the Unix epoch.
+        /// The archive has every write that was acknowledged until this time, in milliseconds since the Unix epoch.
         covered_ms: u64,
     },
     /// The cluster does not have the next entries any more: another backup is needed.
     Lost,
-    /// A range was recovered, and may lack what the archive has: another backup is needed.
+    /// A range went through disaster recovery, and may lack archived entries: another backup is needed.
     Diverged,
     /// The cluster's only range was split: another backup is needed.
     Sharded,
@@ -71,12 +71,12 @@ pub enum Followed {
 #[error("the log cannot be stored")]
 struct Stuck;
 
-/// The node is not of the backup's cluster.
+/// The node belongs to a different cluster than the backup.
 #[derive(Debug, thiserror::Error)]
 #[error("it belongs to another cluster")]
 struct Stranger;
 
-/// Archives what is written after a backup, until `is_over` is set. The cluster is told of the earlier gaps.
+/// Archives the writes after a backup, until `is_over` is set. Reports the archive's earlier `gaps` to the cluster.
 ///
 /// While no node answers or the bucket fails, it waits.
 ///
@@ -107,10 +107,10 @@ fn follow_from(
     backup: &Manifest,
     mut watch: Watch<'_>,
 ) -> anyhow::Result<Followed> {
-    // The nodes that lack the entries behind this end of the archive.
+    // `lacking` holds the nodes that have answered `GONE`, each with the end of the archive at that time.
     let (mut stopped_at, mut lacking) = (None, BTreeSet::new());
     let followed = taker.persist(Duration::MAX, |taker| {
-        // After a failure, which may be the end of the cluster.
+        // Upload the buffered frames before a retry: the failure may mean that the cluster is lost.
         tail.archive().flush();
         if watch.is_over.load(Ordering::Relaxed)
             && stopped_at.get_or_insert_with(Instant::now).elapsed() >= LAST_ATTEMPTS_FOR
@@ -135,7 +135,7 @@ fn follow_from(
             Err(error) => taker.blame(&node, Err(error)),
         }
     });
-    // What was read is stored, also after an error.
+    // Store the entries that were read, also after an error.
     let archive = tail.archive();
     archive.flush();
     let is_stored = taker.wait_for_uploads(archive, 0, &mut watch).is_ok();
@@ -143,7 +143,7 @@ fn follow_from(
     Ok(followed?.filter(|_| is_stored).unwrap_or(incomplete))
 }
 
-/// The end of the archive.
+/// The archiver's write position, for a single range or for several.
 enum Tail {
     Range(Log),
     Ranges(Box<Points>),
@@ -162,12 +162,12 @@ impl Tail {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum CatchUp {
     Reading,
-    /// The log is read until this time, and waits for the bucket.
+    /// The log is read up to this time, but not yet uploaded.
     Storing(u64),
     Done,
 }
 
-/// What the program and its user know of each other.
+/// The archiver's stop flag, and the state of its progress reports.
 struct Watch<'a> {
     is_over: &'a AtomicBool,
     /// The failure of the bucket that was shown last.
@@ -177,7 +177,7 @@ struct Watch<'a> {
 }
 
 impl Watch<'_> {
-    /// The archive has all writes until its last time. The first such round of a resumption is uploaded at once.
+    /// Called when a polling round has caught up with the cluster. After a resumption, the first such round is uploaded at once.
     fn end_round(&mut self, archive: &mut Archive) {
         if self.catch_up == CatchUp::Reading {
             archive.flush();
@@ -187,7 +187,7 @@ impl Watch<'_> {
 }
 
 impl Taker<'_> {
-    /// Archives from the best node, over a spare connection if there is one. Returns the node, and how that has ended.
+    /// Archives from the best node, over a spare connection if there is one. Returns the node, and the covered time or the error.
     fn attempt(
         &mut self,
         tail: &mut Tail,
@@ -245,7 +245,7 @@ impl Taker<'_> {
     }
 }
 
-/// A node's date in milliseconds.
+/// A node's clock, in milliseconds since the Unix epoch.
 fn time(client: &mut Client) -> anyhow::Result<u64> {
     let Reply::Array(parts) = client.call(&["TIME"])? else { bail!("the time is no list") };
     match &parts[..] {

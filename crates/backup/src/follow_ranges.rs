@@ -1,10 +1,10 @@
 //! [`Logs`]: archives the logs of several ranges from one [`Point`] to the next, through splits and merges.
 //!
-//! A point names only the ranges that exist at its moment. The logs name the others: an entry that splits names the child, and one that merges
-//! names the absorbed range and its last entry that matters.
+//! A point names only the ranges that exist at its time. The logs name the others: an entry that splits names the child, and one that merges names
+//! the absorbed range and the index at which it was sealed.
 //!
-//! While the cluster confirms no point, each log is archived up to its tip. Then the [`Ledger`] tells which logs must be read on, so that
-//! they have their parts of all finished transactions. The result is a partial point.
+//! While the cluster confirms no point, each log is archived up to its tip, the last entry known to be committed. Then the [`Ledger`] tells which
+//! logs must be read further, so that they have their parts of all finished transactions. The result is a partial point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::manifest::Manifest;
 use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
 use crate::store::Store;
 
-/// See the [module](self). After a failure it goes on with any later point.
+/// Copies the logs of all ranges into the archive, and tracks the position in each. After a failure it can continue to any later point.
 #[derive(Debug)]
 pub(crate) struct Logs {
     pub(crate) sequence: Sequence,
@@ -39,12 +39,12 @@ pub(crate) struct Logs {
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
     leaderless: BTreeSet<u64>,
-    /// These serve, but their logs do not continue the archive. Only a new backup helps, and that needs all ranges.
+    /// Ranges that serve, but whose logs do not continue the archive. Only a new backup helps, and that needs all ranges.
     broken: BTreeSet<u64>,
 }
 
 impl Lag {
-    /// Whether asking for a complete point makes sense.
+    /// Whether every range has a leader, so that a complete point can succeed.
     pub(crate) fn has_all_leaders(&self) -> bool {
         self.leaderless.is_empty()
     }
@@ -73,8 +73,8 @@ impl Logs {
         Logs { sequence, reached, terms, written_ms: 0, pointed: backup, ledger: Ledger::default() }
     }
 
-    /// Goes on where the archive of a backup ends. A restore changes writers only at complete points, so this one begins at the last of
-    /// these, and copies the entries behind it: the cluster may no longer have them.
+    /// Resumes at the end of a backup's archive. A restore changes writers only at complete points, so the new writer begins at the last complete
+    /// point. It copies the later entries from the archive, since the cluster may no longer have them.
     pub(crate) fn resume(store: &Store, backup: &Manifest, make_room: impl Fn(&Archive)) -> anyhow::Result<Logs> {
         let route = store.route_until_gap(backup, u64::MAX)?;
         let complete = route.last_complete().cloned().unwrap_or_else(|| backup.point());
@@ -107,8 +107,8 @@ impl Logs {
 
     /// Archives all entries up to a complete point.
     ///
-    /// Asking for entries checks that a log continues the archive. A log that a recovery has shortened may have none to ask for, and may
-    /// even end at the archived index. So idle logs are checked too, `after_pause`.
+    /// Asking for entries checks that a log continues the archive. A log that a recovery has shortened may have none to ask for, and may even end at
+    /// the archived index. So idle logs are checked too if `after_pause` is set.
     pub(crate) fn reach(&mut self, point: &Point, after_pause: bool, source: &mut dyn LogSource) -> anyhow::Result<()> {
         for (&range, &index) in &point.indexes {
             if let Some(end) = self.end_of(range).filter(|end| index < end.index || (after_pause && index == end.index))
@@ -126,7 +126,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Archives what can be read of each log. None if no range has a leader.
+    /// Archives each log up to its tip, as far as it is readable. Returns the lagging ranges; none if no range has a leader.
     pub(crate) fn reach_tips(&mut self, source: &mut dyn LogSource) -> anyhow::Result<Option<Lag>> {
         let mut lag = self.sweep(source)?;
         // A range was split after it was read, and the child has a part of a finished transaction.
@@ -177,7 +177,8 @@ impl Logs {
         }
     }
 
-    /// Archives a range up to an index. The ranges in `waiting` absorb it, one through the other.
+    /// Archives a range up to the index `goal`, and recursively each range that it absorbs. `waiting` holds the ranges on the recursion stack, to
+    /// detect cycles.
     fn reach_in(
         &mut self,
         (range, goal): (u64, u64),
@@ -222,17 +223,17 @@ impl Logs {
         self.reached != self.pointed.indexes
     }
 
-    /// The ranges that are behind at the last point; none if that is complete.
+    /// The lagging ranges of the last point, each with the time until which it is archived; none if the point is complete.
     pub(crate) fn behind(&self) -> Option<&BTreeMap<u64, u64>> {
         self.pointed.behind.as_ref()
     }
 
-    /// Whether other ranges are behind than at the last point.
+    /// Whether the set of lagging ranges has changed since the last point, or that point was complete.
     pub(crate) fn is_news(&self, lag: &Lag) -> bool {
         self.behind().is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.has(**range))))
     }
 
-    /// Archives the complete point that was reached. It may get more entries than its node has applied: those change no data.
+    /// Archives the complete point that was reached. It may include entries that the answering node has not applied; those entries change no data.
     pub(crate) fn add_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
         self.ledger = Ledger::default();
         self.add(at_ms, None)

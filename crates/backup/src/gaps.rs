@@ -1,6 +1,7 @@
 //! [`Gaps`]: the times between a cluster's backups that its archive lacks.
 //!
-//! No file records a gap. It shows as a backup that the archive of the earlier ones does not reach, so archives of older releases show theirs too.
+//! No file records a gap. A gap shows as a backup that the archive of the earlier backups does not reach, so gaps are found in archives of older
+//! releases too.
 
 use crate::error::StoreError;
 use crate::files::now_ms;
@@ -9,21 +10,21 @@ use crate::point::Point;
 use crate::store::Store;
 use crate::timeline::Period;
 
-/// A time that can be neither restored nor undone.
+/// A period whose writes are not archived, so that neither a restore nor an undo can reach it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// From the last restorable time before it to the first one after it.
+    /// From the last restorable time before the gap to the first restorable time after it.
     pub period: Period,
-    /// The name of the backup that ends it.
+    /// The name of the backup that ends the gap.
     pub backup: String,
 }
 
-/// What a place's archive of one cluster lacks.
+/// The gaps in the archive of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Gaps {
-    /// When the place was read, in milliseconds since the Unix epoch.
+    /// When the store was read, in milliseconds since the Unix epoch.
     pub checked_ms: u64,
-    /// Whether the place has an archive of the cluster at all. The times before its beginning are no gaps.
+    /// Whether the store has an archive of the cluster at all. The times before its beginning do not count as gaps.
     pub has_archive: bool,
     /// The gaps after which the archive goes on, oldest first.
     pub permanent: Vec<Gap>,

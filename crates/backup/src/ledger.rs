@@ -1,7 +1,8 @@
 //! [`Ledger`]: the transactions across ranges that are open where the archived logs end. It begins empty at a complete point.
 //!
-//! Only a finished part proves a commit: a transaction can be revoked although all its parts were prepared. Every Prepare is committed
-//! before the first Finish is logged. So a range that is read later has its part of each transaction that another range has finished.
+//! A *part* is a transaction's reads and changes in one range. Only a finished part proves a commit: a transaction can be revoked although all its
+//! parts were prepared. Every Prepare is committed before the first Finish is logged. So a range that is read later has its part of each transaction
+//! that another range has finished.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +14,10 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// What a restore to a partial [point](crate::Point) must do, and what it lacks.
+/// The resolution of the transactions that are open at a partial [point](crate::Point), and the data that a restore to that point lacks.
 #[derive(Debug, Default)]
 pub struct Settlement {
-    /// The time of the last complete point before it, in milliseconds since the Unix epoch.
+    /// The time of the last complete point before the partial point, in milliseconds since the Unix epoch.
     pub complete_ms: u64,
     /// The ranges whose logs end earlier, each with the time until which it is archived.
     pub behind: BTreeMap<u64, u64>,
@@ -31,7 +32,7 @@ pub struct Settlement {
 /// A transaction that a restore does not have in all its ranges.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
-    /// Its id.
+    /// The transaction's id.
     pub id: Id,
     /// The data keys that its archived parts write. A flush has the start of the span that it empties.
     pub keys: BTreeSet<Bytes>,
@@ -39,17 +40,17 @@ pub struct OpenTransaction {
     pub missing: Vec<u64>,
 }
 
-/// See the [module](self).
+/// Tracks the Prepare and Finish records of open transactions across the archived logs.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     open: BTreeMap<Id, Parts>,
-    /// For each range, the committed transactions of which it has shown nothing yet.
+    /// For each range, the committed transactions whose record has not yet appeared in its log.
     awaited: BTreeMap<u64, BTreeSet<Id>>,
     /// The first keys that each prepared part writes. They are locked, so a write shows that a Finish of several entries has begun.
     first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
 }
 
-/// What the logs have shown of one transaction.
+/// The state of one transaction in each participant, according to the entries read so far.
 #[derive(Debug, Default)]
 struct Parts {
     unseen: BTreeSet<u64>,
@@ -58,7 +59,8 @@ struct Parts {
     is_committed: bool,
 }
 
-/// Flushes come first in a part, and log nothing if the range has no such keys.
+/// The keys with which a part's Finish can begin: its flushes, which come first, and the next key. A flush logs nothing if the range has no keys to
+/// remove.
 fn first_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
@@ -72,7 +74,7 @@ pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
 }
 
 impl Ledger {
-    /// Takes in the next entry of a range. The error says what is wrong with it.
+    /// Updates the open transactions from a range's next entry. Fails on a malformed transaction record.
     pub(crate) fn note(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
         let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.writer_of(range, op)));
         for op in &entry.ops {
@@ -93,7 +95,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// A part that is neither finished nor aborted.
+    /// The transaction's part in `range`, if it is prepared and neither finished nor aborted.
     pub(crate) fn prepared(&self, range: u64, id: Id) -> Option<&Part> {
         self.open.get(&id)?.prepared.get(&range)
     }
@@ -136,7 +138,7 @@ impl Ledger {
     pub(crate) fn commit(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
-        // Parts that only read cannot tear it. They may outlast a complete point that has all its writes.
+        // Read-only parts cannot tear a transaction. They may outlast a complete point that has all its writes.
         for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
             self.awaited.entry(*range).or_default().insert(id);
         }
@@ -149,17 +151,17 @@ impl Ledger {
         }
     }
 
-    /// Whether the log of a range must be read on, so that no transaction is torn.
+    /// Whether the log of a range must be read further, so that no transaction is torn.
     pub(crate) fn awaits(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
-    /// All such ranges.
+    /// The ranges whose logs must be read further, so that no transaction is torn.
     pub(crate) fn awaited(&self) -> impl Iterator<Item = u64> {
         self.awaited.keys().copied().filter(|range| self.awaits(*range))
     }
 
-    /// Stops waiting for a range whose log cannot be read on. Its transactions would pile up.
+    /// Stops waiting for a range whose log cannot be read further. Its transactions would otherwise pile up.
     pub(crate) fn give_up(&mut self, range: u64) {
         for id in self.awaited.remove(&range).unwrap_or_default() {
             if let Some(parts) = self.open.get_mut(&id) {

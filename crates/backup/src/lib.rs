@@ -7,23 +7,23 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `store` | [`Store`]: a place with chunks and manifests |
-//! | `place` | [`Place`]: where that is |
-//! | `files` | what a store does with files |
+//! | `store` | [`Store`]: the chunks and manifests of backups |
+//! | `place` | [`Place`]: the location of a store |
+//! | `files` | the interface of the storage backends |
 //! | `directory` | files in a directory |
 //! | `bucket` | files in Amazon S3, or a service like it |
 //! | `chunk` | [`ChunkId`]: the name of a chunk |
-//! | `compression` | packs chunks and log entries, and bounds what is unpacked |
+//! | `compression` | compresses chunks and log entries, and bounds their decompressed size |
 //! | `ahead` | reads several files at the same time |
 //! | `manifest` | [`Manifest`]: what a backup consists of |
-//! | `point` | [`Point`]: one moment of several ranges |
+//! | `point` | [`Point`]: consistent log positions of all ranges |
 //! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
 //! | `dialogue` | connects to a node, and interprets its replies |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
-//! | `download` | reads a frozen range, and stores its chunks |
+//! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
 //! | `follow` | [`follow()`]: archives the log of a running cluster |
-//! | `follow_ranges` | the same for several ranges, through splits and merges |
+//! | `follow_ranges` | archives the logs of several ranges, through splits and merges |
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
 //! | `standby` | spare connections to all nodes |
@@ -34,7 +34,7 @@
 //! | `spans` | reads only the chunks of some keys |
 //! | `exact` | replays the archive up to a stamp between two points |
 //! | `prefixes` | [`Prefixes`]: where a restore ends each log, for a time between two points |
-//! | `remove` | removes backups, and what only they need |
+//! | `remove` | removes backups, and the files that only they need |
 //! | `reporter` | [`Reporter`]: tells the cluster what is stored |
 //! | `timeline` | finds flushes, bursts of deletions and the changes of a key in the archive |
 //!

@@ -13,11 +13,11 @@ use dstore_storage::snapshot::Records;
 use crate::archive::Archive;
 use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
 
-/// The code with which a node says that its log begins later.
+/// The error code of a node whose log no longer has the requested entries.
 pub(crate) const GONE: &str = "GONE";
-/// The code with which a node says that a range has gone on without an archived entry.
+/// The error code of a node whose log has diverged from the archive: the range has continued without an archived entry.
 pub(crate) const DIVERGED: &str = "DIVERGED";
-/// The search for the last entry with effects passes so many without any, such as those of elections.
+/// The backward search for the last non-empty entry reads at most this many entries. Elections, for example, log empty entries.
 const EMPTY_ENTRIES_MAX: u64 = 64;
 
 /// No node that answers has applied the next entries.
@@ -30,7 +30,7 @@ pub(crate) struct NotYet;
 pub(crate) struct LogEnd {
     pub(crate) range: u64,
     pub(crate) index: u64,
-    /// 0 if it is unknown.
+    /// The entry's term; 0 if it is unknown.
     pub(crate) term: u64,
 }
 
@@ -38,27 +38,27 @@ pub(crate) struct LogEnd {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Tip {
     pub(crate) index: u64,
-    /// Whether the range's leader says so. Otherwise lost nodes may have more.
+    /// Whether the index comes from the range's leader. Otherwise lost nodes may have more committed entries.
     pub(crate) is_led: bool,
 }
 
-/// A node, or the model of a test. Both questions may fail with [`DIVERGED`].
+/// A source of committed log entries: a node, or the model of a test. Both methods may fail with [`DIVERGED`].
 pub(crate) trait LogSource {
     /// The next entries for an archive, and their term; 0 if that is unknown.
     fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
 
-    /// How far a log goes on.
+    /// The last entry of the range `end.range` that is known to be committed.
     fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip>;
 }
 
-/// Asks a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
+/// A `LogSource` that reads from a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
 pub(crate) struct NodeLogs<'a> {
     pub(crate) client: &'a mut Client,
-    /// The entries that were saved during the backup, with their end. It is asked before the node.
+    /// Looks up entries in the spool, and returns them with their last position. It is tried before the node.
     pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
     pub(crate) patience: Duration,
-    /// Waits until the archive can take more.
+    /// Waits until the archive's upload backlog has room.
     pub(crate) make_room: &'a mut dyn FnMut(&Archive) -> anyhow::Result<()>,
 }
 
@@ -66,7 +66,7 @@ impl LogSource for NodeLogs<'_> {
     fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
-            // The question for the tip fails if a recovery has discarded these entries.
+            // The `TIP` request fails if a recovery has discarded these entries.
             Some((last, saved)) => self.tip(last).map(|_| (last.term, saved)),
             None => entries(self.client, "ENTRIES", end, self.patience),
         }
@@ -90,7 +90,7 @@ pub(crate) fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> an
     client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
 }
 
-/// Asks for entries. Returns their term too; 0 if the reply has none.
+/// Fetches the entries after a log position, and waits up to `patience` for them. Returns their term too; 0 if the reply has none.
 pub(crate) fn entries(
     client: &mut Client,
     subcommand: &str,
@@ -116,8 +116,8 @@ pub(crate) fn entries(
     }
 }
 
-/// Fails with [`DIVERGED`] if the node's last entry with effects until the end of an archive was written at another time than the archived one.
-/// Terms do not show that if all disks were set back to older copies. Fails with [`NotYet`] if the log is shorter.
+/// Fails with [`DIVERGED`] if the node's last non-empty entry up to `end` has a stamp outside `written_ms`. This detects that all disks were rolled
+/// back to older copies, which terms do not show. Fails with [`NotYet`] if the log is shorter.
 pub(crate) fn check_not_rewritten(
     client: &mut Client,
     subcommand: &str,
@@ -126,7 +126,7 @@ pub(crate) fn check_not_rewritten(
 ) -> anyhow::Result<()> {
     for index in (end.index.saturating_sub(EMPTY_ENTRIES_MAX)..end.index).rev() {
         let piece = match entries(client, subcommand, LogEnd { index, ..end }, patience) {
-            // The log may begin just behind that entry.
+            // The node's log may be truncated up to this entry, which leaves nothing to compare.
             Err(error) if has_code(&error, GONE) => break,
             read => read?.1,
         };
@@ -139,7 +139,8 @@ pub(crate) fn check_not_rewritten(
     Ok(())
 }
 
-/// Fails with [`DIVERGED`] if a cluster's only range was recovered since a term. A cluster with an older node cannot have been.
+/// Fails with [`DIVERGED`] if a cluster's only range was recovered since `term`. A cluster with a node of an older release cannot have been
+/// recovered.
 pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
     match call(client, "LOG", &[range, u64::MAX, term]) {
         Err(error) if !has_code(&error, "ERR") => Err(error),
@@ -147,7 +148,7 @@ pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) ->
     }
 }
 
-/// Whether the node has answered, so that its connection is still of use.
+/// Whether the error is a node's reply rather than a transport failure, so that the connection is still usable.
 pub(crate) fn is_answer(error: &anyhow::Error) -> bool {
     let text = error.root_cause().to_string();
     let has_any_code = text.split_once(' ').is_some_and(|(code, _)| code.bytes().all(|byte| byte.is_ascii_uppercase()));

@@ -14,15 +14,15 @@ use crate::point::{LastTerm, Point};
 
 /// The format of manifests and chunks.
 pub(crate) const FORMAT: u32 = 1;
-/// That of a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a point.
+/// The format for a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a point.
 pub(crate) const FORMAT_WITH_POINTS: u32 = 2;
-/// Positions, stamps and sizes are far below this, so they can be added up.
+/// Positions, stamps and sizes are far below this, so adding them does not overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
-/// Stands between the id of a cluster and its epoch. Older programs accept only letters and digits there.
+/// Separates a cluster's id from its epoch, the number of its recoveries. Older programs accept only letters and digits there.
 const EPOCH: &str = "epoch";
 
-/// A backup.
+/// The description of a backup: its ranges, with their log positions and chunks.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct Manifest {
     /// The format of this file and of the chunks.
@@ -33,31 +33,31 @@ pub struct Manifest {
     pub cluster: String,
     /// The ranges, by their first keys.
     pub ranges: Vec<RangeBackup>,
-    /// Whether `--follow` took it, to begin an archive or to go on after a gap. Older releases neither write nor read it.
+    /// Whether `--follow` took the backup, to begin an archive or to go on after a gap. Older releases neither write nor read this field.
     #[serde(default)]
     pub begins_archive: bool,
 }
 
-/// The records of one range at one moment.
+/// The snapshot of one range in a backup.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 pub struct RangeBackup {
     /// The range's id.
     pub range: u64,
-    /// Its first key, as the engine has it; in hexadecimal digits.
+    /// The range's first key in the engine's encoding, in hexadecimal.
     pub start: String,
-    /// The last log entry that the records contain, and its term.
+    /// The index of the last log entry that the records reflect.
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the entry at `index`.
     pub term: u64,
-    /// The last stamp of that entry. No record has a higher version.
+    /// The last stamp of the entry at `index`. No record has a higher version.
     pub stamp: u64,
     /// The key spans that the records cover.
     pub spans: Vec<SpanText>,
-    /// Number of keys of clients.
+    /// Number of user keys.
     pub keys: u64,
     /// Number of records.
     pub records: u64,
-    /// Bytes of their keys and values.
+    /// Total size of the records' keys and values.
     pub bytes: u64,
     /// Checksum of all records, as [`SpanSum`] defines it.
     pub crc32c: u32,
@@ -68,10 +68,10 @@ pub struct RangeBackup {
     pub starts: Vec<String>,
 }
 
-/// So many bytes of a chunk's first key are in the manifest.
+/// The manifest stores at most this many bytes of a chunk's first key.
 pub(crate) const START_BYTES_MAX: usize = 48;
 
-/// What the manifest has of a chunk's first key.
+/// A chunk's first key as the manifest stores it: truncated, in hexadecimal.
 pub(crate) fn start_text(key: &[u8]) -> String {
     digits(&key[..key.len().min(START_BYTES_MAX)])
 }
@@ -79,7 +79,7 @@ pub(crate) fn start_text(key: &[u8]) -> String {
 /// The ends of a span, in hexadecimal digits.
 pub type SpanText = [String; 2];
 
-/// Whether this can be the id of a cluster. It becomes the name of a directory.
+/// Whether `id` is a valid cluster id, and so is safe as the name of a directory.
 pub(crate) fn is_cluster(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
@@ -116,11 +116,12 @@ impl Manifest {
         {
             return Err("no cluster has such a state".to_owned());
         }
-        // An older program may have taken it.
+        // An older release may have written the manifest without the epoch.
         Ok(manifest.with_epoch())
     }
 
-    /// Gives the history behind a recovery an archive of its own, since it uses indexes again. Points have terms instead.
+    /// Appends the recovery epoch to the cluster's id. A recovered log reuses indexes, so it needs its own archive. Multi-range archives store terms
+    /// in their points instead.
     pub(crate) fn with_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
         if epoch > 0 && !self.has_points() {
@@ -129,22 +130,22 @@ impl Manifest {
         self
     }
 
-    /// The id of the cluster, as its nodes tell it.
+    /// The cluster's id as its nodes report it, without the epoch.
     pub fn cluster_id(&self) -> &str {
         self.cluster.split_once(EPOCH).map_or(&self.cluster, |(id, _)| id)
     }
 
-    /// The time of its state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
+    /// The time of the backup's state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
     pub fn state_ms(&self) -> u64 {
         self.began_ms.max(self.last_write_ms())
     }
 
-    /// The time of its last stamp.
+    /// The time of the latest stamp in any range of the backup.
     pub(crate) fn last_write_ms(&self) -> u64 {
         self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
     }
 
-    /// Its position in the logs, at the time of its last stamp.
+    /// The backup's log positions as a complete point, at the time of its latest stamp.
     pub(crate) fn point(&self) -> Point {
         Point {
             at_ms: self.last_write_ms(),
@@ -158,16 +159,16 @@ impl Manifest {
         }
     }
 
-    /// Whether it is of a cluster with several ranges, whose logs are replayed up to a [`Point`].
+    /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`Point`].
     pub fn has_points(&self) -> bool {
         self.format == FORMAT_WITH_POINTS
     }
 
-    /// Checks that each key is in exactly one of several ranges, and that the library follows them.
+    /// Checks that each user key is in exactly one range, and that the metadata range (the *library*) comes last.
     ///
     /// # Errors
     ///
-    /// That is not so.
+    /// The ranges are malformed, overlap or leave a gap, or the metadata range is missing.
     pub fn check_covers_all_keys(&self) -> Result<(), String> {
         if !self.has_points() {
             return Ok(());
@@ -179,7 +180,7 @@ impl Manifest {
         if is_whole { Ok(()) } else { Err("its ranges do not cover all keys".to_owned()) }
     }
 
-    /// Number of keys of clients.
+    /// Number of user keys.
     pub fn keys(&self) -> u64 {
         self.ranges.iter().map(|range| range.keys).sum()
     }
@@ -196,17 +197,17 @@ impl Manifest {
 }
 
 impl RangeBackup {
-    /// The data keys of one of several ranges. They follow its local records.
+    /// The span of a range's data keys in a multi-range backup. It follows the spans of the range-local records.
     ///
     /// # Errors
     ///
-    /// It has none.
+    /// The spans are invalid, or none of them has data keys.
     pub fn data_span(&self) -> Result<Range<Bytes>, String> {
         let last = self.spans()?.iter().last().filter(|span| span.start >= [tag::USER][..]).cloned();
         last.ok_or_else(|| format!("range {} has no keys", self.range))
     }
 
-    /// The sum of the records.
+    /// The count, size and checksum of the records.
     pub fn sum(&self) -> SpanSum {
         SpanSum { records: self.records, bytes: self.bytes, crc32c: self.crc32c }
     }
@@ -215,7 +216,7 @@ impl RangeBackup {
     ///
     /// # Errors
     ///
-    /// They are invalid. The text says why.
+    /// The stored spans are invalid. The text says why.
     pub fn spans(&self) -> Result<Spans, String> {
         let end = |text: &String| undigits(text).map(Bytes::from).ok_or_else(|| format!("`{text}` is no key"));
         let spans = self.spans.iter().map(|[start, after]| Ok(end(start)?..end(after)?));

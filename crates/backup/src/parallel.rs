@@ -5,7 +5,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Ranges that are read or written at the same time.
+/// Number of ranges that are read or written in parallel.
 const THREADS: usize = 4;
 /// Interval at which the calling thread looks at the progress.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
@@ -15,7 +15,7 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 ///
-/// The first failure of `work` or `watch`. It sets the flag that `work` is given, which should return soon then.
+/// The first failure of `work` or `watch`. A failure sets the flag that is passed to `work`, and `work` should then return soon.
 pub fn in_parallel<I: Sync, S: Default, T: Send, E: Send>(
     items: &[I],
     work: impl Fn(&mut S, &I, &AtomicBool) -> Result<T, E> + Sync,

@@ -21,7 +21,7 @@ pub enum Place {
     Bucket {
         /// The bucket.
         name: String,
-        /// What the names of all files begin with: empty, or it ends with `/`.
+        /// The common prefix of all object names. It is empty, or ends with `/`.
         prefix: String,
     },
 }
@@ -31,7 +31,7 @@ impl FromStr for Place {
 
     fn from_str(text: &str) -> Result<Place, String> {
         let Some(rest) = text.strip_prefix(BUCKET_SCHEME) else {
-            // It would become a directory here, and the backups would stay on this machine.
+            // Refuse other URLs: they would be taken for local paths, and the backups would stay on this machine.
             let is_elsewhere = text.contains("://") || text.starts_with("s3:");
             return if is_elsewhere {
                 Err("backups are kept in a directory, or in s3://BUCKET/PREFIX".to_owned())
@@ -56,7 +56,7 @@ impl fmt::Display for Place {
 }
 
 impl Place {
-    /// Its files. With `creates`, makes a directory that does not exist.
+    /// Opens the storage backend. With `creates`, makes a directory that does not exist.
     pub(crate) fn open(&self, creates: bool) -> Result<Arc<dyn Files>, StoreError> {
         match self {
             Place::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),

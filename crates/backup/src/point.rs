@@ -1,10 +1,10 @@
-//! [`Point`]: one moment of a cluster with several ranges, and how log entries lead from one to the next.
+//! [`Point`]: a restore point of a cluster with several ranges, and how log entries, splits and merges lead from one point to the next.
 
 use std::collections::BTreeMap;
 
 use dstore_range::{Entry, Phase, Shape};
 
-/// A new range's log begins behind this index.
+/// The initial log index of a range that a split creates. Its first entry has the next index.
 pub(crate) const FOUNDING_INDEX: u64 = 1;
 
 /// The last log entry of each range, by the range's id.
@@ -13,28 +13,28 @@ pub(crate) type Indexes = BTreeMap<u64, u64>;
 /// The term of a range's last entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LastTerm {
-    /// 0 if it is unknown.
+    /// The term; 0 if it is unknown.
     pub(crate) term: u64,
     /// The first index that is known to have this term.
     pub(crate) since: u64,
 }
 
-/// Log positions of all ranges. At a *complete* point they have each transaction as a whole or not at all. A *partial* point is taken while
-/// the cluster cannot confirm such a moment, and needs a [`Settlement`](crate::Settlement).
+/// Log positions of all ranges. A *complete* point is a consistent snapshot: it has each transaction as a whole or not at all. A *partial* point is
+/// taken while the cluster cannot confirm such a snapshot, and needs a [`Settlement`](crate::Settlement).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
-    /// Its time, in milliseconds since the Unix epoch. It has no write with a later stamp.
+    /// The point's time, in milliseconds since the Unix epoch. It has no write with a later stamp.
     pub at_ms: u64,
     /// The last log entry of each range, by the range's id.
     pub indexes: BTreeMap<u64, u64>,
     /// None at a complete point. Otherwise the ranges whose logs end earlier, each with the time until which it is archived.
     pub behind: Option<BTreeMap<u64, u64>>,
-    /// Empty in the archives of older releases.
+    /// The term of each range's last entry. Empty in the archives of older releases.
     pub(crate) terms: BTreeMap<u64, LastTerm>,
 }
 
 impl Point {
-    /// Id and index of each range (u64, little-endian).
+    /// Encodes the id and index of each range (u64, little-endian).
     pub(crate) fn encode(&self) -> Vec<u8> {
         self.indexes.iter().flat_map(|(range, index)| [*range, *index]).flat_map(u64::to_le_bytes).collect()
     }
@@ -59,7 +59,7 @@ impl Point {
         self.indexes.iter().flat_map(row).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// The result is a partial point.
+    /// Decodes the output of `encode_details`. The result is always marked as a partial point.
     pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<Point> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };
@@ -76,12 +76,13 @@ impl Point {
         self.behind.is_none()
     }
 
-    /// Whether no log leads through both points, because a range was recovered between them and has lost entries. Terms never fall along a log.
+    /// Whether the two points lie on divergent histories, because a range was recovered between them and has lost entries. Terms never fall along a
+    /// log.
     pub(crate) fn contradicts(&self, other: &Point) -> bool {
         self.replaces(other) || other.replaces(self)
     }
 
-    /// The same, if this point is the one behind the recovery.
+    /// Whether this point follows a recovery that has discarded entries of the point `old`.
     pub(crate) fn replaces(&self, old: &Point) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
@@ -89,14 +90,14 @@ impl Point {
         })
     }
 
-    /// Whether it has no entry that `later` lacks. Ranges that only one of them has need no look: each split or merge between the two is
+    /// Whether this point has no entry that `later` lacks. Ranges that only one of them has need no check: each split or merge between the two is
     /// preceded or followed by an entry of a range that both have.
     pub(crate) fn is_within(&self, later: &Indexes) -> bool {
         self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
     }
 }
 
-/// The range that an entry absorbs, and the last entry that matters of it.
+/// If the entry merges two ranges: the absorbed range, and the index at which it was sealed.
 pub(crate) fn absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
     match entry.ops.last().and_then(Shape::written_by)?.phase? {
         Phase::Absorbed(absorbed) => Some((absorbed.range, absorbed.seal.index)),

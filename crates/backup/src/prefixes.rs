@@ -5,8 +5,8 @@
 //! - on its predecessor, on the split that created its range, or on the range that it absorbs;
 //! - on a transaction that it finishes. A transaction is late if any of its Prepares is.
 //!
-//! The other transactions are restored as a whole if they commit, however late their Finish is. So the state has all that any of its writes
-//! has seen, even if the leaders' clocks differ.
+//! The other transactions are restored as a whole if they commit, however late their Finish is. So the state is causally consistent, even if the
+//! leaders' clocks differ.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,24 +23,25 @@ use crate::manifest::Manifest;
 use crate::point::{FOUNDING_INDEX, Indexes, Point, absorbed_by, created_by};
 use crate::store::Store;
 
-/// The beginnings of all logs that make up the state of one time.
+/// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]
 pub struct Prefixes {
-    /// The time, and the last restored entry of each range.
+    /// The target time, and the last restored entry of each range.
     pub end: Point,
-    /// The transactions that the restore must finish, and the ranges whose archives end before the time.
+    /// The transactions that the restore must finish, and the ranges whose archives end before the target time.
     pub settlement: Settlement,
-    /// Leads from the backup to a point after the time.
+    /// Leads from the backup to a point after the target time.
     route: Route,
     first_late: Indexes,
 }
 
-/// One reading of the entries around the time.
+/// One pass over the entries around the target time, which finds the late entries: those that the restore leaves out.
 #[derive(Default)]
 struct Pass {
     end: Point,
     first_late: Indexes,
-    /// The late transactions that were evaluated until the time. All others have only late Prepares, so they need no memory.
+    /// The late transactions that were evaluated up to the target time. Transactions evaluated later have only late Prepares, so they need not be
+    /// tracked.
     late_transactions: BTreeSet<Id>,
     /// The transactions of the entries that are not late.
     ledger: Ledger,
@@ -71,7 +72,7 @@ impl Pass {
         self.first_late.entry(range).or_insert(index);
         self.first_late.extend(created_by(entry).map(|child| (child, FOUNDING_INDEX)));
         for (id, Record { part, is_committed, .. }) in records {
-            // A recovery writes the record of a prepared part again. That is no Prepare.
+            // A recovery writes the record of a prepared part again. Such a rewrite does not count as a Prepare.
             let is_prepared = self.ledger.prepared(range, id).is_some();
             if is_committed && is_prepared {
                 self.committed.insert(id);
@@ -96,7 +97,7 @@ impl Pass {
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Narrows the settlement of the whole route to the transactions and ranges that matter at the time.
+    /// Narrows the settlement of the whole route to the transactions and ranges that matter at the target time.
     fn settle(&mut self, mut whole: Settlement) -> Settlement {
         for id in self.committed.difference(&self.late_transactions) {
             self.ledger.commit(*id);
@@ -113,9 +114,9 @@ impl Pass {
 }
 
 impl Store {
-    /// The state of a time, given the route to the last point until then.
+    /// Computes the log prefixes for the time `at_ms`. `before` is the route to the last point up to that time.
     ///
-    /// None if that point must do: it has this very time, or no point follows.
+    /// None if the restore should end at that point: it has exactly this time, or no point follows.
     ///
     /// # Errors
     ///
@@ -135,7 +136,7 @@ impl Store {
         Ok(Some(Prefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
-    /// Reads a route until that shows no further late transaction. The archive may have a Finish before another range's Prepare.
+    /// Rereads a route until a pass finds no further late transaction. The archive may have a Finish before another range's Prepare.
     fn last_pass(&self, (start, route): (&Manifest, &Route), at_ms: u64) -> Result<Pass, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {
@@ -151,7 +152,7 @@ impl Store {
         }
     }
 
-    /// Passes the entries with effects to `take` that lead from a backup to the ends of the prefixes.
+    /// Passes each non-empty entry between a backup and the ends of the prefixes to `take`.
     ///
     /// # Errors
     ///

@@ -12,25 +12,25 @@ use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::store::Store;
 
-/// What a check has found to be in order.
+/// The totals of a successful verification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
     /// Chunks that were read.
     pub chunks: usize,
-    /// Bytes of their records.
+    /// Total size of the keys and values in the chunks.
     pub bytes: u64,
     /// Files of archived logs that were read.
     pub log_files: usize,
 }
 
-/// No chunk of a range is larger than all its records with their lengths. Compression may add a little.
+/// An upper bound on the size of a range's chunks: all its records with their length fields, plus the overhead of compression.
 pub(crate) fn chunk_bytes_max(range: &RangeBackup) -> u64 {
     let bytes = range.records.saturating_mul(8).saturating_add(range.bytes);
     bytes.saturating_add(bytes / 128).min(FILE_BYTES_MAX)
 }
 
 impl Store {
-    /// Passes the records of a range to `take`, in order. Each chunk is checked before its records are used, and all of them at the end.
+    /// Passes the records of a range to `take`, in order. Each chunk is checked before its records are used, and the range's checksum at the end.
     ///
     /// # Errors
     ///
@@ -68,7 +68,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// One is missing or damaged, or a backup does not add up.
+    /// A chunk or log file is missing or damaged, or the totals of a manifest do not match its chunks.
     pub fn verify(&self, backups: &[Manifest], mut show: impl FnMut(usize, usize)) -> Result<Verified, StoreError> {
         let mut contents: BTreeMap<ChunkId, (u64, u64)> = BTreeMap::new();
         let all = backups.iter().flat_map(Manifest::chunks);

@@ -1,4 +1,4 @@
-//! Removes backups, and what only they need.
+//! Removes backups, and garbage-collects the chunks and log files that no other backup needs. Manifests are removed before their chunks.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// One does not exist, or another manifest cannot be read.
+    /// A named backup does not exist, or the manifest of a remaining backup cannot be read.
     pub fn remove(&self, names: &[String]) -> Result<u64, StoreError> {
         let all = self.names()?;
-        // One that is damaged can be removed, too.
+        // Only the names are checked, so that a damaged backup can be removed too.
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
             return Err(StoreError::NoBackup { name: name.clone(), path: self.files().shown("") });
         }

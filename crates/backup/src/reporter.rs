@@ -17,16 +17,16 @@ use crate::take::Cluster;
 
 /// Time between two reports of the archive. Each costs the cluster one small log entry.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// A report is tried for so long. That is enough for an election.
+/// A report is retried for this time, which is enough for an election.
 const REPORT_WITHIN: Duration = Duration::from_secs(5);
-/// A report names so many of the newest gaps, and only counts the others. Nodes accept no more.
+/// A report lists at most this many of the newest gaps, and only counts the others. Nodes accept no more.
 const GAPS_NAMED_MAX: usize = 100;
 
 /// Tells the cluster which backup and how much of the archive are durably stored.
 pub struct Reporter<'a> {
     cluster: &'a Cluster<'a>,
     backup: &'a Manifest,
-    /// None if they are unknown. The cluster then keeps those that it has.
+    /// The archive's gaps. None if they are unknown; the cluster then keeps the gaps last reported.
     gaps: Option<&'a Gaps>,
     /// When the last report began, and its result.
     last: Option<(Instant, Receiver<anyhow::Result<()>>)>,
@@ -47,7 +47,7 @@ impl<'a> Reporter<'a> {
         self.begin(None).recv_timeout(2 * REPORT_WITHIN).unwrap_or_else(|_| Err(anyhow!("no node answers")))
     }
 
-    /// Begins a report if one is due. A failure shows as an archive that grows old.
+    /// Begins a report if one is due. Failures are ignored: the cluster then shows a growing age of the archive.
     pub(crate) fn note_archived(&mut self, archive_ms: u64) {
         let is_due = self.last.as_ref().is_none_or(|(began, result)| {
             began.elapsed() >= REPORT_INTERVAL && !matches!(result.try_recv(), Err(TryRecvError::Empty))
@@ -95,7 +95,7 @@ fn send_to(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) ->
     for _ in 0..3 {
         match call(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),
-            // An older release takes only the two times, or does not know the word.
+            // An older release takes only the two times, or does not know `STORED`.
             Err(error) if has_code(&error, "ERR") && numbers.len() > 2 => {
                 return send_to(target, address, cluster_id, &numbers[..2]);
             }

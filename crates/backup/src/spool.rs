@@ -1,7 +1,7 @@
-//! [`Spool`]: saves the logs in a temporary file while a backup is taken, since the cluster does not keep them for so long.
+//! [`Spool`]: saves the logs in a temporary file while a backup is taken, since the cluster does not keep them that long.
 //!
-//! The archive cannot take them yet: if the backup failed, they would lie behind a gap. Afterwards the archive asks the spool first, and a
-//! node for whatever that lacks. So a spool may miss entries, or stop at any time.
+//! The entries cannot be archived yet: if the backup failed, they would follow a gap. After the backup, the archiver reads from the spool first, and
+//! fetches missing entries from a node. So a spool may miss entries, or stop at any time.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,21 +22,21 @@ use crate::log_source::{LogEnd, entries, is_answer, tip};
 use crate::point::{FOUNDING_INDEX, absorbed_by, created_by};
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
-/// Bounds the memory of the file's directory, to about 100 MB.
+/// Bounds the in-memory index of the spool file to about 100 MB.
 const PIECES_MAX: usize = 1 << 20;
-/// A smaller reply has reached the end of its log.
+/// A reply below this size means that the end of the log is reached.
 const FULL_PIECE_BYTES: usize = 64 << 10;
-/// An archive that reaches the present within this time needs no spool any more.
+/// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 
-/// Creates a temporary file, and returns it with its largest size.
+/// Creates a temporary file, and returns it with its size limit.
 type CreateFile = fn() -> std::io::Result<(File, u64)>;
 
 /// Keeps the logs from the moment of a backup until their archive has caught up. The default keeps nothing.
 #[derive(Debug, Default)]
 pub struct Spool {
     create_file: Option<CreateFile>,
-    /// The thread that fills it ends when it is dropped.
+    /// Dropping the file ends the thread that fills it.
     file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
 }
 
@@ -45,18 +45,18 @@ pub(crate) enum Ends {
     OnlyRange(LogEnd),
     Ranges {
         ends: BTreeMap<u64, LogEnd>,
-        /// The last entry that matters of each range that was merged away.
+        /// The seal index of each range that was merged away. Later entries are not needed.
         seals: BTreeMap<u64, u64>,
     },
 }
 
 impl Spool {
-    /// `create_file` returns a new temporary file and its largest size.
+    /// `create_file` returns a new temporary file and its size limit.
     pub fn new(create_file: CreateFile) -> Spool {
         Spool { create_file: Some(create_file), ..Spool::default() }
     }
 
-    /// Forgets all entries, and saves those behind `ends` from now on.
+    /// Forgets all entries, and saves the entries after `ends` from now on.
     pub(crate) fn begin(&self, target: Target, cluster_id: &str, mut ends: Ends) -> std::io::Result<()> {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
@@ -65,7 +65,7 @@ impl Spool {
         let (filled, cluster_id) = (Arc::downgrade(&file), cluster_id.to_owned());
         std::thread::spawn(move || {
             for address in target.addresses.iter().cycle().take_while(|_| has_room(&filled)) {
-                // The backup and the archive report nodes that fail.
+                // The error is ignored: the backup and the archiver report failing nodes themselves.
                 let _ = dial(&target, address).and_then(|client| ends.save_from(client, &cluster_id, &filled));
                 std::thread::sleep(READ_INTERVAL);
             }
@@ -74,7 +74,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Why the file takes no more entries. It is returned once.
+    /// Takes the error that has stopped the spooling, if any.
     pub(crate) fn take_failure(&self) -> Option<std::io::Error> {
         lock(self.file.borrow().as_ref()?).failure.take()
     }
@@ -84,7 +84,8 @@ impl Spool {
         lock(self.file.borrow().as_ref()?).read(end)
     }
 
-    /// The archive has reached the moment at which its round began. The spool ends after a short round, or when it is used up.
+    /// Called when an archiving round has caught up to its start time. Drops the spool if the round was short, or if the spool is full and the round
+    /// has not read from it.
     pub(crate) fn end_round(&self, took: Duration) {
         self.file.borrow_mut().take_if(|file| {
             let mut file = lock(file);
@@ -99,13 +100,13 @@ fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
 }
 
 impl Ends {
-    /// The ranges at these indexes.
+    /// The start positions for several ranges, from the log index of each.
     pub(crate) fn at(indexes: &BTreeMap<u64, u64>) -> Ends {
         let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
         Ends::Ranges { ends, seals: BTreeMap::new() }
     }
 
-    /// Saves what one node sends, until that fails or the file takes no more.
+    /// Spools the logs from one node, until the connection fails, or the file is full or dropped.
     fn save_from(&mut self, mut client: Client, cluster_id: &str, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
         ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "it belongs to another cluster");
         while has_room(file) {
@@ -158,17 +159,17 @@ impl Ends {
     }
 }
 
-/// The replies of nodes, one behind the other.
+/// An append-only temporary file of *pieces*: batches of log entries, one for each reply of a node.
 #[derive(Debug)]
 struct SpoolFile {
     file: File,
-    /// By their range and their last index.
+    /// The location of each piece, by its range and its last log index.
     pieces: BTreeMap<(u64, u64), Piece>,
     bytes: u64,
     bytes_max: u64,
     is_full: bool,
     failure: Option<std::io::Error>,
-    /// Whether the archive has used it in this round.
+    /// Whether the archiver has read from the file in this round.
     was_read: bool,
 }
 

@@ -1,7 +1,7 @@
 //! [`Standby`]: a spare connection to each node.
 //!
-//! While the library has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients, but go on serving those
-//! that they have. So the program can change to another node then only if it has logged in there before.
+//! While the metadata range has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients, but go on serving existing
+//! connections. So the program can change to another node then only if it has logged in there before.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -19,7 +19,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The connection to one node, if there is any. It is locked while it is in use.
 pub(crate) type Slot = Mutex<Option<Client>>;
 
-/// See the [module](self). Each node has a thread, so that a silent one delays nothing. The thread ends with its slot.
+/// A pool of authenticated spare connections. Each node has its own thread, so an unresponsive node delays no other. The thread ends when its slot is
+/// dropped.
 #[derive(Default)]
 pub(crate) struct Standby {
     slots: BTreeMap<String, Arc<Slot>>,

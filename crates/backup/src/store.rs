@@ -9,7 +9,7 @@
 //! DIR/log/...             what was written after the backups: see [`crate::archive`]
 //! ```
 //!
-//! A file that has its name is complete, so an interrupted backup leaves only chunks that the next one uses.
+//! Chunks and manifests are written atomically, so an interrupted backup leaves only complete chunks, which the next backup reuses.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -30,7 +30,7 @@ const FORMAT_BYTES_MAX: u64 = 64 << 10;
 /// Maximum size of a manifest: about four million chunks.
 const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 
-/// A place with backups. It can be used from several threads.
+/// An open directory or bucket with backups. It can be used from several threads.
 #[derive(Debug)]
 pub struct Store {
     place: Place,
@@ -39,11 +39,11 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens a place with backups. To add some, it may be empty.
+    /// Opens a store, and locks it for `purpose`. With `Use::Adds`, an empty directory or bucket becomes a new store.
     ///
     /// # Errors
     ///
-    /// It has no backups, cannot be read, or another process uses it for something that excludes this.
+    /// The location is not a backup store, cannot be read, or another process holds a conflicting lock.
     pub fn open(place: &Place, purpose: Use) -> Result<Store, StoreError> {
         let adds = purpose == Use::Adds;
         let files = place.open(adds)?;
@@ -54,7 +54,7 @@ impl Store {
                 return Err(StoreError::Format { path: files.shown(""), found });
             }
             None => {
-                // A disk of its own has the directory `lost+found`, and another process may just begin.
+                // A dedicated disk has the directory `lost+found`, and another process may just have written `FORMAT`.
                 let may_be = |listed: &Listed| [FORMAT, "lost+found"].contains(&&listed.name[..]);
                 if !adds || !files.list("")?.iter().all(may_be) {
                     return Err(StoreError::Foreign { path: files.shown("") });
@@ -67,12 +67,12 @@ impl Store {
         Ok(Store { place: place.clone(), files, claim })
     }
 
-    /// Makes sure that no other process has removed what this one counts on.
+    /// Fails if this process's claim (lease) has expired: another process may then have removed files that it relies on.
     pub(crate) fn check_claim(&self) -> Result<(), StoreError> {
         if self.claim.is_held() { Ok(()) } else { Err(StoreError::Unclaimed { path: self.files.shown("") }) }
     }
 
-    /// Where it is.
+    /// The location of the store.
     pub fn place(&self) -> &Place {
         &self.place
     }
@@ -89,27 +89,27 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// They cannot be read.
+    /// The directory of manifests cannot be listed.
     pub fn names(&self) -> Result<Vec<String>, StoreError> {
         let names = self.files.list(BACKUPS)?.into_iter().map(|backup| backup.last_part().to_owned());
         // File managers leave files such as `.DS_Store`.
         Ok(names.filter(|name| !name.starts_with('.')).collect())
     }
 
-    /// A backup.
+    /// Reads the manifest of the backup `name`.
     ///
     /// # Errors
     ///
-    /// It does not exist, or its manifest is damaged.
+    /// The backup does not exist, or its manifest is damaged.
     pub fn manifest(&self, name: &str) -> Result<Manifest, StoreError> {
         let file = file_of(name);
-        // A name is that of a file, not a way to another directory.
+        // A name with a slash could escape to another directory.
         let text = if name.contains('/') { None } else { self.read_manifest(&file)? };
         let text = text.ok_or_else(|| StoreError::NoBackup { name: name.to_owned(), path: self.files.shown("") })?;
         Manifest::decode(&text).map_err(|why| self.damaged(&file, why))
     }
 
-    /// The backups of one cluster with their names, oldest first, except those with a damaged manifest. Each is read when it is asked for.
+    /// The backups of one cluster with their names, oldest first, except those with a damaged manifest. Manifests are read lazily.
     pub(crate) fn backups_of(
         &self,
         cluster_id: &str,
@@ -121,7 +121,7 @@ impl Store {
         }))
     }
 
-    /// Reads a large manifest only as far as the listing gives its size.
+    /// Reads a manifest's file. Above `AHEAD_BYTES_MAX`, the read is limited to the size in the directory listing.
     fn read_manifest(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         match self.files.read(name, AHEAD_BYTES_MAX) {
             Err(error) if error.is_too_large() => {
@@ -138,11 +138,11 @@ impl Store {
         self.files.read(name, bytes_max)?.ok_or_else(missing)
     }
 
-    /// Stores a backup whose chunks are stored.
+    /// Commits a backup by writing its manifest. Its chunks must be stored already.
     ///
     /// # Errors
     ///
-    /// It cannot be written, or a chunk is missing.
+    /// The manifest cannot be written, or a chunk is missing.
     pub fn add(&self, name: &str, manifest: &Manifest) -> Result<(), StoreError> {
         // Other processes may have written some of the chunks, and not have synced them yet.
         let mut of_chunks = directories(manifest.chunks().map(|id| format!("{CHUNKS}/{}", id.directory())));
@@ -159,7 +159,7 @@ impl Store {
         }
         let (file, mut text) = (file_of(name), manifest.encode());
         if text.len() as u64 > MANIFEST_BYTES_MAX {
-            // The first keys only save reads.
+            // The chunks' first keys are only an optimization, so they can be dropped to fit the limit.
             let mut short = manifest.clone();
             for range in &mut short.ranges {
                 range.starts.clear();
@@ -178,7 +178,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// It cannot be written, or an earlier one could not.
+    /// The chunk cannot be written, or an earlier background write has failed.
     pub fn put(&self, records: &[u8]) -> Result<(ChunkId, u64), StoreError> {
         let id = ChunkId::of(records);
         let name = id.file();
@@ -191,7 +191,7 @@ impl Store {
         Ok((id, bytes))
     }
 
-    /// The records of a chunk. They are as they were written.
+    /// Reads and decompresses the records of a chunk, and verifies their hash.
     ///
     /// # Errors
     ///
@@ -212,7 +212,7 @@ impl Store {
     }
 }
 
-/// The manifest of a backup.
+/// The path of a backup's manifest in the store.
 pub(crate) fn file_of(name: &str) -> String {
     format!("{BACKUPS}/{name}")
 }
@@ -255,7 +255,7 @@ mod tests {
             let error = store.get(&id).unwrap_err().to_string();
             assert!(error.starts_with(&format!("{} is damaged: ", path.display())), "{error}");
         }
-        // The chunk of other records.
+        // Replace the file with a valid chunk of other records.
         let (other, _) = store.put(b"other").unwrap();
         fs::copy(store.files.shown(&other.file()), &path).unwrap();
         assert!(store.get(&id).unwrap_err().to_string().ends_with("its content does not match its name"));

@@ -1,8 +1,8 @@
 //! [`take`]: takes a backup of a running cluster.
 //!
-//! A node freezes its data, and this program reads it chunk by chunk. The node must have everything that was acknowledged when
-//! the backup began: the leader is asked for the newest stamp first. If the node fails, another one begins anew, but most of its chunks are
-//! stored already.
+//! A node takes an engine snapshot (*freezes* its data), and this program reads it chunk by chunk. The node must have everything that was
+//! acknowledged when the backup began: the leader is asked for the newest stamp first. If the node fails, another one begins anew, but most of its
+//! chunks are stored already.
 //!
 //! Several ranges are frozen together, at a [`Point`], and read in parallel through that node.
 
@@ -32,33 +32,33 @@ use crate::store::Store;
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Time for a node to apply what the leader has.
 pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
-/// Interval at which the node is asked to keep several frozen ranges.
+/// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
-/// A cluster must differ from its archive so many times in a row before a backup is refused.
+/// A cluster must differ from its archive in this many checks in a row before a backup is refused.
 const HISTORY_CHECKS: usize = 20;
-/// The code with which a cluster of several ranges refuses the dialogue for one.
+/// The error code with which a cluster of several ranges refuses the single-range subcommands.
 pub(crate) const SHARDED: &str = "SHARDED";
 
 /// A cluster to take a backup of.
 pub struct Cluster<'a> {
-    /// Some of its nodes, and who logs in.
+    /// Seed addresses of the cluster, and the credentials.
     pub target: Target,
     /// Finds the cluster's id and its nodes in the text of `INFO all`.
     pub look: &'a dyn Fn(&str) -> anyhow::Result<Look>,
     /// Bytes of records to read per second; 0 for no limit.
     pub bytes_per_second: u64,
-    /// The nodes that the cluster has last named. Those of the target may all be lost by now.
+    /// The node addresses that the cluster has last reported. All seed nodes in `target` may be gone by now.
     pub seen: RefCell<Vec<String>>,
-    /// Keeps its logs for [`follow`](crate::follow()).
+    /// Buffers the cluster's logs during the backup, for [`follow`](crate::follow()).
     pub spool: Spool,
 }
 
-/// What a node tells of its cluster.
+/// The cluster's id and members, parsed from a node's `INFO all`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Look {
     /// The cluster's id.
     pub cluster: String,
-    /// The addresses of all nodes; those first that should be read from.
+    /// The addresses of all nodes, in order of preference for reading.
     pub nodes: Vec<String>,
 }
 
@@ -67,11 +67,11 @@ pub struct Look {
 pub enum Progress<'a> {
     /// Records are read.
     Reading {
-        /// The node that they come from.
+        /// The node that the records come from.
         node: &'a str,
-        /// Keys of clients so far.
+        /// User keys read so far.
         keys: u64,
-        /// Keys of clients in all.
+        /// Total user keys of the ranges begun so far.
         keys_total: u64,
         /// Bytes read, uncompressed.
         read_bytes: u64,
@@ -80,7 +80,8 @@ pub enum Progress<'a> {
     },
     /// The log is archived. Everything that was acknowledged until this time is stored, in milliseconds since the Unix epoch.
     Following(u64),
-    /// The logs of other ranges than before cannot be read: these, each with the time until which it is archived. All others go on.
+    /// The set of ranges whose logs cannot be read has changed. Holds these ranges, each with the time until which it is archived. All other ranges
+    /// are still archived.
     Behind(&'a BTreeMap<u64, u64>),
     /// All ranges are archived again.
     CaughtUp,
@@ -88,14 +89,14 @@ pub enum Progress<'a> {
     Resumed,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
-    /// For this reason, the logs are not saved while the backup is taken.
+    /// The logs cannot be spooled while the backup is taken. Holds the reason.
     NoSpool(&'a str),
 }
 
 /// A new backup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Taken {
-    /// What it consists of.
+    /// The backup's manifest, which is not stored yet.
     pub manifest: Manifest,
     /// Bytes written to the store.
     pub written_bytes: u64,
@@ -134,7 +135,7 @@ pub fn take(
     Ok(Taken { manifest, written_bytes: taker.written_bytes })
 }
 
-/// Refuses a backup if the archived entries behind it are not the cluster's. An archive that cannot be read prevents no backup.
+/// Refuses a backup if the archived entries after it are not the cluster's. An archive that cannot be read prevents no backup.
 fn check_same_history(
     store: &Store,
     backup: &Manifest,
@@ -180,7 +181,7 @@ fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
     ranges.into_iter().map(range).collect()
 }
 
-/// Asks for a point. Returns the ranges too, by their first keys.
+/// Requests a complete point: consistent log positions of all ranges. Also returns the range ids by first key.
 pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Bytes, RangeId>)> {
     let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
     let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
@@ -210,7 +211,7 @@ impl<'a> Taker<'a> {
         Taker { cluster, show, failures: BTreeMap::new(), progressed: Instant::now(), written_bytes: 0 }
     }
 
-    /// Repeats a step until it succeeds, or nothing has progressed for so long.
+    /// Retries `step` until it succeeds, fails permanently, or has made no progress for `patience`.
     pub(crate) fn persist<T>(
         &mut self,
         patience: Duration,
@@ -269,7 +270,7 @@ impl<'a> Taker<'a> {
         Err(last.unwrap_or_else(|| anyhow::anyhow!("no address of a node is given")))
     }
 
-    /// Stores the range of a cluster without cuts. Other clusters answer [`SHARDED`].
+    /// Stores the range of a cluster that was never split. Other clusters answer [`SHARDED`].
     fn take_only_range(
         &mut self,
         (node, client): (&str, &mut Client),
@@ -337,7 +338,7 @@ impl<'a> Taker<'a> {
         }
     }
 
-    /// Remembers that a node has failed, if it has.
+    /// Counts an error in `result` as a failure of `node`, unless it comes from the store.
     pub(crate) fn blame<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
             if error.is::<StoreError>() {
@@ -348,7 +349,7 @@ impl<'a> Taker<'a> {
         result.with_context(|| format!("the node {node}"))
     }
 
-    /// Has the next attempts try all other nodes before this one, however often they have failed.
+    /// Moves `node` to the end of the connection order, however often the other nodes have failed.
     pub(crate) fn try_last(&mut self, node: &str) {
         let most = self.failures.values().max().copied().unwrap_or(0);
         self.failures.insert(node.to_owned(), most + 1);
@@ -368,7 +369,7 @@ impl<'a> Taker<'a> {
     }
 }
 
-/// Has the node freeze a range. Returns the position: index, term and stamp.
+/// Asks the node for a snapshot of a range with all acknowledged writes. Returns the position: index, term and stamp.
 fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;
     let until = Instant::now() + CATCH_UP_WITHIN;

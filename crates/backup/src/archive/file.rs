@@ -1,4 +1,4 @@
-//! [`LogFile`]: a file of the archived log, and what its name says.
+//! [`LogFile`]: a file of the archived log. Its name encodes its log position, so files can be selected without reading them.
 
 use std::collections::HashMap;
 
@@ -19,27 +19,27 @@ pub(super) fn points_directory(cluster: &str) -> String {
 /// Where a file ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct End {
-    /// The index of its last entry; without any, the index behind which it begins.
+    /// The index of the file's last entry. In a file without entries, it equals `LogFile::after`.
     pub(super) last: u64,
-    /// The entries up to there have everything that was acknowledged until this time.
+    /// The entries up to `last` contain every write that was acknowledged until this time.
     pub(super) covered_ms: u64,
 }
 
-/// The name of a file. One that will not grow has its end in it.
+/// Builds the name of a log file. The name of an immutable file includes its `end`.
 pub(super) fn name(directory: &str, after: u64, writer: u64, end: Option<End>) -> String {
     let end = end.map(|End { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
     format!("{directory}/{after:020}-{writer:016x}{end}")
 }
 
-/// See the [module](self).
+/// A listed file of the archived log, with the positions parsed from its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct LogFile {
-    /// The index behind which it begins.
+    /// The log index just before the file's first entry.
     pub(super) after: u64,
     pub(super) writer: u64,
-    /// None if the name does not say.
+    /// None if the name has no end, because the file can be appended to.
     pub(super) end: Option<End>,
-    /// The index behind which the writer's next file begins.
+    /// The `after` index of the same writer's next file.
     pub(super) next_after: Option<u64>,
     pub(super) listed: Listed,
 }
@@ -68,7 +68,7 @@ impl LogFile {
         Ok(found)
     }
 
-    /// Whether a backup at this index is known not to need the file.
+    /// Whether the file names prove that a backup at log index `index` does not need this file.
     pub(super) fn is_spare(&self, index: u64) -> bool {
         // The writer's next file covers a later time, so this one counts only for its entries.
         let is_superseded = self.next_after.is_some_and(|next| next <= index || next == self.after);

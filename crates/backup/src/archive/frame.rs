@@ -1,4 +1,4 @@
-//! Frames: the pieces that a file of the archived log consists of.
+//! Frames: the checksummed, compressed blocks of an archived log file. Only a file's last frame may be torn.
 //!
 //! ```text
 //!  0        4        8                    16
@@ -17,7 +17,7 @@ use crate::compression::{UNPACKED_BYTES_MAX, pack, unpack};
 
 const HEADER_BYTES: usize = 8;
 
-/// A frame. With it, everything is archived that was acknowledged until `covered_ms`.
+/// Encodes a frame. Once it is stored, the archive has every write that was acknowledged until `covered_ms`.
 pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
     let (covered, packed) = (covered_ms.to_le_bytes(), pack(entries)?);
     let length = u32::try_from(4 + covered.len() + packed.len()).expect("`pack` limits the size");
@@ -25,7 +25,7 @@ pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
     Ok([&length.to_le_bytes()[..], &crc.to_le_bytes(), &covered, &packed].concat())
 }
 
-/// Takes the next frame from a file: the time that it covers, and its entries. None at the end, also if an interruption has left it incomplete.
+/// Consumes the next frame of `file`, and returns its covered time and its entries. None at the end of the file, or at a torn last frame.
 pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
     let Some((header, body)) = file.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let [bytes, crc] = [0, 4].map(|at| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes")));
@@ -33,7 +33,7 @@ pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
     let Some((frame, rest)) = body.split_at_checked((bytes as usize).saturating_sub(4)) else { return incomplete() };
     let Some((covered, entries)) = frame.split_first_chunk::<8>() else { return incomplete() };
     if crc32c::crc32c(frame) != crc {
-        // After a loss of power, the last one may have its length, but not its content.
+        // After a loss of power, the last frame may have its length, but not its content.
         return if rest.is_empty() { incomplete() } else { Err("a frame does not match its checksum".to_owned()) };
     }
     *file = rest;
@@ -41,7 +41,8 @@ pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
     Ok(Some((u64::from_le_bytes(*covered), records)))
 }
 
-/// Whether a whole frame and more follow a header, whatever length it gives. Compressed data shows by itself where it ends.
+/// Whether `body` holds an intact frame followed by more data, which tells a corrupt length field from a torn write. It ignores the header's length,
+/// since Zstandard data is self-delimiting.
 fn is_whole(body: &[u8], crc: u32) -> bool {
     let packed = body.get(8..).and_then(|packed| zstd::zstd_safe::find_frame_compressed_size(packed).ok());
     packed.is_some_and(|packed| 8 + packed < body.len() && crc32c::crc32c(&body[..8 + packed]) == crc)

@@ -1,4 +1,4 @@
-//! The archived log: what was written after a backup, so that a cluster can be restored as it was at any time.
+//! The archived log: the Raft entries written after a backup, kept for point-in-time recovery.
 //!
 //! ```text
 //! DIR/log/CLUSTER/RANGE/INDEX-WRITER             the entries behind INDEX, in frames
@@ -6,12 +6,12 @@
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! ```
 //!
-//! A directory gets the first kind. Each frame is synced before the next one is written, so an interruption can only leave the last one incomplete.
-//! A file in a bucket cannot grow, so a bucket gets one of the second kind every few seconds. Both kinds are read in both places. A version that
-//! knows only the first kind reads the second too: it takes all that follows INDEX for the writer.
+//! A directory gets files of the first kind, without LAST and TIME. Each frame is synced before the next one is written, so an interruption can only
+//! leave the last one incomplete. A file in a bucket cannot grow, so a bucket gets one of the second kind every few seconds. Both kinds are read in
+//! both places. A version that knows only the first kind reads the second too: it takes all that follows INDEX for the writer.
 //!
-//! WRITER is a random number for each process that archives. The next file of the same one begins where its last one ended. Others may archive
-//! the same entries at the same time.
+//! WRITER is a random id of the archiving process. A writer's next file begins where its previous file ended. Other writers may archive the same
+//! entries at the same time.
 
 mod file;
 mod frame;
@@ -59,7 +59,7 @@ mod tests {
         Manifest { format: FORMAT, began_ms: 0, cluster: "c".to_owned(), ranges: vec![range], ..Manifest::default() }
     }
 
-    /// Until when the log behind an entry is there, and the numbers of entries.
+    /// Reads the archive after `index`. Returns the covered time and the indexes of the entries.
     fn read(store: &Store, index: u64) -> Result<(u64, Vec<String>), StoreError> {
         let manifest = backup(index);
         let mut found = Vec::new();
@@ -85,7 +85,7 @@ mod tests {
         assert_eq!(read(&store, 3).unwrap(), (300, (4..10).map(|index| index.to_string()).collect()));
         assert_eq!(read(&store, 8).unwrap(), (300, vec!["9".to_owned()]));
         assert_eq!(read(&store, 9).unwrap(), (300, vec![]));
-        // One has ended early. What the other one has archived since is found, although its file begins before the second one's.
+        // A third writer stops early. The second writer's later entries are still found, although its file begins earlier.
         let mut early = Archive::new(files.clone(), "c", 1, 7);
         early.append(8, 300, &entries(8..9)).unwrap();
         assert_eq!(read(&store, 7).unwrap().1, ["8", "9"]);

@@ -1,9 +1,9 @@
 //! The archive of a cluster with several ranges: the entries of all ranges in one sequence, with [points](Point) between them.
 //!
-//! A range's entries are in order. Those of a child follow the entry that splits its parent, and those of a range that is merged away precede
-//! the entry that absorbs it. So each key's changes are in order, and the entries up to a complete point are one moment.
+//! A range's entries are in order. Those of a child follow the entry that splits its parent, and those of a range that is merged away precede the
+//! entry that absorbs it. So each key's changes are in order, and the entries up to a complete point form a consistent snapshot.
 //!
-//! Files are named and framed as those of a log. A frame has these records:
+//! Files are named and framed as in the archive of a single range. A frame has these records:
 //!
 //! ```text
 //! range (u64, big endian) | index (u64, big endian)     the payload of that entry; empty if it has no effects
@@ -40,19 +40,19 @@ use crate::store::Store;
 const POINT_KEY: &[u8] = b"point";
 const DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
-/// Entries are written when they have this size, or with the next point.
+/// Buffered entries are written as a frame when they reach this size, or with the next point.
 const FRAME_BYTES: usize = 1 << 20;
 
 fn number_behind(previous: u64, at_ms: u64) -> u64 {
     Stamp::from_ms(at_ms.min(Stamp::MS_MAX)).as_u64().max(previous.saturating_add(1))
 }
 
-/// No point of the file is earlier.
+/// A lower bound on the times of the file's points.
 fn earliest_ms(file: &LogFile) -> u64 {
     Stamp::from_u64(file.after).ms()
 }
 
-/// Appends to the archive.
+/// The writer of a multi-range archive: appends the entries of all ranges, and the points between them, to one sequence of frames.
 #[derive(Debug)]
 pub(crate) struct Sequence {
     pub(crate) archive: Archive,
@@ -61,12 +61,12 @@ pub(crate) struct Sequence {
 }
 
 impl Sequence {
-    /// Begins behind a backup.
+    /// Starts a sequence at the log positions of a backup.
     pub(crate) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> Result<Sequence, StoreError> {
         Sequence::begin_at(files, &backup.cluster, &backup.point())
     }
 
-    /// Begins behind a complete point.
+    /// Starts a sequence at a complete point, which becomes its first frame.
     pub(crate) fn begin_at(files: Arc<dyn Files>, cluster: &str, point: &Point) -> Result<Sequence, StoreError> {
         let archive = Archive::of_points(files, cluster, number_behind(0, point.at_ms));
         let mut sequence = Sequence { archive, records: Vec::new() };
@@ -79,7 +79,7 @@ impl Sequence {
         if self.records.len() >= FRAME_BYTES { self.write(self.archive.covered_ms()) } else { Ok(()) }
     }
 
-    /// Its time must not be before that of the last one.
+    /// Writes the buffered entries and `point` as one frame. The point must not be earlier than the previous point.
     pub(crate) fn add_point(&mut self, point: &Point) -> Result<(), StoreError> {
         Records::push(&mut self.records, DETAILS_KEY, &point.encode_details());
         if point.is_complete() {
@@ -94,7 +94,7 @@ impl Sequence {
     }
 }
 
-/// A frame that was read.
+/// A decoded frame.
 struct Frame {
     number: u64,
     /// Range, index and payload.
@@ -102,40 +102,40 @@ struct Frame {
     point: Option<Point>,
 }
 
-/// The files that lead from a backup to a point.
+/// A replay plan (*route*): the archive files that lead from a backup to a point.
 #[derive(Debug, Default)]
 pub struct Route {
-    /// Only the last one may end at a partial point.
+    /// Only the last leg may end at a partial point.
     legs: Vec<Leg>,
-    /// A file with later points until the time that was asked for, which does not continue the last leg.
+    /// A file beyond a gap: it has later points up to the requested time, but does not continue the last leg.
     gap: Option<String>,
 }
 
-/// Files of one writer, and the frames that count.
+/// One segment of a route: consecutive files of one writer, and the frames to replay from them.
 #[derive(Debug)]
 struct Leg {
     files: Vec<LogFile>,
-    /// The numbers of two frames with points.
+    /// The replay covers the frame numbers after `from`, up to and including `to`. Both frames have points.
     from: u64,
     to: u64,
     end: Point,
 }
 
-/// What the files of a writer add to a state.
+/// How a run of one writer's files extends the state that a route has reached.
 enum Adds {
     Nothing,
     Leg(Leg),
-    /// They have later points, but lack the entries before those.
+    /// The files have later points, but lack the entries that lead to them.
     BehindGap,
 }
 
 impl Route {
-    /// The time of its point, in milliseconds since the Unix epoch; none if there is only the backup.
+    /// The time of the route's last point, in milliseconds since the Unix epoch; none if there is only the backup.
     pub fn end_ms(&self) -> Option<u64> {
         self.end().map(|end| end.at_ms)
     }
 
-    /// The time of its last complete point; none if that is the backup.
+    /// The time of the route's last complete point; none if no complete point follows the backup.
     pub fn complete_ms(&self) -> Option<u64> {
         self.last_complete().map(|point| point.at_ms)
     }
@@ -144,7 +144,8 @@ impl Route {
         self.legs.iter().map(|leg| &leg.end).rfind(|end| end.is_complete())
     }
 
-    /// Moves the positions of a backup to the last complete point, so that a later route begins there. It then has no data.
+    /// Moves the positions of a backup to the last complete point, so that a later route begins there. The manifest loses its chunks, and serves only
+    /// as a cursor.
     pub(crate) fn advance(&self, position: &mut Manifest) {
         let Some(point) = self.last_complete() else { return };
         let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
@@ -158,13 +159,13 @@ impl Route {
         position.ranges = point.indexes.iter().map(range).collect();
     }
 
-    /// The point at which it ends.
+    /// The point at which the route ends.
     pub fn end(&self) -> Option<&Point> {
         self.legs.last().map(|leg| &leg.end)
     }
 }
 
-/// The files of each writer, cut where their names show that one is missing.
+/// Groups files into *runs*: consecutive files of one writer. A run ends where the names show that a file is missing.
 fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
     let mut writers: BTreeMap<u64, Vec<LogFile>> = BTreeMap::new();
     files.iter().for_each(|file| writers.entry(file.writer).or_default().push(file.clone()));
@@ -173,7 +174,7 @@ fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
 }
 
 impl Store {
-    /// The way from a backup to the last point until a time. That may be a partial point.
+    /// Plans the replay from a backup to the last point at or before `until_ms`, which may be a partial point.
     ///
     /// # Errors
     ///
@@ -203,7 +204,7 @@ impl Store {
         loop {
             let (mut legs, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
             route.gap = None;
-            // Each restart adds a run. One that adds nothing to this state adds nothing to a later one, so it is not read again.
+            // Each restart adds a run. A run that adds nothing to this state adds nothing to a later one, so it is not read again.
             for run in std::mem::take(&mut runs) {
                 match self.leg(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
                     Adds::Nothing => continue,
@@ -228,7 +229,8 @@ impl Store {
         Ok(route)
     }
 
-    /// What the complete points of a run add to a state of the time `now_ms`. If a partial point follows them, that goes to `partial_ends`.
+    /// Finds the leg from `state`, which is current at `now_ms`, to the run's last complete point up to `until_ms`. If a partial point follows, the
+    /// leg to that point is pushed to `partial_ends`.
     fn leg(
         &self,
         run: &[LogFile],
@@ -252,7 +254,7 @@ impl Store {
             .map_or(Ok(Adds::Nothing), |last| self.connect(last, (state, now_ms)))
     }
 
-    /// Makes a leg that begins with its run begin at a state of the time `now_ms`.
+    /// Trims the start of a leg, which begins at the start of its run, so that it continues `state`. That state is current at `now_ms`.
     fn connect(&self, Leg { files, to, end, .. }: Leg, (state, now_ms): (&Point, u64)) -> Result<Adds, StoreError> {
         if end.contradicts(state) {
             return Ok(if end.replaces(state) && end.at_ms > now_ms { Adds::BehindGap } else { Adds::Nothing });
@@ -264,7 +266,7 @@ impl Store {
         })
     }
 
-    /// File and number of the last frame that a state of the time `now_ms` does not need.
+    /// Finds where a replay from `state` starts: the last complete point up to `now_ms` that `state` contains. Returns its file and frame number.
     fn start_in(&self, run: &[LogFile], (state, now_ms): (&Point, u64)) -> Result<Option<(usize, u64)>, StoreError> {
         let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
         let start = self.last_point_in(earlier, |point| {
@@ -292,7 +294,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Passes the entries with effects to `take` that lead from a backup to the end of its route.
+    /// Passes each non-empty entry between a backup and the end of its route to `take`.
     ///
     /// # Errors
     ///
@@ -315,7 +317,8 @@ impl Store {
             .map(drop)
     }
 
-    /// What a restore must do and say behind [`Store::replay`]; none unless the route ends at a partial point.
+    /// The open transactions and lagging ranges that a restore must resolve or report after [`Store::replay`]. None unless the route ends at a
+    /// partial point.
     ///
     /// # Errors
     ///
@@ -362,7 +365,7 @@ impl Store {
                         return Err(damaged("a recovered range has another log in it than in the backup".to_owned()));
                     }
                     for ((range, index), payload) in frame.entries.into_iter().filter(|_| frame.number > *from) {
-                        // The backup has it; or has absorbed its range.
+                        // The backup already contains this entry, or the merge that absorbed its range.
                         if reached.get(&range).is_none_or(|last| index <= *last) {
                             continue;
                         }
@@ -375,7 +378,7 @@ impl Store {
                 })?;
                 Ok::<_, E>(ControlFlow::Continue(()))
             })?;
-            // The backup is a point too. If it is the later one, `end` adds no change of data.
+            // The backup is a point too. If it is later than `end`, then `end` adds no change of data.
             if !end.is_within(&reached) {
                 let name = files.last().map_or("", |file| &file.listed.name);
                 return Err(self.damaged(name, "entries before its point are missing".to_owned()).into());
@@ -384,7 +387,7 @@ impl Store {
         Ok(reached)
     }
 
-    /// Reads all files with points, and checks that no entry is missing behind these backups. Returns the number of files.
+    /// Reads all files with points, and checks that no entry is missing after these backups. Returns the number of files.
     pub(super) fn verify_points(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let mut count = 0;
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
@@ -414,7 +417,7 @@ impl Store {
         Ok(count)
     }
 
-    /// Fails unless a file is the first of its writer: only that one begins with a point of the time in its name.
+    /// Fails unless a file is the first of its writer: only a first file begins with a point of the time in its name.
     fn check_is_first(&self, file: &LogFile) -> Result<(), StoreError> {
         self.frames_in(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| match frame.point {
             Some(point) if point.at_ms == earliest_ms(file) => Ok(ControlFlow::Break(())),
@@ -430,7 +433,7 @@ impl Store {
             for run in runs(&LogFile::list(self.files(), &directory.name)?) {
                 let needed = backups.iter().filter(is_own).map(|backup| self.first_needed(&run, backup));
                 let needed = match needed.collect::<Result<Vec<usize>, _>>() {
-                    // That must not keep backups from being removed.
+                    // A damaged archive must not prevent the removal of backups.
                     Err(StoreError::Damaged { .. }) => 0,
                     needed => needed?.into_iter().min().unwrap_or(run.len()),
                 };
@@ -448,7 +451,7 @@ impl Store {
     fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
         let state @ Point { at_ms, .. } = &backup.point();
         let Some(last) = run.last() else { return Ok(0) };
-        // A bucket shows only by the time that no more files will come.
+        // In a bucket, only the age of the last file shows that its writer has stopped.
         let is_over = is_abandoned(&LogFile { end: None, ..last.clone() });
         if is_over && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms) {
             return Ok(run.len());

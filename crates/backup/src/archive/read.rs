@@ -17,7 +17,7 @@ use crate::manifest::{Manifest, RangeBackup};
 use crate::point::Point;
 use crate::store::Store;
 
-/// A process that archives writes at least every few seconds. If it did not for so long, it has ended.
+/// An archiver writes every few seconds. After this time without a write, it counts as stopped.
 const ABANDONED_AFTER_MS: u64 = 60 * 60_000;
 
 /// Whether this is the last file of a writer that has ended. Only its content tells where it ends.
@@ -25,10 +25,10 @@ pub(super) fn is_abandoned(file: &LogFile) -> bool {
     (file.end, file.next_after) == (None, None) && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms()
 }
 
-/// How far the log behind a backup goes.
+/// How far the archived log after a backup extends without a gap.
 struct Reach<'a> {
     end: End,
-    /// The file behind the first gap, and whether its writer has files before the gap too.
+    /// The file after the first gap, and whether its writer has files before the gap too.
     gap: Option<(&'a LogFile, bool)>,
 }
 
@@ -56,8 +56,8 @@ fn indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
 }
 
 impl Store {
-    /// Passes the archived log entries that follow a backup to `take`, in order, until it breaks, or everything is there that was acknowledged
-    /// until a date. Returns the date until which everything is archived, in milliseconds; 0 if nothing is.
+    /// Passes the archived entries after a backup to `take`, in order, until `take` breaks or all writes acknowledged until `until_ms` are passed.
+    /// Returns the time that the frames read cover, in milliseconds; 0 if there are none.
     ///
     /// # Errors
     ///
@@ -92,8 +92,8 @@ impl Store {
         Ok(end.covered_ms)
     }
 
-    /// For each backup, the time until which all logs behind it are archived, in milliseconds; 0 if none is. It trusts the names of files, and
-    /// reads at most the last one of each writer.
+    /// For each backup, the time until which all logs after it are archived, in milliseconds; 0 if none is. It trusts the names of files, and reads
+    /// at most the last file of each writer.
     ///
     /// # Errors
     ///
@@ -117,7 +117,7 @@ impl Store {
         backups.iter().map(of).collect()
     }
 
-    /// The last state of all ranges that the archive behind a backup reaches without a gap; none if nothing is archived.
+    /// The last state of all ranges that the archive after a backup reaches without a gap; none if nothing is archived.
     pub(crate) fn archive_end(&self, backup: &Manifest) -> Result<Option<Point>, StoreError> {
         let Some(range) = backup.ranges.first().filter(|_| !backup.has_points()) else {
             return Ok(self.route_until_gap(backup, u64::MAX)?.last_complete().cloned());
@@ -162,7 +162,7 @@ impl Store {
         Ok(files)
     }
 
-    /// Where files end; by their names, if these tell.
+    /// The end of each file. A file is read only if the file names do not give its end.
     fn ends_of(&self, files: &[LogFile]) -> Result<Vec<End>, StoreError> {
         let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
@@ -171,7 +171,7 @@ impl Store {
         files.iter().map(end).collect()
     }
 
-    /// Reads all files of the archived logs, and checks that none is missing behind these backups. Returns their number.
+    /// Reads all files of the archived logs, and checks that none is missing after these backups. Returns the number of files.
     pub(crate) fn verify_logs(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let (mut indexes, mut count) = (indexes(backups), 0);
         for directory in self.log_directories()? {

@@ -1,4 +1,4 @@
-//! [`Uploads`]: files of the log that wait for the bucket.
+//! [`Uploads`]: the queue of log files that are not yet uploaded to the bucket.
 //!
 //! A thread uploads them in order, and repeats each until it is stored. So the archive never has a gap, and the cluster's log is still read during
 //! an outage. A repeated upload has the same name and bytes, so it does no harm if the first one arrived after all.
@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use crate::files::{Files, lock};
 
-/// Pause after the bucket's own retries have failed, or it has refused the file.
+/// Pause before an upload is repeated, after the S3 client has used up its retries or the service has refused the file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How far an archive is stored.
+/// The durable progress of an archive, and the state of its upload queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stored {
-    /// Everything is stored that was acknowledged until this time.
+    /// Every write that was acknowledged until this time is durably stored.
     pub(crate) covered_ms: u64,
-    /// Memory of the files that wait.
+    /// Memory used by the queued files.
     pub(crate) backlog_bytes: usize,
-    /// Why the first of them is not stored yet.
+    /// The last upload error of the first queued file.
     pub(crate) failure: Option<String>,
-    /// How often the bucket's own retries have failed for it.
+    /// Failed uploads of the first queued file. Each includes the S3 client's own retries.
     pub(crate) failures: u64,
 }
 
@@ -39,7 +39,7 @@ impl Upload {
     }
 }
 
-/// See the [module](self). When it is dropped, the thread ends at the next failure or with the last file.
+/// An upload queue with its thread. After the queue is dropped, the thread ends at the next failure or after the last file.
 #[derive(Debug)]
 pub(super) struct Uploads {
     queue: Sender<Upload>,

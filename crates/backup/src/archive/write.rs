@@ -9,18 +9,18 @@ use super::upload::{Stored, Uploads};
 use crate::error::{StoreError, at};
 use crate::files::{Files, unique};
 
-/// A file is followed by another one from this size on.
+/// A file is rotated when it reaches this size.
 const FILE_BYTES: usize = 4 << 20;
-/// A bucket gets a smaller file after this time. Each request costs money.
+/// After this time, a file is uploaded even if it is below `FILE_BYTES`. Uploads are batched because each request costs money.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 
-/// See the [module](self).
+/// The writer of an archived log. It syncs each frame to a directory, or batches frames into files for a bucket.
 #[derive(Debug)]
 pub(crate) struct Archive {
     files: Arc<dyn Files>,
     directory: String,
     writer: u64,
-    /// The newest file: the index behind which it begins, its size and its end.
+    /// The current file: the index before its first entry, its size and its end.
     after: u64,
     bytes: usize,
     end: End,
@@ -39,7 +39,7 @@ struct Batch {
 }
 
 impl Archive {
-    /// The archive of a range behind the entry `after`. Nothing is written yet.
+    /// Creates a writer for a range's entries after the index `after`. Nothing is written yet.
     pub(crate) fn new(files: Arc<dyn Files>, cluster: &str, range: u64, after: u64) -> Archive {
         Archive::in_directory(files, directory(cluster, range), after)
     }
@@ -55,27 +55,27 @@ impl Archive {
         Archive { files, directory, writer: unique(), after, bytes: 0, end, complete_ms: None, batch }
     }
 
-    /// The last entry that was added.
+    /// The index of the last appended entry.
     pub(crate) fn last(&self) -> u64 {
         self.end.last
     }
 
-    /// The latest time that was added.
+    /// The covered time of the last appended frame, which may not be uploaded yet.
     pub(crate) fn covered_ms(&self) -> u64 {
         self.end.covered_ms
     }
 
-    /// The time until which all writes were added.
+    /// The time until which the writes of all ranges are appended.
     pub(crate) fn complete_ms(&self) -> u64 {
         self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
     }
 
-    /// The next frame has a complete point of this time.
+    /// Notes that the next frame has a complete point of the time `at_ms`.
     pub(super) fn expect_complete(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }
 
-    /// Adds the next entries, up to `last`. With them, everything is archived that was acknowledged until `covered_ms`.
+    /// Appends the entries up to index `last` as one frame. The archive then has every write that was acknowledged until `covered_ms`.
     pub(crate) fn append(&mut self, last: u64, covered_ms: u64, entries: &[u8]) -> Result<(), StoreError> {
         // The clocks of nodes differ.
         let covered_ms = covered_ms.max(self.end.covered_ms);
@@ -97,7 +97,7 @@ impl Archive {
         self.batch.as_ref().is_some_and(|batch| Instant::now() >= batch.due)
     }
 
-    /// Begins to upload what was added.
+    /// Queues the buffered frames for upload, as one file. Does nothing for a directory.
     pub(crate) fn flush(&mut self) {
         let complete_ms = self.complete_ms();
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.frames.is_empty()) else { return };

@@ -9,14 +9,14 @@ use reqsign_aws_v4::Credential;
 use reqsign_core::SigningCredential;
 use reqsign_core::time::Timestamp;
 
-/// Temporary credentials are renewed so long before they expire.
+/// Temporary credentials are renewed this long before they expire.
 const RENEWED_BEFORE: Duration = Duration::from_secs(300);
-/// Minimum time between such renewals.
+/// Minimum time between attempts to renew credentials that expire soon.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
-/// The library signs only with credentials that last so long.
+/// `reqsign` signs only with credentials that stay valid for at least this time.
 const SIGNING_MARGIN: Duration = Duration::from_secs(10);
 
-/// See the [module](self).
+/// A cache of the current S3 credentials, which renews them before they expire and after a refusal.
 #[derive(Debug, Default)]
 pub(super) struct Credentials {
     current: Option<Credential>,
@@ -46,7 +46,7 @@ impl Credentials {
         renewed.or_else(|error| usable.ok_or(error))
     }
 
-    /// The service has refused them. They may have been rotated, so the next request looks for new ones.
+    /// Notes that the service has refused the credentials. They may have been rotated, so the next request looks for new ones.
     pub(super) fn handle_refusal(&mut self) {
         self.is_refused = true;
     }
@@ -58,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    /// The key that signs at a second, if the source has this key with this expiry.
+    /// The access key id in use at `second`, if the provider returns the key id and expiry in `source`.
     fn key(credentials: &mut Credentials, second: i64, source: Option<(&str, Option<i64>)>) -> Option<String> {
         let at = |second| Timestamp::from_second(second).unwrap();
         let found = source.map(|(id, expires)| Credential {

@@ -1,4 +1,4 @@
-//! [`Endpoint`]: where a bucket is, by the variables and the profile that Amazon's tools use.
+//! [`Endpoint`]: resolves a bucket's address from the environment variables and the profile that Amazon's tools use.
 
 use anyhow::{Context as _, ensure};
 use futures_executor::block_on;
@@ -8,7 +8,7 @@ use reqsign_aws_v4::{Profile, SharedConfig};
 use reqsign_core::Context;
 use ureq::http::Uri;
 
-/// See the [module](self).
+/// The URL, region and CA bundle of a bucket.
 #[derive(Debug)]
 pub(super) struct Endpoint {
     /// The URL of the bucket, without a slash at its end.
@@ -18,7 +18,7 @@ pub(super) struct Endpoint {
     pub(super) ca_bundle: Option<String>,
 }
 
-/// Encodes a segment of a path, or a value in a query.
+/// Percent-encodes a segment of a path, or a value in a query.
 pub(super) fn encode(text: &str) -> String {
     utf8_percent_encode(text, &AWS_URI_ENCODE_SET).to_string()
 }
@@ -40,7 +40,7 @@ impl Endpoint {
                 );
                 format!("{}/{bucket}", service.trim_end_matches('/'))
             }
-            // Certificates do not cover names with dots.
+            // Amazon's wildcard certificates do not cover bucket names with dots, so these use path-style URLs.
             None if bucket.contains('.') => format!("https://s3.{region}.{domain}/{bucket}"),
             None => format!("https://{bucket}.s3.{region}.{domain}"),
         };
@@ -49,7 +49,7 @@ impl Endpoint {
     }
 }
 
-/// The `endpoint_url` for S3 in the profile's `[services NAME]`. The library reads that section only for STS.
+/// The `endpoint_url` for S3 in the profile's `[services NAME]`. `reqsign` reads that section only for STS.
 fn of_services(context: &Context, profile: &Profile) -> Option<String> {
     let header = format!("[services {}]", profile.get("services")?);
     let path = context.env_var("AWS_CONFIG_FILE").unwrap_or_else(|| "~/.aws/config".to_owned());

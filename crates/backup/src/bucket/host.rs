@@ -1,4 +1,4 @@
-//! What `reqsign` needs of this machine: variables, files, programs, hashes and HTTP.
+//! Implements the traits through which `reqsign` uses environment variables, files, subprocesses, hashes and HTTP.
 //!
 //! Its traits are asynchronous. These implementations block, so no runtime is needed.
 
@@ -19,26 +19,26 @@ use ureq::http::{Request, Response};
 use super::http::{Http, MESSAGE_BYTES_MAX};
 use crate::hash::hash;
 
-/// So much is read of a file with profiles or a token.
+/// Maximum bytes read from a profile or token file.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug)]
 struct Host;
 
-/// The variables of this process. An empty one counts as not set.
+/// The environment variables of this process. An empty variable counts as unset.
 pub(super) fn variables() -> HashMap<String, String> {
     let all = env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     all.map(|(name, value)| (name, value.trim().to_owned())).filter(|(_, value)| !value.is_empty()).collect()
 }
 
-/// A context with these variables. It has no HTTP client yet, since the profile names the CAs for that.
+/// A `reqsign` context with these environment variables. It has no HTTP client yet: the client's CAs are read from the profile first.
 pub(super) fn context(variables: HashMap<String, String>) -> Context {
     let env = StaticEnv { home_dir: variables.get("HOME").map(Into::into), envs: variables };
     Context::new().with_env(env).with_file_read(Host).with_command_execute(Host).with_crypto(Host)
 }
 
-/// Removes a BOM, CRs and comments. In a file of profiles, also stray lines and indentation that nests nothing: the library would join such
-/// lines to their neighbours.
+/// Removes a BOM, CRs and comments. In a file of profiles, also stray lines and indentation that nests nothing: `reqsign` would join such lines to
+/// their neighbours.
 fn normalize(text: &str) -> String {
     let mut out = String::new();
     // The indentation of a line such as `s3 =`, while its nested settings follow.

@@ -11,22 +11,22 @@ use ureq::{Agent, Proxy, RequestExt, Timeout};
 
 use crate::compression::check_size;
 
-/// Requests that run at the same time.
+/// Maximum number of concurrent background requests, and of idle connections to a host.
 pub(super) const REQUESTS: usize = 8;
 /// Maximum size of an answer that is neither a file nor a listing: an error, or credentials.
 pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum time without any byte.
+/// Timeout of a single socket read or write.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time for a request and its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
-/// The same for the role services. Where there is none, nobody answers.
+/// Request timeout for the EC2 and ECS metadata services. It is short, because on other machines no reply ever comes.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An answer to a request.
+/// An HTTP response with its body.
 pub(super) type Answer = Response<Vec<u8>>;
 
-/// See the [module](self). Can be used from several threads.
+/// A blocking HTTP client with a connection pool. Can be used from several threads.
 #[derive(Clone, Debug)]
 pub(super) struct Http {
     agent: Agent,
@@ -42,7 +42,7 @@ fn authorities(file: Option<&str>) -> io::Result<RootCerts> {
     };
     match found.errors.into_iter().next() {
         Some(error) if found.certs.is_empty() => Err(io::Error::other(error)),
-        // Without any, only plain HTTP works.
+        // Without CA certificates, only plain HTTP works.
         _ => Ok(found.certs.iter().map(|der| Certificate::from_der(der).to_owned()).into()),
     }
 }
@@ -87,18 +87,18 @@ impl Http {
         Ok(Http { agent: agent.build().new_agent(), timeout: ANSWER_TIMEOUT, uses_proxy: true })
     }
 
-    /// A client for the role service of this machine or container. A proxy would see the credentials, or fetch those of its own machine.
+    /// A client for the EC2 or ECS metadata service. It uses no proxy, which would see the credentials or fetch those of its own machine.
     pub(super) fn for_roles(&self) -> Http {
         Http { agent: self.agent.clone(), timeout: ROLE_TIMEOUT, uses_proxy: false }
     }
 
-    /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long refusal is cut off.
+    /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long error body is truncated.
     pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<Answer> {
         let proxy = if self.uses_proxy { proxy_for(request.uri()) } else { None };
         let request = request.with_agent(&self.agent).configure().proxy(proxy).timeout_global(Some(self.timeout));
         let (head, body) = request.run().map_err(io_error)?.into_parts();
         let is_success = head.status.is_success();
-        // An error may come in the place of a small file.
+        // Even with a success status, the body may be an error document that is larger than the expected file.
         let bytes_max = if is_success { bytes_max.max(MESSAGE_BYTES_MAX) } else { MESSAGE_BYTES_MAX };
         let check = |bytes| if is_success { check_size(bytes, bytes_max) } else { Ok(()) };
         check(body.content_length().unwrap_or(0))?;

@@ -6,8 +6,8 @@
 //! | `xml` | errors and listings |
 //! | `endpoint` | where the bucket is |
 //! | `providers` | where credentials come from |
-//! | `credentials` | when they are renewed |
-//! | `host` | what `reqsign` needs of this machine |
+//! | `credentials` | when credentials are renewed |
+//! | `host` | environment, files and hashes for `reqsign` |
 //! | `http` | sends one request |
 //!
 //! Each request takes a while, so several run at the same time.
@@ -34,22 +34,22 @@ use self::remote::Remote;
 use crate::error::{StoreError, at};
 use crate::files::{Claim, Files, Listed, Use, lock, now_ms, unique};
 
-/// The directory with a file for each process that adds or removes files. It is written again and again while the process runs.
+/// The directory of claims (leases): one file for each process that adds or removes files. The process renews its claim by rewriting the file.
 const CLAIMS: &str = "claims";
 const CLAIM_INTERVAL: Duration = Duration::from_secs(60);
-/// A claim that is older is from a process that has crashed.
+/// A claim expires if it is not renewed for this time: its process is assumed to have crashed.
 const CLAIM_MS_MAX: u64 = 10 * 60_000;
 
-/// See the [module](self).
+/// The S3 implementation of `Files`. Writes and removals run in the background, and `sync` waits for them.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     remote: Arc<Remote>,
     running: Arc<Running>,
-    /// The names of all files in some directories, as of the first question after a sync, and those written since.
+    /// A cache of file names for `has`, by top-level directory. The first lookup fills it, writes add to it, and `sync` clears it.
     known: Mutex<HashMap<String, HashSet<String>>>,
 }
 
-/// The requests that nobody waits for yet.
+/// Tracks the background requests in flight.
 #[derive(Debug, Default)]
 struct Running {
     state: Mutex<State>,
@@ -59,9 +59,9 @@ struct Running {
 #[derive(Debug, Default)]
 struct State {
     count: usize,
-    /// The first failure, until somebody has asked.
+    /// The first failure, until it is returned to a caller.
     failure: Option<StoreError>,
-    /// Whether any has failed. Nothing succeeds afterwards.
+    /// Whether any background request has failed. This is sticky: all later writes, removals and syncs fail.
     has_failed: bool,
 }
 
@@ -92,7 +92,7 @@ impl Bucket {
 }
 
 impl Running {
-    /// Waits until fewer requests run.
+    /// Waits until fewer than `count` requests are in flight. Fails if any request has failed.
     fn wait_until_below(&self, count: usize) -> Result<(), StoreError> {
         let state = self.changed.wait_while(lock(&self.state), |state| state.count >= count);
         let mut state = state.unwrap_or_else(PoisonError::into_inner);
@@ -154,7 +154,7 @@ impl Files for Bucket {
         self.remote.list(directory, false)
     }
 
-    /// There is nothing: a file exists completely or not at all.
+    /// Does nothing: S3 creates an object atomically.
     fn remove_unfinished(&self) -> Result<(), StoreError> {
         Ok(())
     }
@@ -167,7 +167,7 @@ impl Files for Bucket {
     /// Writes its own claim before it looks at those of others. So of two processes at the same time, at least one sees the other.
     fn claim(&self, purpose: Use) -> Result<Box<dyn Claim>, StoreError> {
         let kind = match purpose {
-            // The backup that is read may be removed meanwhile, as any file of a bucket. Others are not affected.
+            // Readers take no claim. Their backup may be removed meanwhile, like any file of a bucket, but that harms no other process.
             Use::Reads => return Ok(Box::new(Unclaimed)),
             Use::Adds => "adds",
             Use::Removes => "removes",
@@ -193,11 +193,11 @@ struct Unclaimed;
 
 impl Claim for Unclaimed {}
 
-/// A claim that is kept up by a thread, which removes it in the end.
+/// A claim (lease) on a bucket. A thread renews its file, and removes the file on drop.
 #[derive(Debug)]
 struct Claimed {
     running: Arc<Running>,
-    /// When it was written for the last time. [`u64::MAX`] if it was too old at some time.
+    /// When the claim was last renewed. [`u64::MAX`] once it has expired.
     renewed_ms: Arc<AtomicU64>,
     /// Tells the thread to end, by being dropped.
     is_over: Option<Sender<()>>,
@@ -218,14 +218,14 @@ impl Claimed {
                     renewed.store(begun_ms, Ordering::Relaxed);
                 }
             }
-            // What is left is ignored after some minutes.
+            // If the removal fails, the claim expires after `CLAIM_MS_MAX`.
             let _ = remote.delete(&name);
         });
         Ok(Claimed { running, renewed_ms, is_over: Some(is_over), thread: Some(thread) })
     }
 }
 
-/// Whether nobody has ignored a claim that was written then.
+/// Whether a claim that was renewed at `renewed_ms` has not expired, so that other processes still respect it.
 fn is_recent(renewed_ms: u64) -> bool {
     renewed_ms.saturating_add(CLAIM_MS_MAX) > now_ms() && renewed_ms != u64::MAX
 }
@@ -238,7 +238,7 @@ impl Claim for Claimed {
 
 impl Drop for Claimed {
     fn drop(&mut self) {
-        // What still runs may remove files.
+        // Requests in flight may remove files, so the claim must outlast them.
         let _ = self.running.wait_until_below(1);
         self.is_over = None;
         if let Some(thread) = self.thread.take() {

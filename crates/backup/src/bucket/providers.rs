@@ -1,7 +1,7 @@
 //! [`Providers`]: asks `reqsign`'s credential providers, in order: variables, profile, web identity, container, machine.
 //!
-//! The first source that is configured decides. The library's default chain goes on after an error, which hides the cause and may sign with the
-//! role of the machine instead.
+//! The first source that is configured decides. `reqsign`'s default chain goes on after an error, which hides the cause and may sign with the role of
+//! the machine instead.
 
 use std::time::Duration;
 
@@ -23,13 +23,13 @@ const SESSION_NAME: &str = "dstore";
 const NOT_FOUND: &str =
     "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give this machine a role";
 
-/// None if the source is not configured.
+/// The result of one credential provider. None if that provider is not configured.
 type Found = anyhow::Result<Option<Credential>>;
 
-/// See the [module](self).
+/// The chain of AWS credential providers.
 pub(super) struct Providers {
     context: Context,
-    /// For the role services, which are never reached through a proxy.
+    /// The context for the EC2 and ECS metadata services, which are never reached through a proxy.
     local: Context,
     region: String,
 }
@@ -130,7 +130,7 @@ impl Providers {
     }
 
     fn of_container(&self) -> Found {
-        // These two come before their alternatives, as in Amazon's tools.
+        // The relative URI takes precedence over the full URI, and the token file over the token, as in Amazon's tools.
         let mut provider = ECSCredentialProvider::new();
         if let Some(path) = self.local.env_var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
             provider = provider.with_relative_uri(path);

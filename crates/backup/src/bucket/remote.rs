@@ -1,4 +1,4 @@
-//! [`Remote`]: the four requests to a bucket. Each is signed, checked, and sent again if that may help.
+//! [`Remote`]: the S3 requests GET, PUT, DELETE and LIST. Each is signed, checked, and retried after transient failures.
 //!
 //! A status of 200 proves nothing: the body may be an error, or come from something that is no bucket.
 
@@ -30,7 +30,7 @@ use crate::hash::{digits, hash};
 
 /// Time after which a request is not sent again.
 const RETRIES_FOR: Duration = Duration::from_secs(60);
-/// Pauses between attempts. Jitter adds up to as much again.
+/// Bounds of the exponential backoff. Jitter can double a pause.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// Errors that new credentials may cure.
@@ -53,7 +53,7 @@ impl Failure {
     }
 }
 
-/// See the [module](self). Can be used from several threads.
+/// A blocking S3 client for one bucket and prefix. Can be used from several threads.
 pub(super) struct Remote {
     http: Http,
     endpoint: Endpoint,
@@ -67,7 +67,7 @@ pub(super) struct Remote {
     is_reached: AtomicBool,
 }
 
-/// The context has the variables, and so the secret key.
+/// Prints only the endpoint: the context holds the environment variables, including the secret key.
 impl std::fmt::Debug for Remote {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Remote").field("endpoint", &self.endpoint).finish_non_exhaustive()
@@ -95,12 +95,12 @@ impl Remote {
         })
     }
 
-    /// How messages name a file.
+    /// The `s3://` URL of a file, for messages.
     pub(super) fn shown(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("s3://{}/{}{name}", self.bucket, self.prefix))
     }
 
-    /// The content of a file. None if there is none.
+    /// The content of a file. None if the file does not exist.
     pub(super) fn get(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
         self.retry(("read", name), &|_| {}, || self.get_once(name, bytes_max))
     }
@@ -113,7 +113,7 @@ impl Remote {
     pub(super) fn put(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError> {
         self.retry(("write", name), warn, || {
             let answer = self.send(Method::PUT, &self.url(name), bytes, 0)?;
-            // That is how S3 confirms a file. After any other answer, the file is read back.
+            // S3 confirms a PUT with an ETag and an empty body. After any other answer, the file is read back.
             let is_confirmed = answer.headers().contains_key("etag") && answer.body().is_empty();
             if is_confirmed || self.get_once(name, bytes.len() as u64)?.as_deref() == Some(bytes) {
                 return Ok(());
@@ -124,7 +124,7 @@ impl Remote {
 
     pub(super) fn delete(&self, name: &str) -> Result<(), StoreError> {
         self.retry(("remove", name), &|_| {}, || {
-            // A manifest that stayed would lose its chunks. S3 confirms with 204.
+            // The removal must be certain: a surviving manifest would lose its chunks. S3 confirms with 204.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
             if found(is_confirmed)? == Some(true) || self.page(name, "")?.lacks(name) {
                 return Ok(());
@@ -149,7 +149,7 @@ impl Remote {
 
     fn page(&self, beginning: &str, query: &str) -> Result<Page, Failure> {
         let (url, prefix) = (&self.endpoint.url, encode(&format!("{}{beginning}", self.prefix)));
-        // Where the host names the bucket, the URL has no path yet.
+        // A virtual-hosted URL, whose host names the bucket, has no path yet.
         let root = if url.matches('/').count() == 2 { "/" } else { "" };
         let answer =
             self.send(Method::GET, &format!("{url}{root}?{query}list-type=2&prefix={prefix}"), &[], PAGE_BYTES_MAX)?;
@@ -208,7 +208,7 @@ impl Remote {
     fn sign<'a>(&self, method: Method, url: &str, body: &'a [u8]) -> anyhow::Result<Request<&'a [u8]>> {
         let mut request = Request::builder().uri(url).header("x-amz-content-sha256", digits(&hash(body)));
         if method == Method::PUT {
-            // Object Lock demands a checksum. More services know this one than `x-amz-checksum-*`.
+            // Object Lock demands a checksum. More services support `Content-MD5` than `x-amz-checksum-*`.
             request = request.header("content-md5", base64_encode(&Md5::digest(body)));
         }
         let (mut head, body) = request.method(method).body(body)?.into_parts();
@@ -237,7 +237,7 @@ impl Remote {
     }
 }
 
-/// None if the file is missing.
+/// Turns a `NotFound` failure into None.
 fn found<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match result {
         Err(failure) if failure.error.kind() == ErrorKind::NotFound => Ok(None),

@@ -1,6 +1,6 @@
 //! The documents that a bucket sends: a [`Refusal`], and the pages of a [`Listing`].
 //!
-//! A listing decides what is restored and what is removed. So nothing else may pass for an empty or a shorter one.
+//! A listing decides what is restored and what is removed. So a malformed or truncated response must never pass for an empty or shorter listing.
 
 use std::collections::HashSet;
 
@@ -19,7 +19,7 @@ const NODES_MAX: u32 = 200_000;
 const LISTING_BYTES_MAX: usize = 512 << 20;
 /// Maximum number of pages. Some may be empty, where a bucket has many delete markers.
 const PAGES_MAX: usize = 20_000;
-/// So much of a service's text is shown.
+/// The code and the message of an S3 error are each truncated to this length.
 const TEXT_CHARS_MAX: usize = 500;
 
 fn parse(body: &[u8]) -> Option<Document<'_>> {
@@ -41,7 +41,7 @@ pub(super) struct Refusal {
 }
 
 impl Refusal {
-    /// None if the body is something else. No file of a store is XML.
+    /// Parses an error document; none for any other body. No file of a store is XML, so a file is never mistaken for an error.
     pub(super) fn parse(body: &[u8]) -> Option<Refusal> {
         let document = Some(body).filter(|body| body.len() as u64 <= MESSAGE_BYTES_MAX).and_then(parse)?;
         let root = Some(document.root_element()).filter(|root| root.tag_name().name() == "Error")?;
@@ -61,7 +61,7 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Parses a page of the names that begin with `prefix` and then `beginning`. They lose `prefix`.
+    /// Parses a page of the names that begin with `prefix` and then `beginning`. Strips `prefix` from each name.
     pub(super) fn parse(body: &[u8], prefix: &str, beginning: &str) -> Result<Page, &'static str> {
         let document = parse(body).filter(|document| document.root_element().tag_name().name().starts_with("List"));
         let document = document.ok_or("the answer is no listing")?;
@@ -101,12 +101,12 @@ impl Page {
     }
 }
 
-/// The pages so far.
+/// Collects the pages of one listing, with bounds on their number and memory.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
     files: Vec<Listed>,
     bytes: usize,
-    /// Hashes of the tokens, and of the first file of each page. One that repeats shows a loop.
+    /// Hashes of the tokens, and of the first file of each page. A repeated hash shows a loop.
     tokens: HashSet<[u8; 32]>,
     firsts: HashSet<[u8; 32]>,
 }

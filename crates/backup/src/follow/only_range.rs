@@ -33,14 +33,14 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// Begins behind a new backup.
+    /// Starts archiving at the log index of a new backup.
     pub(super) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> anyhow::Result<Log> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let archive = Archive::new(files, &backup.cluster, range.range, range.index);
         Ok(Log { range: range.range, term: range.term, stamp: range.stamp, is_confirmed: true, archive })
     }
 
-    /// Goes on where the archive of a backup ends.
+    /// Resumes at the end of a backup's archive.
     pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<Log> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let (index, stamp) = store.last_entry((backup, range))?;
@@ -52,7 +52,7 @@ impl Log {
         LogEnd { range: self.range, index: self.archive.last(), term: self.term }
     }
 
-    /// Checks once that a node's log leads through the end of an earlier run.
+    /// After a resumption, checks once that the node's log matches the last archived entry.
     fn confirm(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
@@ -106,9 +106,9 @@ impl Taker<'_> {
 
     fn follow_whole_range(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
         loop {
-            // What was acknowledged before the program was stopped is still archived.
+            // Read the stop flag first, so that the last round archives every write acknowledged before the stop.
             let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
-            // What is acknowledged by now is in the log up to the stamp that is asked for afterwards.
+            // Read the time before the stamp, so that the log up to `stamp` has every write acknowledged until `now_ms`.
             let now_ms = time(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
             log.confirm(client, "LOG", log.end())?;
@@ -147,7 +147,7 @@ impl Taker<'_> {
         }
     }
 
-    /// Archives the entries before the first split. The cluster hands them out only as those of one of several ranges.
+    /// Archives the entries before the first split. After the split, nodes serve them only through the multi-range subcommand `ENTRIES`.
     fn reach_first_split(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<()> {
         loop {
             self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;

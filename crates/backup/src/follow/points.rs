@@ -15,31 +15,32 @@ use crate::point::Point;
 use crate::standby::Standby;
 use crate::take::{CATCH_UP_WITHIN, Progress, Taker, point};
 
-/// Writers may wait while a point is taken. The pause behind it is at least so many times as long, up to a limit.
+/// Taking a point may block writers. So the pause after a point is this multiple of its duration, up to `POINT_PAUSE_MAX`.
 const POINT_PAUSE_FACTOR: u32 = 10;
 const POINT_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// Complete points fail for so long before partial ones begin. That is enough for an election, or for a change to another node.
+/// Partial points begin when complete points have failed for this time. That is enough for an election, or for a change to another node.
 const GRACE: Duration = Duration::from_secs(2);
-/// While a range has no leader, a complete point is tried once in such a time. If that fails, another node goes on: it may reach more.
+/// While a range has no leader, a complete point is tried at this interval. After a failure the archiver changes to another node, which may reach
+/// more ranges.
 const POINT_RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// No range is lost and recovered between two complete points that are so close.
+/// Losing and recovering a range takes at least this time. Between complete points that are closer, idle logs need no divergence check.
 const RECOVERY_TIME_MIN: Duration = Duration::from_secs(3);
 /// Interval at which the program looks for new nodes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(30);
-/// A point may have entries from a leader whose clock is ahead by so much.
+/// Tolerated clock skew: a point may have entries from a leader whose clock is this far ahead.
 const CLOCK_SKEW_MS: u64 = 100;
 
-/// See the [module](self). It outlasts the connections.
+/// The state of a multi-range archiver. It is kept across reconnections.
 pub(super) struct Points {
     pub(super) logs: Logs,
     pub(super) standby: Standby,
-    /// When the first of the complete points was asked for that have failed since.
+    /// When the current series of failed requests for a complete point began.
     failing_since: Option<Instant>,
-    /// No complete point is asked for until then.
+    /// No complete point is requested before this time.
     retry_at: Instant,
-    /// Where an earlier run has ended, until the cluster is known to have had these entries.
+    /// The last point of the resumed archive, with the ranges whose logs are not yet checked against it.
     unconfirmed: Option<Point>,
-    /// Whether the archive can go on from a later backup instead. It ends with the first complete point.
+    /// Whether the archive can go on from a later backup instead. Cleared at the first complete point.
     has_fallback: bool,
 }
 
@@ -54,7 +55,7 @@ impl Points {
         Points { unconfirmed: Some(logs.last_point().clone()), has_fallback, ..Points::new(logs) }
     }
 
-    /// Checks once for each range, as soon as it has a leader, that its log leads through the end of an earlier run.
+    /// Checks once for each range, as soon as it has a leader, that its log matches the end of the resumed archive.
     fn confirm(&mut self, client: &mut Client) -> anyhow::Result<()> {
         let Some(Point { at_ms, indexes, .. }) = &mut self.unconfirmed else { return Ok(()) };
         for (range, index) in indexes.clone() {
@@ -75,7 +76,7 @@ impl Points {
         Ok(())
     }
 
-    /// A complete point has failed. True if partial ones take its place.
+    /// Notes a failed request for a complete point. True if the failures have lasted for `GRACE`, so that partial points take over.
     fn fail(&mut self, asked: Instant) -> bool {
         let is_lasting = self.failing_since.get_or_insert(asked).elapsed() >= GRACE;
         if is_lasting {
@@ -84,7 +85,7 @@ impl Points {
         is_lasting
     }
 
-    /// Whether a point of this time is worth its space.
+    /// Whether to archive a point of this time: the logs have grown, an upload is due, or `IDLE_FRAME_MS` has passed.
     fn is_due(&self, at_ms: u64) -> bool {
         let archive = &self.logs.sequence.archive;
         archive.is_due() || self.logs.has_grown() || at_ms >= archive.covered_ms() + IDLE_FRAME_MS
@@ -142,7 +143,7 @@ impl Taker<'_> {
         }
     }
 
-    /// Archives a complete point. If `is_forced`, it does so even if all logs are idle, and checks these.
+    /// Archives a complete point. If `is_forced`, it does so even if all logs are idle, and checks the idle logs for divergence.
     fn archive_point(
         &mut self,
         client: &mut Client,

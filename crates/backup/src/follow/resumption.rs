@@ -16,14 +16,14 @@ use crate::reporter::Reporter;
 use crate::store::Store;
 use crate::take::{Cluster, PATIENCE, Progress, Taker};
 
-/// Of the backups after the end of the archive, so many of the newest are tried. The nodes hardly have the log of older ones.
+/// Of the backups after the end of the archive, only this many of the newest are tried. Nodes are unlikely to have the log of older backups.
 const LATER_BACKUPS_MAX: usize = 3;
 
 /// The end of a backup's archive, from which this run goes on.
 pub struct Resumption {
     backup: Manifest,
     tail: Tail,
-    /// The gaps that stay if it succeeds.
+    /// The gaps that remain if the resumption succeeds.
     gaps: Option<Gaps>,
 }
 
@@ -32,7 +32,7 @@ impl Resumption {
     ///
     /// # Errors
     ///
-    /// The place cannot be read, the user is refused, or no node answers for a minute.
+    /// The store cannot be read, the user is refused, or no node answers for a minute.
     pub fn candidates(
         store: &Store,
         cluster: &Cluster<'_>,
@@ -57,10 +57,10 @@ impl Resumption {
     ///
     /// # Errors
     ///
-    /// The place cannot be read or written.
+    /// The store cannot be read or written.
     pub fn prepare(store: &Store, name: &str, is_last: bool) -> anyhow::Result<Resumption> {
         let backup = store.manifest(name)?;
-        // Damage to an older part of the archive must not stop this one.
+        // Damage to an older part of the archive must not stop the resumption.
         let mut gaps = store.gaps(backup.cluster_id()).ok();
         if let Some(Gaps { permanent, trailing, .. }) = &mut gaps {
             permanent.extend(trailing.drain(..).filter(|gap| *gap.backup <= *name));

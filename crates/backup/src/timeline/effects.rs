@@ -14,17 +14,17 @@ use prost::Message as _;
 /// Why a key is gone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// A command has deleted or renamed it, or has removed its last member.
+    /// A command has deleted or renamed the key, or has removed its last member.
     Deleted,
-    /// Its deadline has passed, or that of its last field.
+    /// The key's TTL has expired, or that of its last field.
     Expired,
-    /// Its database was full. Below feature level 14, this looks like a deletion.
+    /// The key's database was full. Below feature level 14, this looks like a deletion.
     Evicted,
     /// FLUSHDB or FLUSHALL.
     Flushed,
 }
 
-/// What one operation does. Keys are data keys.
+/// The effect of one log operation on user keys. Keys are in the engine's encoding.
 pub(super) enum Effect<'a> {
     Written {
         key: &'a [u8],
@@ -49,11 +49,11 @@ pub(super) enum Effect<'a> {
 /// A prepared part of a transaction across ranges.
 struct Prepared {
     stamp: Stamp,
-    /// The records that it will write or remove. A flush has the start of its span.
+    /// The records that the part will write or remove. A flush has the start of its span.
     changes: HashMap<Bytes, Option<Bytes>>,
 }
 
-/// See the [module](self). It begins at a backup, where no part that writes is prepared.
+/// Decodes log entries into effects on keys, and tracks prepared transactions. It must start where no writing part is prepared, as at a backup.
 #[derive(Default)]
 pub(super) struct EffectReader {
     prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], Prepared>>,
@@ -64,7 +64,7 @@ impl EffectReader {
     pub(super) fn of<'a>(&mut self, range: RangeId, entry: &'a Entry) -> anyhow::Result<Vec<(Stamp, Effect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
-        // A commit leaves a record. So these parts are aborted, and others may write their keys in this entry.
+        // A commit leaves a record, so a deleted record of a prepared part is an abort. Other commands may write its keys in this entry.
         for (id, _) in records.clone().filter(|(_, op)| matches!(op, WriteOp::Delete { .. })) {
             prepared.remove(&id);
         }
@@ -127,7 +127,7 @@ impl<'a> Causes<'a> {
         causes
     }
 
-    /// None if the operation at this position changes no key of a client.
+    /// The effect of the entry's operation number `at`; none if it changes no user key.
     fn effect(&self, at: u64, op: &'a WriteOp) -> Option<Effect<'a>> {
         let (data_key, record) = match op {
             WriteOp::Put { key, value } => (key, Some(value)),

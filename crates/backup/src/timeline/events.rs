@@ -13,32 +13,32 @@ use super::key_counts::KeyCounts;
 use super::walk::{Period, Step, walk};
 use crate::store::Store;
 
-/// So many flushes are listed, and as many bursts. The earliest ones are left out.
+/// At most this many flushes are listed, and as many bursts. The earliest ones are left out.
 const LISTED_MAX: usize = 10_000;
 
 /// Which events to list.
 #[derive(Clone, Debug)]
 pub struct EventFilter {
-    /// When they happened.
+    /// The period to search.
     pub period: Period,
-    /// Their database; none for all.
+    /// The database to search; none for all.
     pub db: Option<u8>,
     /// Only the deletions of keys that match this pattern count. Flushes always do.
     pub pattern: Option<Vec<u8>>,
-    /// The size of the smallest burst.
+    /// Minimum number of deletions in a burst.
     pub keys_min: usize,
 }
 
-/// Something that may have been a mistake, or may hide one.
+/// A mass deletion that may have been a mistake, or a gap in the archive that may hide one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
     /// FLUSHDB or FLUSHALL.
     Flush {
-        /// Its stamp.
+        /// The stamp of the flush.
         stamp: Stamp,
-        /// Its database; none for all.
+        /// The flushed database; none for FLUSHALL.
         db: Option<u8>,
-        /// The keys that it has removed from the databases of the filter.
+        /// Number of keys removed from the databases that the filter selects.
         keys: u64,
     },
     /// Many deletions.
@@ -50,7 +50,7 @@ pub enum Event {
 /// The events of a period.
 #[derive(Debug)]
 pub struct Events {
-    /// In the order of time.
+    /// The events, oldest first.
     pub listed: Vec<Event>,
     /// The number of earlier events that the list has no room for.
     pub omitted: u64,
@@ -65,7 +65,7 @@ pub struct Events {
 struct Search {
     effects: EffectReader,
     key_counts: KeyCounts,
-    /// All parts of a flush have the same stamp.
+    /// Removed keys of each flush, by stamp and database. The parts of a flush have the same stamp in all ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
     bursts: Vec<Burst>,
     gaps: Vec<Period>,

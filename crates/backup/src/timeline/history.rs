@@ -12,16 +12,16 @@ use crate::store::Store;
 /// The head record of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyState {
-    /// Its type and its deadlines.
+    /// The key's type and expiry times.
     pub head: Head,
-    /// What is stored behind the head: all of a small value.
+    /// The bytes after the header. For a small value, this is the whole value.
     pub value: Bytes,
 }
 
 /// What one log entry has done to a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyChange {
-    /// Its stamp.
+    /// The stamp of the change.
     pub stamp: Stamp,
     /// The key before the change.
     pub before: Option<KeyState>,
@@ -29,16 +29,16 @@ pub struct KeyChange {
     pub after: Option<KeyState>,
     /// Why the key was removed, if it was. The same entry may have created it again.
     pub removal: Option<Cause>,
-    /// The records of a large value that were written: members, pages or chunks.
+    /// Number of sub-records of a large value that were written: members, pages or chunks.
     pub records_written: u64,
-    /// Those that were removed.
+    /// Number of sub-records that were removed.
     pub records_removed: u64,
 }
 
 /// One item of a key's history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeyHistory {
-    /// The key in the backup of this time, at the beginning and behind a gap.
+    /// A backup's time, and the key's state in that backup. Comes at the beginning and after a gap.
     Backup(u64, Option<KeyState>),
     /// A change.
     Change(Box<KeyChange>),
@@ -126,7 +126,7 @@ fn change_of(
         }
         first.get_or_insert(*stamp);
     }
-    // The sweep removes the records of earlier generations, and the pages that a sorted set has detached. No client sees that.
+    // Garbage collection removes the records of earlier generations, and the pages that a sorted set has detached. No client sees that.
     let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
     let generation = head.and_then(|head| head.sub_records());
     for (stamp, effect) in effects {

@@ -11,10 +11,10 @@ use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::store::Store;
 
-/// See the [module](self).
+/// The number of keys in each range and database, at the current position of a replay.
 #[derive(Default)]
 pub(super) struct KeyCounts {
-    /// The ranges whose counts in the backup were not needed yet.
+    /// The ranges whose counts are not yet loaded from the backup. They are read on first use.
     unread: BTreeMap<RangeId, RangeBackup>,
     counts: BTreeMap<RangeId, BTreeMap<u8, u64>>,
 }
@@ -25,7 +25,7 @@ impl KeyCounts {
         KeyCounts { unread, counts: BTreeMap::new() }
     }
 
-    /// The keys of a range in one database, or in all.
+    /// The number of keys of a range in one database, or in all.
     pub(super) fn get(&mut self, store: &Store, range: RangeId, db: Option<u8>) -> Result<u64, StoreError> {
         let counts = self.counts.entry(range).or_default();
         if let Some(stored) = self.unread.remove(&range) {
@@ -45,7 +45,7 @@ impl KeyCounts {
         Ok(wanted.fold(0, |sum, (_, count)| count.saturating_add(sum)))
     }
 
-    /// Takes in a range's next entry.
+    /// Updates the counts from a range's next entry.
     pub(super) fn note(&mut self, range: RangeId, entry: &Entry) {
         let (counts, prefix) = (self.counts.entry(range).or_default(), local::count_span(range).start);
         for op in &entry.ops {

@@ -1,4 +1,4 @@
-//! [`Tail`]: follows a growing archive, for the changes behind a stamp.
+//! [`Tail`]: follows a growing archive, for the changes after a stamp.
 
 use std::ops::{ControlFlow, Range};
 
@@ -13,31 +13,31 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// What a client has done. Keys are data keys.
+/// A client's change at or after the start stamp of a `Tail`. Keys are in the engine's encoding.
 #[derive(Debug)]
 pub enum LaterChange<'a> {
-    /// It has written a key, or one of its members.
+    /// A key, or one of its members, was written.
     Written(&'a [u8]),
-    /// It has deleted a key, or a record of the library.
+    /// A key or a metadata record was deleted.
     Deleted(&'a [u8]),
-    /// It has deleted a span.
+    /// A flush has deleted a span of keys.
     Flushed(Range<&'a [u8]>),
 }
 
 type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
 
-/// Reads the changes that an archive has after some moment, while it grows.
+/// Reads the changes from a given stamp on, while the archive grows.
 #[derive(Debug)]
 pub struct Tail {
     cluster: String,
     start: Stamp,
     /// The last backup that was looked at.
     last_name: String,
-    /// Where the next read begins: a backup whose positions move on.
+    /// The read cursor: a manifest whose log positions advance with each read.
     position: Option<Manifest>,
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// The times behind the stamp that are not archived.
+    /// The periods after the start stamp that are not archived.
     pub gaps: Vec<Period>,
 }
 
@@ -114,7 +114,7 @@ impl Tail {
     }
 }
 
-/// Passes on what clients have done in an entry from `start` on.
+/// Passes an entry's client changes with stamps from `start` on to `take`. Skips expirations and evictions.
 fn changes(effects: &[(Stamp, Effect<'_>)], entry: &Entry, start: Stamp, take: &mut Sink<'_>) -> anyhow::Result<()> {
     for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
         match effect {

@@ -12,15 +12,15 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The walk goes on for so long behind its period: a transaction finishes after its stamp.
+/// The walk reads this far past the end of its period, because a transaction finishes later than its stamp.
 const OVERRUN_MS: u64 = 60_000;
 
-/// A span of time in milliseconds since the Unix epoch, with both ends.
+/// A span of time in milliseconds since the Unix epoch, including both ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Period {
-    /// Its beginning.
+    /// The first millisecond.
     pub from_ms: u64,
-    /// Its end.
+    /// The last millisecond.
     pub to_ms: u64,
 }
 
@@ -30,7 +30,7 @@ impl Period {
     }
 }
 
-/// What a walk meets.
+/// An item that `walk` passes to its callback.
 pub(super) enum Step<'a> {
     /// The next entries continue this backup.
     Backup(&'a Manifest),
@@ -39,7 +39,7 @@ pub(super) enum Step<'a> {
     Gap(Period),
 }
 
-/// Passes the steps of a period to `take`, and some before and behind it. Returns the part of the period that the backups span.
+/// Passes the steps of a period to `take`, and some before and after it. Returns the part of the period that the backups span.
 pub(super) fn walk(
     store: &Store,
     period: Period,
@@ -75,7 +75,7 @@ pub(super) fn walk(
     Ok(Period { from_ms, to_ms: end_ms.min(period.to_ms) })
 }
 
-/// Passes on the entries behind a backup, up to a time or the first gap. Returns the time until which they are complete.
+/// Passes the entries after a backup to `take`, up to a time or the first gap. Returns the time until which they are complete.
 fn replay(
     store: &Store,
     backup: &Manifest,

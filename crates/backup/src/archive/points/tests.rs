@@ -24,9 +24,9 @@ type History = BTreeMap<Bytes, Vec<u64>>;
 
 /// The logs of a cluster whose ranges split and merge. Each step takes a millisecond.
 struct Model {
-    /// By the first key.
+    /// Range ids, by the first key of the range.
     ranges: BTreeMap<u8, u64>,
-    /// The payloads from index 2 on.
+    /// The entry payloads of each range, from index 2 on.
     logs: BTreeMap<u64, Vec<Bytes>>,
     writes: Vec<(u64, Bytes)>,
     now_ms: u64,
@@ -102,7 +102,7 @@ impl Model {
         }
     }
 
-    /// Archives up to now, three entries at a time. The node fails after so many answers.
+    /// Archives up to now, three entries at a time. The node fails after `answers` replies.
     fn reach(&self, logs: &mut Logs, answers: usize) -> anyhow::Result<()> {
         logs.reach(&self.backup().point(), false, &mut Node(self, answers))
     }

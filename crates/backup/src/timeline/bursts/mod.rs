@@ -14,15 +14,15 @@ use dstore_storage::layout::Stamp;
 
 use self::peaks::{PAUSE_MS, SECOND_MS, peaks, steady_until};
 
-/// The deletions that are examined together.
+/// Number of deletions in one window of the analysis.
 const WINDOW_DELETIONS: usize = 400_000;
-/// So much of a name is kept. It also bounds the depth of the tree.
+/// Key names are truncated to this length, which also bounds the depth of the prefix tree.
 const NAME_BYTES_MAX: usize = 128;
-/// A burst can hide another, so the remaining deletions are examined again.
+/// Maximum passes over a window. A burst can hide another, so the remaining deletions are examined again.
 const PASSES_MAX: usize = 4;
-/// More similar bursts of sibling prefixes at one time are one burst of their parent.
+/// If more than this many sibling prefixes have similar bursts at the same time, they count as one burst of their parent.
 const SIBLINGS_MAX: usize = 8;
-/// What happens in this time before a burst counts as usual.
+/// The deletions in this period before a burst are its baseline.
 const LOOK_BACK_MS: u64 = 60_000;
 
 /// Unusually many deletions of keys with one prefix.
@@ -30,7 +30,7 @@ const LOOK_BACK_MS: u64 = 60_000;
 pub struct Burst {
     /// The stamp of the first deletion.
     pub stamp: Stamp,
-    /// The time of the last one, in milliseconds since the Unix epoch.
+    /// The time of the last deletion, in milliseconds since the Unix epoch.
     pub last_ms: u64,
     /// The database.
     pub db: u8,
@@ -38,7 +38,7 @@ pub struct Burst {
     pub prefix: Vec<u8>,
     /// The number of deletions.
     pub keys: u64,
-    /// Whether it may go on behind `last_ms`, where its window has ended.
+    /// Whether the burst may continue after `last_ms`, because the analysis window ended there.
     pub may_go_on: bool,
 }
 
@@ -46,16 +46,16 @@ struct Deletion {
     stamp: Stamp,
     db: u8,
     name: Box<[u8]>,
-    /// Its place in the archive. The logs of several ranges are not in the order of time there.
+    /// The deletion's sequence number in archive order. With several ranges, that is not the order of time.
     number: usize,
-    /// Whether a burst of the current window has it.
+    /// Whether the deletion is assigned to a burst of the current window.
     is_taken: Cell<bool>,
 }
 
 /// Deletions in the order of their stamps; never empty.
 type Series<'a> = Vec<&'a Deletion>;
 
-/// See the [module](self).
+/// A burst detector over a sliding window of deletions.
 pub(super) struct Bursts {
     keys_min: usize,
     window: Vec<Deletion>,
@@ -67,12 +67,12 @@ pub(super) struct Bursts {
 }
 
 impl Bursts {
-    /// Looks for bursts of at least so many keys, in an archive that begins at this time.
+    /// Creates a detector for bursts of at least `keys_min` keys, in an archive that begins at `start_ms`.
     pub(super) fn new(keys_min: usize, start_ms: u64) -> Bursts {
         Bursts { keys_min: keys_min.max(1), window: Vec::new(), window_max: WINDOW_DELETIONS, start_ms, reported: 0 }
     }
 
-    /// Takes in a deletion. Returns earlier bursts now and then.
+    /// Adds a deletion. When the window is full, returns its new bursts and slides it by half.
     pub(super) fn add(&mut self, stamp: Stamp, db: u8, name: &[u8]) -> Vec<Burst> {
         let number = self.window.last().map_or(0, |last| last.number + 1);
         let name = name[..name.len().min(NAME_BYTES_MAX)].into();
@@ -80,7 +80,7 @@ impl Bursts {
         if self.window.len() < self.window_max {
             return Vec::new();
         }
-        // So each burst is judged with a quarter of a window before its beginning, and a quarter behind.
+        // Leave the last quarter to the next window, so that each burst has a quarter of a window of context on both sides of its start.
         let found = self.examine(number - self.window_max / 4, stamp.ms());
         self.start_ms = self.window.drain(..self.window_max / 2).next_back().map_or(0, |last| last.stamp.ms());
         found
@@ -91,7 +91,7 @@ impl Bursts {
         self.examine(usize::MAX, u64::MAX)
     }
 
-    /// The bursts that begin below a number, in a window that ends at this time.
+    /// Finds the unreported bursts whose first deletion has a sequence number below `below`. The window ends at `end_ms`.
     fn examine(&mut self, below: usize, end_ms: u64) -> Vec<Burst> {
         let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
         left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));
@@ -105,7 +105,7 @@ impl Bursts {
                 }
             }
             if pass > 0 {
-                // The earlier bursts have cut holes into the application's own deletions. The pieces are no bursts.
+                // Removing the earlier bursts has fragmented the application's steady deletions. The fragments are not bursts.
                 let new = tree.found.split_off(known);
                 tree.found.extend(new.into_iter().filter(|series| !is_usual(series, &by_name, self.start_ms)));
             }
@@ -173,7 +173,7 @@ impl<'a> Tree<'a> {
                 Some(span) if span.0 <= first_ms + SECOND_MS && last_ms <= span.1 + SECOND_MS => {
                     *span = (span.0.min(first_ms), span.1.max(last_ms));
                 }
-                // It is much longer. The next pass finds what is left of it.
+                // The child's burst extends well beyond the parent's peak. The next pass finds the remainder.
                 Some(_) => {}
             }
         }

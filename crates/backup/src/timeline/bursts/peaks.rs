@@ -3,23 +3,23 @@
 use std::ops::Range;
 
 pub(super) const SECOND_MS: u64 = 1000;
-/// A longer pause ends a peak, and a *run*: the times that share one usual rate.
+/// A pause longer than this ends a peak. It also ends a *run*: a series of deletions with one baseline rate.
 pub(super) const PAUSE_MS: u64 = 10_000;
-/// A peak has more than so many times the usual rate, and more than so many deletions a second.
+/// A peak's rate exceeds both `RATE_FACTOR` times the baseline rate and `RATE_MIN` deletions a second.
 const RATE_FACTOR: u64 = 4;
 const RATE_MIN: u64 = 2;
-/// A shorter run has no usual rate.
+/// A run shorter than this has a baseline rate of 0.
 const RUN_MS_MIN: u64 = 3000;
-/// A run of this length is the application's own work, if it was under way when the observation began.
+/// A run of at least this length is the application's steady load, if it was under way when the observation began.
 const STEADY_MS: u64 = 60_000;
 
-/// The positions of the peaks in ascending times, which were observed from `start_ms` on. Each has at least `count_min` times.
+/// Finds the peaks in the ascending `times_ms`, observed from `start_ms` on. Returns index ranges of at least `count_min` elements.
 pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
     let (mut all, mut offset) = (Vec::new(), 0);
     for run in runs(times_ms) {
         let mut found = above(run, usual_rate(run), count_min);
         if found.is_empty() && !is_steady(run, start_ms) {
-            // A slow script has an even rate.
+            // A slow script deletes at an even rate, so it shows only against a baseline of 0.
             found = above(run, 0, count_min);
         }
         all.extend(found.into_iter().map(|peak| offset + peak.start..offset + peak.end));
@@ -28,7 +28,7 @@ pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Ra
     all
 }
 
-/// The end of the application's own work, if the times begin with that.
+/// The end of the first run, if that run is the application's steady load.
 pub(super) fn steady_until(times_ms: &[u64], start_ms: u64) -> Option<u64> {
     runs(times_ms).next().filter(|run| is_steady(run, start_ms))?.last().copied()
 }
@@ -43,7 +43,7 @@ fn is_steady(run: &[u64], start_ms: u64) -> bool {
     length_ms >= STEADY_MS && run[0] <= start_ms.saturating_add(long_gap_ms)
 }
 
-/// The median of the counts in the seconds of a run.
+/// The baseline rate of a run: the median number of deletions per second.
 fn usual_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
     if length_ms < RUN_MS_MIN {
@@ -59,7 +59,7 @@ fn usual_rate(run: &[u64]) -> u64 {
     *counts.select_nth_unstable(middle).1
 }
 
-/// Each time adds to a sum, which drains at a multiple of the usual rate. A peak lasts from an empty sum to the highest one.
+/// Finds peaks by CUSUM: each deletion adds to a sum, which drains at a multiple of `usual_rate`. A peak lasts from a sum of 0 to the maximum.
 fn above(run: &[u64], usual_rate: u64, count_min: usize) -> Vec<Range<usize>> {
     // The sum counts thousandths, so a rate per second is also its drain per millisecond.
     let drain = (RATE_FACTOR * usual_rate).max(RATE_MIN);

@@ -270,7 +270,7 @@ fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier(
     cluster.record(&[1, 2], early, false);
     cluster.record(&[1], late, false);
     cluster.write(1, 7);
-    // The clock of range 3 is ahead, so this Finish and the write behind it have lower stamps than a Prepare that they follow.
+    // The clock of range 3 is ahead, so this Finish and the write after it have lower stamps than a Prepare that they follow.
     cluster.record(&[1], late, true);
     cluster.write(1, 8);
     let at_ms = cluster.now_ms;
