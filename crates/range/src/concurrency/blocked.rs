@@ -1,21 +1,20 @@
 //! [`BlockedClients`]: the clients of BLPOP, BZPOPMIN and similar commands.
 //!
-//! A blocking command is evaluated like any other. If its keys are empty, its batch waits on the leader, in the order
-//! of arrival across all nodes. After a write to one of its keys, the command is evaluated again before any other work.
-//! What it takes is in the same log entry as the write. A client that found nothing is not evaluated again before
-//! something else has changed, however many of its keys were written. Clients that are too many for one turn of the loop
-//! are served in the next.
+//! A blocking command is evaluated like any other. If its keys are empty, its batch waits on the leader, in the order of arrival
+//! across all nodes. After a write to one of its keys, the command is evaluated again before any other work. Its pop is in the same
+//! log entry as the write. A client that found nothing is not evaluated again until the next change, however many of its keys were
+//! written. Clients that exceed the budget of one event loop iteration are served in the next.
 //!
 //! ```text
 //!  BLPOP k ── nothing there ──> waits ─ k was written ──> evaluated again ──> waits for its entry ──> answered
 //!                                └───── its time is up ──> answered with nothing
 //! ```
 //!
-//! The queue is only in the leader's memory. After a change of leader, gateways resend these batches like any other and
-//! say how long they have waited, so the order stays. A batch that got an element has left its record beside the
-//! effects and gets no second one.
+//! The queue is only in the leader's memory. After a change of leader, gateways resend these batches like any other and say how long
+//! they have waited, which preserves the order. A batch that got an element has logged its deduplication record with the effects, so a
+//! resend pops no second element.
 //!
-//! This part knows who waits for which key. `Leader::wake_blocked` in `leader/waking.rs` evaluates them.
+//! This module tracks which clients wait for which key. `Leader::wake_blocked` in `leader/waking.rs` evaluates their commands.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
@@ -37,7 +36,7 @@ use crate::scheduler::{Reason, Resume, Scheduler, Task};
 /// A client's position: its arrival time, and the token of its batch.
 pub(crate) type Place = (Time, Token);
 
-/// The batches that wait with [`Reason::Key`], by key and by deadline. See the [module](self).
+/// The blocked clients, indexed by key and by deadline: batches that wait here with [`Reason::Key`], and clients that wait at coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedClients {
     clients: BTreeMap<Token, BlockedClient>,
@@ -47,16 +46,16 @@ pub(crate) struct BlockedClients {
     deadlines: BTreeSet<(Time, Place)>,
     /// The clients of XREADGROUP CLAIM, by their [`claim_interval`]. One timer serves them all.
     claimers: BTreeSet<(Duration, Token)>,
-    /// When their keys were last marked as ready.
+    /// When the keys of the `claimers` were last marked as ready.
     claimed_at: Time,
-    /// Keys that clients wait for and that were written since, each once.
+    /// The ready keys: written keys whose blocked clients must be evaluated again. `is_ready` prevents duplicates.
     ready: VecDeque<Bytes>,
     is_ready: BTreeSet<Bytes>,
     /// Ready keys whose next client has met a lock.
     behind_locks: Vec<Bytes>,
     /// Number of changes that may concern a waiting client.
     changes: u64,
-    /// Number of clients with a home.
+    /// The number of clients that a home range has forwarded to its coordinator (guests).
     guests: usize,
     /// Number of clients of consumer groups.
     of_groups: usize,
@@ -73,11 +72,11 @@ struct BlockedClient {
     claim_interval: Option<Duration>,
     /// The reply after a timeout.
     nothing: Reply,
-    /// What the client found at its last evaluation, and the number of changes until then.
+    /// The value of `BlockedClients::changes` at the client's last evaluation, and the result of that evaluation.
     found: Option<(u64, Found)>,
-    /// If the client waits at a coordinator instead of here: its wait, and the kind of key that it needs.
+    /// If the client waits at a coordinator instead of here: the identity of its transaction, and the kind of key that it needs.
     remote: Option<(Subject, Awaited)>,
-    /// The range whose guest the client is at its coordinator.
+    /// The range that has forwarded the client's request to the coordinator (its home), if any.
     home: Option<RangeId>,
 }
 
@@ -85,7 +84,7 @@ struct BlockedClient {
 pub(crate) struct RemoteWait {
     pub(crate) keys: Vec<Bytes>,
     pub(crate) kind: Awaited,
-    /// The range whose guest the client is.
+    /// The range that has forwarded the client's request to the coordinator (its home), if any.
     pub(crate) home: Option<RangeId>,
     /// See [`claim_interval`].
     pub(crate) claim_interval: Option<Duration>,
@@ -104,8 +103,8 @@ impl BlockedClients {
     /// Records a change to a key, or to all keys of a database.
     pub(super) fn note(&mut self, change: &Change) {
         match change {
-            // A deleted key matters only to clients of consumer groups. A batch that has pushed and popped an element ends so, and readers would have
-            // to wait for its Finish.
+            // A deleted key matters only to clients of consumer groups. A cross-range batch that pushes and pops an element ends in a deletion,
+            // and signalling that would make readers wait for the batch's Finish.
             Change::Key { record: None, .. } if self.of_groups == 0 => {}
             Change::Key { key, .. } => self.signal(key),
             Change::Emptied { db } => {
@@ -140,7 +139,7 @@ impl BlockedClients {
         self.claimers.first().map(|(interval, _)| self.claimed_at + *interval)
     }
 
-    /// Has a client that is in line evaluated again at least at this interval.
+    /// Makes the leader re-evaluate a blocked client at least at this interval, for XREADGROUP CLAIM.
     pub(super) fn set_claim_interval(&mut self, now: Time, token: Token, interval: Option<Duration>) {
         let Some((client, interval)) = self.clients.get_mut(&token).zip(interval) else { return };
         if self.claimers.is_empty() {
@@ -150,7 +149,8 @@ impl BlockedClients {
         self.claimers.insert((interval, token));
     }
 
-    /// Marks the keys of the clients of XREADGROUP CLAIM as ready, if it is time. Not while others are ready: the last in a long line would starve.
+    /// Marks the keys of the XREADGROUP CLAIM clients as ready, if their timer is due. Skipped while any key is still ready, because
+    /// the last clients of a long queue would starve.
     pub(crate) fn signal_claimers(&mut self, now: Time) {
         if self.next_claim().is_none_or(|next| now < next) {
             return;
@@ -171,7 +171,8 @@ impl BlockedClients {
         self.has_ready_keys() && !self.prefetches.is_running()
     }
 
-    /// Blocks a batch whose first command found no data, until there is some or its timeout ends. Returns it if that has ended already.
+    /// Blocks a batch whose first command found no data, until data arrives or it times out. Returns the batch and its timeout reply
+    /// `nothing` if the timeout has already passed.
     pub(crate) fn block(
         &mut self,
         now: Time,
@@ -188,7 +189,7 @@ impl BlockedClients {
         let keys: Vec<Bytes> = wait.keys.iter().map(|name| key::encode(command.db, name)).collect();
         let (deadline, is_of_group) = (arrived + wait.timeout, is_of_group(command));
         let (interval, has_waited) = (claim_interval(command.spec, &command.args), task.batch().items[0].has_waited);
-        // The batch replaces an earlier copy.
+        // A resent batch replaces its earlier copy.
         scheduler.of_connection(task.origin()).into_iter().for_each(|(_, token)| drop(self.take(token, scheduler)));
         let token = scheduler.park(now, task, Reason::Key, Resume::Write(None));
         self.insert(
@@ -213,7 +214,7 @@ impl BlockedClients {
         None
     }
 
-    /// Gives a client that waits at a coordinator its place. It has no batch here, and has just found nothing.
+    /// Queues a client that is blocked at a coordinator. The client has no batch here, and has just found no data.
     pub(super) fn block_remote(&mut self, (arrived, token): Place, subject: Subject, wait: RemoteWait) {
         let RemoteWait { keys, kind, home, .. } = wait;
         let (found, remote) = (Some((self.changes, Found::NothingForItself)), Some((subject, kind)));
@@ -224,7 +225,7 @@ impl BlockedClients {
         );
     }
 
-    /// The wait of a client at a coordinator, the kind of key that it needs, and its keys.
+    /// For a client that is blocked at a coordinator: the identity of its transaction, the kind of key that it needs, and its keys.
     pub(crate) fn remote(&self, token: Token) -> Option<(Subject, Awaited, &[Bytes])> {
         let client = self.clients.get(&token)?;
         client.remote.map(|(subject, kind)| (subject, kind, &client.keys[..]))
@@ -235,18 +236,18 @@ impl BlockedClients {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
-    /// The home of a client, if it is a guest.
+    /// The range that has forwarded a client's request to a coordinator (its home), if any.
     pub(crate) fn home(&self, token: Token) -> Option<RangeId> {
         self.clients.get(&token)?.home
     }
 
-    /// The home of the clients that wait for a key, if the first and the last are guests of the same one.
+    /// The home range of the clients that are blocked on a key, if the first and the last client have the same home.
     pub(crate) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
         let mut homes = self.line(data_key).map(|token| self.home(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 
-    /// Whether guests of some home wait here.
+    /// Whether any blocked client is a request that a home range has forwarded to its coordinator.
     #[inline]
     pub(crate) fn has_guests(&self) -> bool {
         self.guests > 0
@@ -269,7 +270,7 @@ impl BlockedClients {
         self.clients.insert(token, client);
     }
 
-    /// Ends a client's wait. Returns its batch, and its reply after a timeout.
+    /// Removes a blocked client. Returns its batch and its timeout reply.
     pub(crate) fn take(&mut self, token: Token, scheduler: &mut Scheduler) -> Option<(Task, Reply)> {
         let client = self.remove(token)?;
         Some((scheduler.take(Reason::Key, token).expect("a blocked client is in the table").task, client.nothing))
@@ -309,13 +310,13 @@ impl BlockedClients {
             .copied()
     }
 
-    /// What a client found, if nothing has changed since.
+    /// The cached result of a client's last evaluation, if no awaited key has changed since.
     pub(crate) fn found(&self, token: Token) -> Option<Found> {
         let (changes, found) = self.clients.get(&token)?.found?;
         (changes == self.changes).then_some(found)
     }
 
-    /// Records what a client has found just now.
+    /// Caches the result of a client's evaluation.
     pub(crate) fn note_found(&mut self, token: Token, found: Found) {
         if let Some(client) = self.clients.get_mut(&token) {
             client.found = Some((self.changes, found));
@@ -329,7 +330,7 @@ impl BlockedClients {
         Some(data_key)
     }
 
-    /// Puts a key back, to be looked at again.
+    /// Returns a key to the front of the ready queue.
     pub(crate) fn put_back(&mut self, data_key: Bytes) {
         if self.is_ready.insert(data_key.clone()) {
             self.ready.push_front(data_key);
@@ -346,7 +347,7 @@ impl BlockedClients {
     }
 }
 
-/// What became of a blocked client whose key was written.
+/// The result of trying to serve a blocked client whose key was written.
 pub(crate) enum Served {
     /// The client no longer waits.
     Done,

@@ -1,4 +1,7 @@
-//! [`History`]: the keys that a leader has changed lately. It tells whether an evaluation over an older state is still current.
+//! [`History`]: the keys that a leader has changed recently, for the validation of optimistic reads.
+//!
+//! Its memory is bounded, so it may report an unchanged key as changed, but never the reverse. A *batch* here is a cross-range
+//! transaction that carries the requests of many clients.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -8,32 +11,32 @@ use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::Id;
 use dstore_transaction::{KeySet, name_of};
 
-/// Memory for the changes: some thousand keys. An evaluation that is older runs again, under unreplicated locks.
+/// The history's memory limit: a few thousand keys. A transaction whose reads are older than the history is retried under unreplicated locks.
 const BYTES_MAX: usize = 256 << 10;
 
 /// The latest changes of a range, in log order.
 #[derive(Debug)]
 pub(crate) struct History {
-    /// The history has all changes behind this stamp.
+    /// The history has all changes after this stamp.
     begins: Stamp,
     changes: VecDeque<Changed>,
     bytes: usize,
     /// The batch whose Finish makes the current changes.
     batch: Option<Arc<Id>>,
-    /// Whether changes are recorded without a pin too.
+    /// Whether changes are recorded even while the history is not pinned.
     is_permanent: bool,
-    /// A stamp, and the keys of all later changes that have left `changes`.
+    /// The pinned stamp, and the keys of all later changes that were dropped from `changes`.
     pin: Option<(Stamp, KeySet)>,
 }
 
-/// The keys that have changed behind some stamp, for many searches.
+/// The keys that have changed after some stamp, indexed for repeated lookups.
 #[derive(Debug, Default)]
 pub(crate) struct ChangedKeys<'a> {
     heads: BTreeSet<&'a [u8]>,
     spans: KeySet,
 }
 
-/// A key, or a span if it has an end. The bytes are copies: those of an operation would keep its value alive.
+/// A changed key, or a span if `end` is not empty. The bytes are copied, because sharing an operation's buffer would keep its value alive.
 #[derive(Debug, PartialEq, Eq)]
 struct Changed {
     stamp: Stamp,
@@ -53,7 +56,7 @@ impl Changed {
 }
 
 impl History {
-    /// Begins behind the last stamp of the log.
+    /// An empty history that records all changes after `begins`, the last stamp of the log.
     pub(crate) fn new(begins: Stamp) -> History {
         History { begins, changes: VecDeque::new(), bytes: 0, batch: None, is_permanent: true, pin: None }
     }
@@ -68,7 +71,7 @@ impl History {
         self.is_permanent || self.pin.is_some()
     }
 
-    /// Keeps a summary of all changes behind `last`, the last stamp of the log, however many they become.
+    /// Keeps a summary of all changes after `last`, the last stamp of the log, even when they exceed `BYTES_MAX`.
     pub(super) fn pin(&mut self, last: Stamp) {
         if !self.is_permanent {
             self.begins = last;
@@ -83,7 +86,7 @@ impl History {
         }
     }
 
-    /// Names the batch that the next operations finish, or ends that.
+    /// Attributes the next operations to the Finish of this batch, or to no batch.
     pub(super) fn set_batch(&mut self, batch: Option<Id>) {
         self.batch = batch.map(Arc::new);
     }
@@ -117,21 +120,21 @@ impl History {
         }
     }
 
-    /// Whether these keys are certainly as they were in the state with the stamp `since`, but for the changes of the batches `after`.
+    /// Whether these keys are certainly unchanged since the stamp `since`, ignoring the changes of the batches in `after`.
     pub(super) fn is_unchanged(&self, keys: &KeySet, since: Stamp, after: &[Id]) -> bool {
         let older_are_unchanged = self.begins <= since
             || self.pin.as_ref().is_some_and(|(pinned, older)| *pinned <= since && !older.meets(keys));
         older_are_unchanged && !self.behind(since, |batch| after.contains(batch)).any(|changed| changed.meets(keys))
     }
 
-    /// A stamp behind which none of these keys has changed, other than by batches that are known. It looks no further back than `since`.
+    /// A stamp, at least `since`, after which none of these keys has changed. Ignores the batches for which `is_known` is true.
     pub(super) fn changed_at(&self, keys: &KeySet, since: Stamp, is_known: impl Fn(&Id) -> bool) -> Stamp {
         self.behind(since, is_known)
             .find(|changed| changed.meets(keys))
             .map_or(since.max(self.begins), |changed| changed.stamp)
     }
 
-    /// The keys that have changed behind `since`, other than by the batches `after`. None if that is too long ago.
+    /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
     pub(super) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         let mut keys = (self.begins <= since).then(ChangedKeys::default)?;
         for Changed { start, end, .. } in self.behind(since, |batch| after.contains(batch)) {
@@ -140,7 +143,7 @@ impl History {
         Some(keys)
     }
 
-    /// The changes behind `since`, the latest first.
+    /// The changes after `since`, newest first, without those of the batches for which `is_known` is true.
     fn behind(&self, since: Stamp, is_known: impl Fn(&Id) -> bool) -> impl Iterator<Item = &Changed> {
         let later = self.changes.iter().rev().take_while(move |changed| changed.stamp > since);
         later.filter(move |changed| !changed.batch.as_deref().is_some_and(&is_known))

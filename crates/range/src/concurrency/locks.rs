@@ -1,4 +1,4 @@
-//! [`LockTable`]: the keys of a range that only their owners may change.
+//! [`LockTable`]: the granted key locks of a range. Only the owner of a lock may change the locked key.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use dstore_transaction::{LockBag, Locks};
 
 use crate::job::Token;
 
-/// The optimistic work that has an unreplicated lock, or waits for one.
+/// The transaction or long write that holds an unreplicated (in-memory) lock, or waits for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Holder {
     /// A long write of this leader, by the token of its batch.
@@ -30,19 +30,20 @@ pub(crate) enum LockOwner {
     Unreplicated(Holder),
     /// A prepared transaction. Only these locks are in the log too.
     Prepared(Id),
-    /// A woken client whose transaction may need several attempts. Plain commands and blocked clients wait for it. Unreplicated locks do not, so it can
-    /// wait for locks in any range without a deadlock.
+    /// A woken client that keeps its place at the head of a key's queue (its *turn*), since its transaction may need several attempts.
+    /// Plain commands and blocked clients wait for it. Unreplicated locks do not, so the client can wait for locks in any range
+    /// without a deadlock.
     Turn(Holder),
 }
 
-/// The locks in the memory of a range's leader, in log order.
+/// The granted locks in the memory of a range's leader, including those of unapplied Prepares.
 #[derive(Debug, Default)]
 pub(super) struct LockTable {
     owners: BTreeMap<LockOwner, Locks>,
-    /// The locks of all owners but turns.
+    /// The locks of all owners except `LockOwner::Turn`, whose locks are in `turns`.
     all: LockBag,
     turns: LockBag,
-    /// The prepared parts whose outcome is overdue, in order.
+    /// The prepared transactions whose outcome is overdue, sorted by id.
     in_doubt: Vec<Id>,
     has_released: bool,
 }
@@ -86,12 +87,12 @@ impl LockTable {
         if matches!(owner, LockOwner::Turn(_)) { &mut self.turns } else { &mut self.all }
     }
 
-    /// Whether a woken client has its turn at a key.
+    /// Whether a woken client holds a `Turn` lock on a key.
     pub(super) fn has_turn(&self, data_key: &[u8]) -> bool {
         self.turns.has(data_key)
     }
 
-    /// Whether these locks would take a woken client's turn.
+    /// Whether these locks conflict with a woken client's `Turn` lock.
     pub(super) fn takes_turn(&self, locks: &Locks) -> bool {
         self.turns.conflicts_with(locks)
     }
@@ -102,7 +103,8 @@ impl LockTable {
             && (!locks.only_pause_range() || self.owners.keys().any(|owner| self.is_in_the_way(*owner, locks)))
     }
 
-    /// A change of the library passes the parts in doubt: they were evaluated before it, and have their keys until they end.
+    /// Whether `locks` must wait for `owner`. A metadata change does not wait for in-doubt transactions, unless they change metadata
+    /// too: they were evaluated before it, and keep their keys locked until they end.
     fn is_in_the_way(&self, owner: LockOwner, locks: &Locks) -> bool {
         self.of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
@@ -113,24 +115,24 @@ impl LockTable {
         })
     }
 
-    /// Sets the prepared parts whose outcome is overdue, in order.
+    /// Sets the prepared transactions whose outcome is overdue. `in_doubt` must be sorted.
     pub(super) fn set_in_doubt(&mut self, in_doubt: Vec<Id>) {
         self.has_released |= self.in_doubt != in_doubt;
         self.in_doubt = in_doubt;
     }
 
-    /// Whether a change of the library has locks, and is not in doubt.
+    /// Whether a change of the cluster metadata (library) holds locks, and is not in doubt.
     pub(super) fn awaits_library_change(&self) -> bool {
         let is_in_doubt = |owner: &LockOwner| matches!(owner, LockOwner::Prepared(id) if self.in_doubt.contains(id));
         self.owners.iter().any(|(owner, held)| held.change_library() && !is_in_doubt(owner))
     }
 
-    /// A part in doubt that these locks would wait for.
+    /// An in-doubt transaction that these locks would wait for.
     pub(super) fn in_doubt_before(&self, locks: &Locks) -> Option<Id> {
         self.in_doubt.iter().copied().find(|id| self.is_in_the_way(LockOwner::Prepared(*id), locks))
     }
 
-    /// Whether one key of these locks conflicts with a granted lock.
+    /// Whether the lock that `locks` wants on `data_key` conflicts with a granted lock.
     pub(super) fn conflicts_on(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.all.forbids(data_key, locks) || self.turns.forbids(data_key, locks)
     }
@@ -163,7 +165,7 @@ impl LockTable {
         std::mem::take(&mut self.has_released)
     }
 
-    /// Has the waiting work tried again, since a waiter before it has left.
+    /// Requests a retry of the waiting work, because a lock ahead in the queue has ended or was parked.
     pub(super) fn wake(&mut self) {
         self.has_released = true;
     }

@@ -36,19 +36,19 @@ use self::unreplicated::{LockState, UnreplicatedLocks};
 use crate::job::Token;
 use crate::pool::absent_keys::AbsentKeys;
 
-/// See the [module](self).
+/// A leader's concurrency control: its locks and their queue, the change history for optimistic validation, and the blocked clients.
 pub(crate) struct ConcurrencyManager {
     locks: LockTable,
     unreplicated: UnreplicatedLocks,
     history: History,
-    /// The history of absent keys, for WATCH. A key that is present has its own version.
+    /// Tracks the creation and deletion of keys, for WATCH on absent keys. A key that is present has its own version.
     absent: AbsentKeys,
     blocked: BlockedClients,
 }
 
 /// The result of [`ConcurrencyManager::validate`].
 pub(crate) struct Validation {
-    /// No key that the work has read has changed since.
+    /// Whether all keys that the work has read are unchanged since its evaluation.
     pub(crate) is_unchanged: bool,
     /// The work still had its unreplicated lock, so it goes before the work in the queue.
     pub(crate) was_locked: bool,
@@ -69,18 +69,18 @@ pub(crate) enum LockStatus {
     Ended,
     /// The unreplicated lock waits for its keys or for data.
     Waiting(Option<Blocker>),
-    /// The locked keys have not changed behind this stamp.
+    /// The lock is granted. Its keys have not changed after this stamp.
     Granted(Stamp),
 }
 
-/// Plain commands, which take no locks; and the changes of all work.
+/// Lock checks for plain commands, which take no locks themselves, and the recording of all changes.
 impl ConcurrencyManager {
     pub(crate) fn new(history: History, absent: AbsentKeys) -> ConcurrencyManager {
         let (locks, unreplicated, blocked) = Default::default();
         ConcurrencyManager { locks, unreplicated, history, absent, blocked }
     }
 
-    /// The range pauses for a split or a merge: nothing waits here any more.
+    /// Drops the lock queue and the blocked clients, when the range pauses for a split or a merge.
     pub(crate) fn drop_waiters(&mut self) {
         self.unreplicated = UnreplicatedLocks::default();
         self.blocked = BlockedClients::default();
@@ -137,7 +137,7 @@ impl ConcurrencyManager {
         }
     }
 
-    /// [`ConcurrencyManager::note_changes`] for an evaluation at an earlier `stamp`. For WATCH, its changes come behind `last`, the end of the log.
+    /// [`ConcurrencyManager::note_changes`] for an evaluation at an earlier `stamp`. For WATCH, its changes come after `last`, the end of the log.
     pub(crate) fn note_late_changes(&mut self, changes: &Changes, stamp: Stamp, last: Stamp, applied: Stamp) {
         self.absent.begin(Stamp::from_u64(last.as_u64() + 1), applied);
         self.note_changes(changes, stamp, applied);
@@ -153,12 +153,12 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Names the batch across ranges that the next effects finish, or ends that.
+    /// Attributes the next effects to the Finish of this cross-range batch, or to no batch.
     pub(crate) fn set_finishing(&mut self, batch: Option<Id>) {
         self.history.set_batch(batch);
     }
 
-    /// Evaluations that have read these keys before `stamp` are no longer current.
+    /// Records a span as changed at `stamp`, so that earlier reads of its keys fail validation.
     pub(crate) fn outdate(&mut self, stamp: Stamp, Range { start, end }: Range<Bytes>) {
         self.note_effects(stamp, &[WriteOp::DeleteRange { start, end }]);
     }
@@ -171,7 +171,8 @@ impl ConcurrencyManager {
 
 /// The validation of optimistic work.
 impl ConcurrencyManager {
-    /// Ends an unreplicated lock, and checks the keys that its work has read in the state `since`. The work has also seen the batches `after`.
+    /// Checks that `reads` are unchanged since the stamp `since`, and releases the holder's unreplicated lock. Changes of the
+    /// cross-range batches in `after` do not count, because the holder has seen them.
     pub(crate) fn validate(&mut self, holder: Holder, reads: &KeySet, since: Stamp, after: &[Id]) -> Validation {
         let was_locked = matches!(self.unreplicated.get(holder), Some(LockState::Granted(_)));
         let is_unchanged = self.locked_since(holder, since).is_some_and(|held| held.reads.covers(reads))
@@ -180,7 +181,7 @@ impl ConcurrencyManager {
         Validation { is_unchanged, was_locked }
     }
 
-    /// The keys of an unreplicated lock, if they have not changed behind `since`.
+    /// The keys of a granted unreplicated lock, if they have not changed after `since`.
     pub(crate) fn locked_since(&self, holder: Holder, since: Stamp) -> Option<&Locks> {
         let LockState::Granted(changed_at) = self.unreplicated.get(holder)? else { return None };
         self.locks.of(LockOwner::Unreplicated(holder)).filter(|_| *changed_at <= since)
@@ -192,17 +193,17 @@ impl ConcurrencyManager {
             && !self.locks.conflicts_with(locks)
     }
 
-    /// Whether this key of some locks is one that others have or wait for.
+    /// Whether the lock that `locks` wants on `data_key` conflicts with a granted or queued lock.
     pub(crate) fn is_contended(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.locks.conflicts_on(data_key, locks) || self.unreplicated.await_key(data_key, locks)
     }
 
-    /// The keys that have changed behind `since`, other than by the batches `after`. None if that is too long ago.
+    /// The keys that have changed after `since`, ignoring the batches in `after`. None if the history does not reach back that far.
     pub(crate) fn changed_keys(&self, since: Stamp, after: &[Id]) -> Option<ChangedKeys<'_>> {
         self.history.changed_keys(since, after)
     }
 
-    /// A long write will read the state with the log's `last` stamp. The history reaches back to that until the attempt ends.
+    /// Keeps the history back to `last`, the log's last stamp, at which a long write will read. The pin ends with the write's attempt.
     pub(crate) fn pin_history(&mut self, last: Stamp) {
         self.history.pin(last);
     }
@@ -218,7 +219,7 @@ impl ConcurrencyManager {
 
 /// Unreplicated locks, and their queue.
 impl ConcurrencyManager {
-    /// Whether a transaction can ask for an unreplicated lock, a wait or a turn under this id.
+    /// Whether a transaction can request a lock or a wait under this id: the id is unused, and the table is not full.
     pub(crate) fn accepts(&self, id: Id) -> bool {
         self.unreplicated.accepts(id)
     }
@@ -248,7 +249,7 @@ impl ConcurrencyManager {
         writes_wait: impl FnOnce() -> bool,
     ) -> Option<Locks> {
         self.unreplicated.begin(now, subject, is_for_batch);
-        // The plain writes that have waited for the last batch go before the next one. They would starve otherwise.
+        // Plain writes that have waited for the previous cross-range batch run before the next one. They would starve otherwise.
         let yields = is_for_batch && self.locks.has_released() && writes_wait();
         self.enqueue_unless_free(subject.id.into(), locks, yields)
     }
@@ -269,8 +270,8 @@ impl ConcurrencyManager {
         Some(locks)
     }
 
-    /// Asks for an unreplicated lock that never waits. Returns the locks that the caller must grant; and the keys that others have, unless all are
-    /// free.
+    /// A try-lock: requests an unreplicated lock without waiting. Returns the free locks, which the caller must grant, and the
+    /// contended keys (None if all are free).
     pub(crate) fn reserve(&mut self, now: Time, subject: Subject, wanted: Locks) -> (Locks, Option<Vec<Bytes>>) {
         self.unreplicated.begin(now, subject, true);
         if self.may_lock(&wanted, false) {
@@ -304,13 +305,14 @@ impl ConcurrencyManager {
         needs
     }
 
-    /// Gives a long write locks that are free. It needs no stamp, because each attempt first waits for all that is logged.
+    /// Grants free locks to a long write. The write needs no stamp, because each attempt first waits until the whole log is applied.
     pub(crate) fn grant_to_long_write(&mut self, token: Token, locks: Locks) {
         self.locks.lock(LockOwner::Unreplicated(Holder::LongWrite(token)), locks);
         self.unreplicated.set(Holder::LongWrite(token), LockState::Granted(Stamp::ZERO));
     }
 
-    /// Takes the unreplicated locks whose turn it is out of the queue. Returns those of transactions, which the caller must grant.
+    /// Dequeues the unreplicated locks that no longer conflict. Grants those of long writes, and returns those of transactions for the
+    /// caller to grant.
     pub(crate) fn dequeue(&mut self) -> Vec<(Subject, Locks)> {
         let mut ready = Vec::new();
         for (holder, locks) in self.unreplicated.dequeue(&self.locks) {
@@ -331,14 +333,14 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Keeps the unreplicated lock of a transaction alive. If it waits for long work, others may pass it from now on.
+    /// Renews a transaction's unreplicated lock. If the lock is queued behind long-running work, later requests may overtake it from now on.
     pub(crate) fn renew(&mut self, now: Time, id: Id) -> LockStatus {
         self.unreplicated.renew(now, id);
         self.unreplicated.maybe_park(id, &mut self.locks);
         self.status(id.into())
     }
 
-    /// Ends an unreplicated lock, a wait or a turn, if there is one. For a long write it also ends the pin of the history.
+    /// Releases a holder's unreplicated lock, blocking wait or `Turn` lock, if it has one. For a long write, also unpins the history.
     pub(crate) fn unlock(&mut self, holder: impl Into<Holder>) {
         let holder = holder.into();
         if let Some(LockState::Blocked(token)) = self.unreplicated.end(holder, &mut self.locks) {
@@ -349,7 +351,7 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Ends the unreplicated locks that were not renewed within `timeout`, and takes in which prepared parts are in doubt, in order.
+    /// Releases the unreplicated locks that were not renewed within `timeout`, and records the transactions `in_doubt`, which must be sorted.
     pub(crate) fn handle_timeout(&mut self, now: Time, timeout: Duration, in_doubt: Vec<Id>) {
         for id in self.unreplicated.expired(now, timeout) {
             self.unlock(id);
@@ -357,22 +359,22 @@ impl ConcurrencyManager {
         self.locks.set_in_doubt(in_doubt);
     }
 
-    /// The number of portions that were staged under an unreplicated lock; 0 once it has ended.
+    /// The number of Stage messages (portions of large values) that were logged under an unreplicated lock; 0 once the lock has ended.
     pub(crate) fn portions(&self, id: Id) -> u64 {
         self.unreplicated.portions(id)
     }
 
-    /// Counts one more portion, and renews the unreplicated lock.
+    /// Counts a logged Stage message, and renews the unreplicated lock.
     pub(crate) fn count_portion(&mut self, now: Time, id: Id) {
         self.unreplicated.count_portion(now, id);
     }
 
-    /// Whether a holder may wait for an entry behind this stamp.
+    /// Whether the holder of an unreplicated lock may be waiting for a log entry after this stamp.
     pub(crate) fn awaits_entry_behind(&self, stamp: Stamp) -> bool {
         self.unreplicated.need_more_than(stamp)
     }
 
-    /// Whether a change of the library is under way, and not in doubt.
+    /// Whether a change of the cluster metadata (library) is under way, and not in doubt.
     pub(crate) fn awaits_library_change(&self) -> bool {
         self.locks.awaits_library_change()
     }
@@ -393,14 +395,14 @@ impl ConcurrencyManager {
         &self.blocked
     }
 
-    /// The blocked clients, to change those whose batches wait at this leader. Clients at coordinators have unreplicated locks, so only the methods
-    /// below add and remove them.
+    /// Mutable access to the blocked clients. Use it to add or remove only clients whose batches wait at this leader. Clients at
+    /// coordinators also have unreplicated locks, so only the manager's own methods add and remove them.
     #[inline]
     pub(crate) fn blocked_mut(&mut self) -> &mut BlockedClients {
         &mut self.blocked
     }
 
-    /// Gives a client that waits at a coordinator its place. That is renewed and ended like an unreplicated lock.
+    /// Queues a client that is blocked at a coordinator. Its wait is renewed and released like an unreplicated lock.
     pub(crate) fn block_remote(&mut self, now: Time, place @ (_, token): Place, subject: Subject, wait: RemoteWait) {
         let claim_interval = wait.claim_interval;
         self.blocked.block_remote(place, subject, wait);
@@ -418,7 +420,7 @@ impl ConcurrencyManager {
         are_free
     }
 
-    /// Keeps a woken client's turn at some keys: see [`LockOwner::Turn`].
+    /// Keeps a woken client first in the queues of these keys between its attempts: see [`LockOwner::Turn`].
     pub(crate) fn keep_turn(&mut self, now: Time, subject: Subject, keys: KeySet) {
         if self.unreplicated.accepts(subject.id) {
             self.locks.lock(LockOwner::Turn(subject.id.into()), Locks::shared(keys));
@@ -427,7 +429,7 @@ impl ConcurrencyManager {
         }
     }
 
-    /// Whether filling a key wakes a client. Not while another client has its turn there.
+    /// Whether filling a key would wake a blocked client. False while a woken client holds a `Turn` lock on the key.
     pub(crate) fn would_wake(&self, data_key: &[u8]) -> bool {
         !self.locks.has_turn(data_key) && self.blocked.next(data_key, None).is_some()
     }

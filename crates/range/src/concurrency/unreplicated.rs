@@ -1,10 +1,10 @@
 //! [`UnreplicatedLocks`]: locks that exist only in a leader's memory. They let a transaction or a long write succeed after a conflict.
 //!
-//! An unreplicated lock may end at any time: validation does not rely on it unless it still exists. Coordinators wait for locks in the order of the
-//! ranges, and each range grants them in the order of arrival. So nobody starves. A coordinator that has asked ahead gives its later locks back while
-//! it is queued, so no circle of waits lasts.
+//! An unreplicated lock may end at any time: validation does not rely on it unless it still exists. Coordinators wait for locks in the
+//! order of the ranges, and each range grants them in the order of arrival. So no transaction starves. A coordinator that has asked
+//! several ranges in parallel releases its locks in later ranges while it is queued, so no deadlock lasts.
 //!
-//! A lock that waits behind long work is *parked*: it keeps its place, but others may pass it until that work ends.
+//! A lock that waits for a long write or long transaction is *parked*: it keeps its place, but others may overtake it until that work ends.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -17,10 +17,10 @@ use dstore_transaction::{LockBag, Locks};
 use super::locks::{Holder, LockOwner, LockTable};
 use crate::job::Token;
 
-/// More locks and waits than the clients of a cluster can ask for. Further ones are refused.
+/// The maximum number of locks and waits, above what the clients of a cluster can request. Further requests are refused.
 const LOCKS_MAX: usize = 1 << 20;
 
-/// A lock is parked at most so often. Otherwise long transactions that overlap would starve it.
+/// The maximum number of times that a lock is parked. Otherwise overlapping long transactions would starve it.
 const PARKINGS_MAX: u32 = 4;
 
 /// The state of an unreplicated lock.
@@ -33,21 +33,21 @@ pub(super) enum LockState {
     Queued(Locks),
     /// The holder waits for data, as the blocked client with this token.
     Blocked(Token),
-    /// The lock is granted. Its keys have not changed behind this stamp.
+    /// The lock is granted. Its keys have not changed after this stamp.
     Granted(Stamp),
-    /// The lock keeps a woken client's turn: see [`LockOwner::Turn`].
+    /// The lock keeps a woken client first in the queues of its keys: see [`LockOwner::Turn`].
     Turn,
 }
 
 #[derive(Debug, Default)]
 struct UnreplicatedLock {
-    /// Unused for a long write, which gets no answers.
+    /// Identifies the transaction in answers to its coordinator. Unused for a long write, which gets no answers.
     subject: Subject,
     state: LockState,
     renewed_at: Time,
-    /// Whether the lock was renewed after its grant.
+    /// Whether the lock was renewed after its grant, which marks its transaction as long-running.
     is_lasting: bool,
-    /// The portions that were staged under the lock.
+    /// The number of Stage messages (portions of large values) that were logged under the lock.
     portions: u64,
     is_for_batch: bool,
     /// The holder's evaluation waits for the entries up to this stamp.
@@ -61,7 +61,7 @@ struct UnreplicatedLock {
 #[derive(Debug, Default)]
 pub(super) struct UnreplicatedLocks {
     all: BTreeMap<Holder, UnreplicatedLock>,
-    /// The queued locks in the order of arrival, and the keys of those that are not parked.
+    /// The queued locks in the order of arrival. `queued` has the keys of those that are not parked.
     queue: VecDeque<Holder>,
     queued: LockBag,
 }
@@ -88,22 +88,22 @@ impl UnreplicatedLocks {
         self.all.entry(holder).or_default().state = state;
     }
 
-    /// The subject of the answers about a transaction's lock, which must exist.
+    /// The `Subject` that identifies a transaction's lock in answers to its coordinator. The lock must exist.
     pub(super) fn subject(&self, id: Id) -> Subject {
         self.all[&id.into()].subject
     }
 
-    /// Whether a lock is for a batch.
+    /// Whether a lock belongs to a cross-range batch.
     pub(super) fn is_for_batch(&self, id: Id) -> bool {
         self.all.get(&id.into()).is_some_and(|lock| lock.is_for_batch)
     }
 
-    /// The evaluation of a granted lock needs the entries up to this stamp.
+    /// Records that a lock's holder can be evaluated only once the log is applied up to this stamp.
     pub(super) fn set_needs(&mut self, id: Id, stamp: Stamp) {
         self.all.entry(id.into()).and_modify(|lock| lock.needs = stamp);
     }
 
-    /// Whether a transaction may wait for an entry behind this stamp.
+    /// Whether a lock's holder may be waiting for a log entry after this stamp.
     pub(super) fn need_more_than(&self, stamp: Stamp) -> bool {
         self.all.values().any(|lock| match lock.state {
             LockState::New | LockState::Blocked(_) => false,
@@ -124,27 +124,27 @@ impl UnreplicatedLocks {
             .and_modify(|lock| (lock.renewed_at, lock.is_lasting) = (now, matches!(lock.state, LockState::Granted(_))));
     }
 
-    /// Whether an evaluation that takes long has a lock.
+    /// Whether a long-running transaction holds a lock.
     pub(super) fn has_lasting(&self) -> bool {
         self.all.values().any(|lock| lock.is_lasting)
     }
 
-    /// The number of portions that were staged under a lock; 0 once it has ended.
+    /// The number of Stage messages that were logged under a lock; 0 once the lock has ended.
     pub(super) fn portions(&self, id: Id) -> u64 {
         self.all.get(&id.into()).map_or(0, |lock| lock.portions)
     }
 
-    /// Counts one more portion, and renews the lock.
+    /// Counts a logged Stage message, and renews the lock.
     pub(super) fn count_portion(&mut self, now: Time, id: Id) {
         self.all.entry(id.into()).and_modify(|lock| (lock.portions, lock.renewed_at) = (lock.portions + 1, now));
     }
 
-    /// Whether these locks would pass a queued request for their keys.
+    /// Whether these locks conflict with a queued request that is not parked.
     pub(super) fn are_awaited(&self, locks: &Locks) -> bool {
         self.queued.conflicts_with(locks)
     }
 
-    /// Whether one key of these locks is awaited by a queued request.
+    /// Whether the lock that `locks` wants on `data_key` conflicts with a queued request that is not parked.
     pub(super) fn await_key(&self, data_key: &[u8], locks: &Locks) -> bool {
         self.queued.forbids(data_key, locks)
     }
@@ -159,7 +159,7 @@ impl UnreplicatedLocks {
         table.owners().find(|(owner, held)| is_long(owner) && held.conflict_with(locks)).map(|(owner, _)| *owner)
     }
 
-    /// Parks a queued lock, if it waits for long work.
+    /// Lets others overtake a queued lock (parks it), if it waits for a long write or long transaction.
     pub(super) fn maybe_park(&mut self, id: Id, table: &mut LockTable) {
         if let Some(UnreplicatedLock {
             state: LockState::Queued(locks),
@@ -177,7 +177,7 @@ impl UnreplicatedLocks {
         }
     }
 
-    /// Ends the parking of the locks whose long work has ended, so that no other work may pass them.
+    /// Unparks the locks whose long-running blocker has ended, so that no other work may overtake them.
     fn unpark(&mut self, table: &LockTable) {
         for id in &self.queue {
             if let Some(UnreplicatedLock { state: LockState::Queued(locks), parked_behind, .. }) = self.all.get_mut(id)
@@ -204,7 +204,7 @@ impl UnreplicatedLocks {
         Some(state)
     }
 
-    /// Takes the locks out of the queue whose turn it is. The caller grants them all.
+    /// Dequeues the locks that conflict neither with a granted lock nor with one ahead in the queue. Skips parked locks. The caller grants them all.
     pub(super) fn dequeue(&mut self, table: &LockTable) -> Vec<(Holder, Locks)> {
         self.unpark(table);
         let (mut ahead, mut ready) = (LockBag::default(), Vec::new());
@@ -223,7 +223,7 @@ impl UnreplicatedLocks {
         ready
     }
 
-    /// The locks of transactions that were not renewed for so long.
+    /// The transactions whose locks were not renewed within `timeout`.
     pub(super) fn expired(&self, now: Time, timeout: Duration) -> Vec<Id> {
         let silent = self.all.iter().filter(|(_, lock)| now.since(lock.renewed_at) > timeout);
         let expired: Vec<Id> = silent

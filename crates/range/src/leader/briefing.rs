@@ -1,6 +1,7 @@
-//! [`Briefing`]: tells a new or restarted member what the leader knows of the use of the range's keys.
+//! [`Briefing`]: sends the leader's key access statistics (for LRU and LFU) to a new or restarted replica.
 //!
-//! Members hear of each use soon after it. One that was absent has missed them, and would evict badly if it became the leader.
+//! Replicas learn of each access soon after it happens. A replica that was absent has missed accesses, and would evict the wrong keys
+//! if it became the leader.
 
 use std::collections::BTreeSet;
 
@@ -15,12 +16,12 @@ use crate::executor::uses::{TOLD_KEYS_MAX, send_uses};
 use crate::format::spans::METADATA_RANGE;
 use crate::job::{Read, Token};
 
-/// See the [module](self).
+/// The progress of sending key access statistics to the replicas that lack them.
 #[derive(Debug, Default)]
 pub(super) struct Briefing {
-    /// The members that have missed nothing. None until the first look.
+    /// The replicas that are up to date or are being updated. None until the first `step`.
     informed: Option<BTreeSet<NodeId>>,
-    /// The members that are being told, and the next key for them.
+    /// The replicas that are receiving the statistics. The scan for them resumes at the key `next`.
     listeners: Vec<NodeId>,
     next: Bytes,
     running: Option<Token>,
@@ -33,7 +34,7 @@ impl Briefing {
         self.listeners.retain(|listener| *listener != peer);
     }
 
-    /// Reads the next portion of keys, if a member needs it. Call it at each sweep, which paces it.
+    /// Starts a job that reads the statistics of the next keys, if a replica needs them. Call it at each expiry sweep, which limits its rate.
     pub(super) fn step(&mut self, context: &mut Context<'_, impl Engine>) {
         let uses = context.executor.settings().state.uses.as_ref().filter(|_| context.replica.id() != METADATA_RANGE);
         let Some(uses) = uses.filter(|_| self.running.is_none()).cloned() else { return };
@@ -61,7 +62,7 @@ impl Briefing {
         });
     }
 
-    /// Sends a portion that was read.
+    /// Sends the statistics that the job with this token has read.
     pub(super) fn send(
         &mut self,
         token: Token,

@@ -1,7 +1,7 @@
-//! [`Census`]: the tally of a leader's data in log order.
+//! [`Census`]: counts the keys and bytes of a leader's data, including the writes that are not applied yet.
 //!
-//! Another thread counts the data once, frozen at an applied entry. The loop adds what each later command changes. So the tally is
-//! exact, and costs nothing while no leader needs it.
+//! A background thread counts a snapshot of the applied data once. The event loop adds the changes of each later command. So the
+//! counts are exact, and cost nothing while no leader needs them.
 
 use std::sync::Arc;
 
@@ -10,23 +10,23 @@ use dstore_kv::DatabaseSet;
 use crate::job::Token;
 use crate::tally::{Delta, Tally};
 
-/// See the [module](self).
+/// Key counts and sizes per database: a one-time scan of a snapshot, plus the deltas of all later writes.
 #[derive(Debug)]
 pub(super) struct Census {
-    /// Names the job that counts the frozen data, which ends when this is dropped. None once it is done.
+    /// The token of the job that scans the snapshot, and a handle that cancels the job when dropped. None once the job is done.
     counting: Option<(Token, Arc<()>)>,
-    /// The databases that were emptied meanwhile. What the job finds in them no longer counts.
+    /// The databases that were flushed after the snapshot. The job's counts for them are discarded.
     emptied: DatabaseSet,
     tally: Tally,
 }
 
 impl Census {
-    /// `unapplied` is what the leader has logged beyond the frozen data.
+    /// Starts a count. `unapplied` is the delta of the writes that the leader has logged but the snapshot lacks.
     pub(super) fn new(token: Token, wanted: Arc<()>, unapplied: Tally) -> Census {
         Census { counting: Some((token, wanted)), emptied: DatabaseSet::NONE, tally: unapplied }
     }
 
-    /// Takes the result of a job, unless it is that of another one.
+    /// Adds the counts of the snapshot. Ignores them unless `token` is that of this census's job.
     pub(super) fn counted(&mut self, token: Token, mut frozen: Tally) {
         if self.counting.take_if(|(counting, _)| *counting == token).is_some() {
             frozen.empty(self.emptied);
@@ -34,13 +34,13 @@ impl Census {
         }
     }
 
-    /// Takes in the next effects of the log.
+    /// Adds the delta of a newly logged write.
     pub(super) fn note(&mut self, delta: &Delta) {
         self.emptied = self.emptied | delta.emptied;
         self.tally.note(delta);
     }
 
-    /// The tally, once it is known.
+    /// The counts, or None while the snapshot is still being scanned.
     pub(super) fn tally(&self) -> Option<&Tally> {
         self.counting.is_none().then_some(&self.tally)
     }

@@ -1,7 +1,8 @@
 //! Chains of blocked moves: a transaction serves a BLMOVE, and so fills a key that a client of another range waits for.
 //!
-//! That client is served only after the Finish. The client that has pushed the element must not see it on its way, so it waits for
-//! the Finish, and the leader answers that only when the next client has had its turn. A repeated Finish is answered at once.
+//! The second client is served only after the transaction's Finish. The client that pushed the element must not see it in an
+//! intermediate list, so it waits for the answer to the Finish. The leader delays that answer until the second client has had its
+//! turn. A repeated Finish is answered at once.
 
 use std::time::Duration;
 
@@ -11,13 +12,13 @@ use dstore_transaction::messages::{Part, Subject};
 
 use crate::concurrency::ConcurrencyManager;
 
-/// The coordinator has long repeated its Finish by then.
+/// The longest delay of an answer to Finish. The coordinator has long since retried its Finish by then.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A Finish that is not answered yet.
 struct ChainLink {
     sender: (NodeId, Subject),
-    /// The data keys that it has filled for blocked clients.
+    /// The data keys that the transaction has filled and that blocked clients wait for.
     keys: Vec<Bytes>,
     since: Time,
 }
@@ -34,7 +35,7 @@ impl Chains {
         self.links.push(ChainLink { sender, keys, since: now });
     }
 
-    /// The senders that get their answers now.
+    /// Removes and returns the senders whose Finish can be answered now: its keys are unlocked, or `WAIT_MAX` has passed.
     pub(super) fn take_ended(&mut self, now: Time, concurrency: &ConcurrencyManager) -> Vec<(NodeId, Subject)> {
         let has_ended = |link: &mut ChainLink| {
             now.since(link.since) >= WAIT_MAX || !link.keys.iter().any(|key| concurrency.is_locked(key))
@@ -43,13 +44,13 @@ impl Chains {
     }
 }
 
-/// The keys at which a part continues a chain.
+/// The keys at which a transaction that has served a blocked client wakes another one in this range.
 pub(super) fn chained_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    // A home has served its own clients.
+    // A part with forwarded requests (guests) is in their home range, whose blocked clients the transaction has already served.
     if !part.has_woken || !part.guests.is_empty() || concurrency.blocked().is_empty() {
         return Vec::new();
     }
     let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);
-    // A client that has its turn already may be waiting for this one.
+    // Skip keys with a client that is already woken: that client may be waiting for this transaction.
     filled.filter(|key| concurrency.would_wake(key) && !part.served.contains(key)).cloned().collect()
 }

@@ -54,13 +54,13 @@ pub struct CheckStatus {
 /// Whether the indexes of a range agree with their documents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum IndexVerdict {
-    /// The leader is still comparing them.
+    /// The leader is still comparing the indexes with their documents.
     Pending,
-    /// They were not compared, for this reason.
+    /// The indexes were not checked, for this reason.
     Skipped(&'static str),
-    /// They do.
+    /// The indexes agree with their documents.
     Agree,
-    /// The indexes with these names did not. Their wrong sections are built again.
+    /// The indexes with these names differ from their documents. Their wrong sections are rebuilt.
     Differ(BTreeSet<Bytes>),
 }
 
@@ -92,12 +92,12 @@ impl CheckStatus {
         CheckStatus { id, index: 0, sums: BTreeMap::new(), missing, finished: false, indexes, span, begun: now.mono }
     }
 
-    /// Whether it has ended for the replicas and for the indexes.
+    /// Whether the check has ended, for both the replicas and the indexes.
     pub fn has_ended(&self) -> bool {
         self.finished && self.indexes != Some(IndexVerdict::Pending)
     }
 
-    /// Takes in a replica's checksum.
+    /// Records a replica's checksum, and ends the comparison once all replicas have answered.
     pub(crate) fn note_sum(&mut self, node: NodeId, sum: &Sum, replica: &mut Replica<impl Engine>) {
         let Sum { check, index, records, bytes, crc32c, .. } = *sum;
         if check == self.id && self.missing.remove(&node.0) {

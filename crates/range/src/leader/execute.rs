@@ -1,4 +1,4 @@
-//! Runs batches in log order.
+//! Executes batches of commands on the leader, in log order. A *piece* is one item of a batch: a command, a WATCH or a MULTI block.
 //!
 //! ```text
 //!  execute ──> run_batch ──> try_work ──> append ──> open entry
@@ -6,8 +6,8 @@
 //!     └── the result waits for its entry; or the batch waits in the scheduler, if its first piece cannot run
 //! ```
 //!
-//! A remembered batch leaves its request record in the entry with its effects. A batch with a record is not executed again.
-//! The gateway resends the unfinished rest of a batch.
+//! A batch that may be retried stores a deduplication record (its *request record*) in the same log entry as its effects. Items that
+//! the record covers are not executed again. The gateway resends the unfinished rest of a batch.
 
 use dstore_kv::{Meter, View, ViewError};
 use dstore_resp::{CommandId, Reply};
@@ -36,22 +36,22 @@ pub(super) const SHARED_BYTES_MAX: usize = 1 << 20;
 
 /// The result of running a batch in log order.
 enum Ran {
-    /// At least the first piece is done. Also has the batch's first entry, if that is sealed already.
+    /// At least the first item has run. Holds the position of the batch's first log entry, if that is already proposed, and the results.
     Done(Option<Position>, Vec<Done>),
     /// The batch must not be executed.
     Refused(Refused),
-    /// Nothing is done: it should run in a batch across ranges, with this range as its home.
+    /// Nothing has run: the batch should join a cross-range batch at this node's coordinator, with this range as its home.
     Joins,
-    /// Nothing is done: it should run at another home.
+    /// Nothing has run: the gateway should send the batch to the home range that the hint names.
     HasHome(Hint),
-    /// Nothing is done: the first piece must wait.
+    /// Nothing has run: the first item must wait.
     Waits(Reason),
-    /// Nothing is done: the first piece is a blocking command without data. Holds its reply after a timeout.
+    /// Nothing has run: the first item is a blocking command that found no data. Holds the reply to send on timeout.
     Blocks(Reply),
 }
 
 impl Leader {
-    /// Executes a batch, or parks it. Returns it if its first piece is a read that is too long for the loop.
+    /// Executes or parks a batch. Returns the batch if its first item is a read that is too long for the event loop.
     pub(crate) fn execute(
         &mut self,
         mut task: Task,
@@ -61,7 +61,7 @@ impl Leader {
             Err(NodeError::View(ViewError::NotInMemory)) => Ran::Waits(Reason::Disk),
             Ok(Some(record)) if record.is_later_than(task.batch().first) && !planted!(context.replica, AcceptStale) => {
                 // An outdated copy. Only a read-only batch gets here: its gateway gave it up while it waited for confirmation.
-                // Writing batches are given up only with their connection, and their late copies come from an earlier life.
+                // Writing batches are given up only with their connection, and their late copies carry an earlier `Life` of the gateway.
                 mark!(BatchOvertaken);
                 Ran::Refused(Refused::Stale)
             }
@@ -81,7 +81,7 @@ impl Leader {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
                 let ran = self.run_batch(&task, record.as_ref(), context)?;
-                // A record lacks the calls of scripts. The gateway must not take the others for all.
+                // A request record omits the commands that scripts called. Report none on a replay, or the gateway would get a partial list.
                 let is_new = || record.is_none_or(|record| !record.has(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
                 ran
@@ -123,7 +123,7 @@ impl Leader {
         task.request.way == Way::ToHome || self.guests.is_inviting() || self.concurrency.blocked().has_guests()
     }
 
-    /// Decides whether a batch that has not run yet is better off at a home.
+    /// Decides whether a batch that has not run yet should join the cross-range batch of a home range. None if it should run here.
     fn send_home(
         &self,
         task: &Task,
@@ -141,7 +141,7 @@ impl Leader {
         Some(if home == context.replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
     }
 
-    /// Runs the pieces of a batch, as many as one turn allows.
+    /// Runs the items of a batch, as many as the budget of one event loop iteration allows.
     fn run_batch(
         &mut self,
         task: &Task,
@@ -164,7 +164,7 @@ impl Leader {
                     return Ok(Ran::Refused(Refused::Forgotten));
                 }
                 Remembered::No => match self.run_piece(&item.work, &mut run, context)? {
-                    // It is returned alone, so that no request record has it.
+                    // A `Question` is returned alone, so that no request record stores it.
                     Tried::Done(question @ Done::Question(_), _) if at == 0 => {
                         return Ok(Ran::Done(None, vec![question]));
                     }
@@ -195,7 +195,7 @@ impl Leader {
                 },
             }
             bytes += run.done.last().map_or(0, Done::bytes);
-            // The gateway routes the rest anew, perhaps to a range without the record.
+            // Never stop before a recorded item: the gateway reroutes the rest, perhaps to a range without the request record.
             if context.executor.ends_batch(bytes) && !record.is_some_and(|record| record.has(first + at as u64 + 1)) {
                 break;
             }
@@ -207,13 +207,13 @@ impl Leader {
         Ok(Ran::Done(run.begun, run.done))
     }
 
-    /// The first piece of a batch needs keys of other ranges.
+    /// Handles a batch whose first item needs keys of other ranges.
     fn not_here(&self, batch: &Batch) -> Ran {
         mark!(BatchNotHere);
         if guests::is_home_of_script(batch, &self.proposals) { Ran::Joins } else { Ran::Refused(Refused::WrongRange) }
     }
 
-    /// Runs the next piece of a batch. Seals the open entry first if the effects do not fit into it.
+    /// Runs the next item of a batch. Proposes the open log entry first if the effects do not fit into it.
     fn run_piece(
         &mut self,
         work: &Work,
@@ -235,8 +235,8 @@ impl Leader {
         }
     }
 
-    /// Runs a piece of work of `task` in log order, or returns why it cannot run now. The commands of a block run as one:
-    /// at one stamp, in one entry, over one state.
+    /// Runs one item of `task` in log order, or returns why it cannot run now. The commands of a MULTI block run atomically: at one
+    /// timestamp, in one log entry, over one state.
     pub(crate) fn try_work(
         &mut self,
         work: &Work,
@@ -330,9 +330,9 @@ impl Leader {
 struct Progress<'a> {
     task: &'a Task,
     done: Vec<Done>,
-    /// Its first entry, once that is sealed.
+    /// The position of the batch's first log entry, once that is proposed.
     begun: Option<Position>,
-    /// It has changed something since its request record was last written.
+    /// Whether the batch has changed data since its request record was last written.
     is_unrecorded: bool,
 }
 
@@ -360,7 +360,7 @@ fn reason_to_wait(tried: &Tried, work: &Work) -> Reason {
     }
 }
 
-/// Whether it has emptied a database, or found it empty.
+/// Whether the work has run a FLUSHDB or FLUSHALL, even on an empty database.
 fn has_flushed(work: &Work, done: &Done) -> bool {
     let flushes = |command: &Command| matches!(command.spec.id, CommandId::FlushAll | CommandId::FlushDb);
     let succeeded = matches!(done, Done::Reply(reply) if *reply == Reply::OK) || matches!(done, Done::Block(Some(_)));

@@ -1,4 +1,5 @@
-//! A leader's share of KV.WATCH when the key space is split: it begins feeds, tells how far they go, and wakes their readers.
+//! The leader's side of KV.WATCH when the key space is split: creates change feeds, reports their latest version, and blocks their
+//! readers until a change arrives.
 
 use std::ops::ControlFlow;
 
@@ -20,8 +21,8 @@ use crate::eval::view::IoMode;
 use crate::format::feeds::{LocalFeeds, span_of};
 use crate::replica::Replica;
 
-/// Begins or prolongs the feeds of a part that is current. It has read their keys, so no change behind its stamp is missing.
-/// If the transaction fails, they end after an hour like any feed without readers.
+/// Creates or renews the change feeds of a validated transaction part. The part has read the feeds' keys, so no change after its
+/// timestamp is missing. If the transaction fails, the feeds expire after an hour like any feed without readers.
 pub(super) fn keep_feeds(
     now: Now,
     part: &Part,
@@ -34,7 +35,7 @@ pub(super) fn keep_feeds(
     }
     proposals.pass(now, Stamp::from_u64(part.assumptions.end()), replica);
     for prefix in part.feeds.iter().filter(|prefix| key::is_users(prefix) && prefix.len() >= 2) {
-        // A prepared part has reserved room for the feeds that it has found. No correct coordinator adds one.
+        // A prepared part has reserved room only for the feeds that existed at its Prepare. No correct coordinator adds a feed on its keys.
         if proposals.shard().locked().meets(&KeySet::from(span_of(prefix))) {
             continue;
         }
@@ -50,7 +51,7 @@ pub(super) fn keep_feeds(
     proposals.read_feeds(replica)
 }
 
-/// Tells a version that no acknowledged change lies behind. The reader keeps the feed alive.
+/// Answers with a version that no acknowledged change exceeds, and renews the feed if that is due.
 pub(super) fn feed_end(
     now: Now,
     prefix: &Bytes,
@@ -67,7 +68,7 @@ pub(super) fn feed_end(
     Ok(if replica.is_latest(now, proposals.term()) { Response::Now(end) } else { Response::AfterCommit(end) })
 }
 
-/// Puts a reader among the blocked clients, unless the feed has news for it.
+/// Registers a feed's reader as a blocked client. Answers with a conflict instead if the feed is gone or has changes after the cursor.
 pub(super) fn wait_for_feed(
     subject: Subject,
     FeedWait { prefix, cursor }: &FeedWait,
@@ -96,7 +97,7 @@ fn feed(prefix: &[u8], proposals: &Proposals, replica: &Replica<impl Engine>) ->
     LocalFeeds { view: &proposals.view(IoMode::Blocking, replica), range: replica.id() }.feed(prefix)
 }
 
-/// Logs a feed as asked for now.
+/// Logs a feed's record, with the current time as its last access.
 fn put_feed(now: Now, prefix: &[u8], feed: Feed, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
     proposals.make_room_for_cleanup(replica);
     let value = Feed { asked_ms: proposals.stamp(now, replica).ms(), ..feed }.encode();

@@ -1,4 +1,5 @@
-//! [`Gateways`]: the nodes that send requests to a leader, each with its latest life; and the removal of their request records.
+//! [`Gateways`]: rejects stale requests of the nodes that forward commands to a leader (gateways), and deletes their obsolete
+//! deduplication records (request records).
 //!
 //! Request records of earlier gateway starts and of removed nodes are deleted one by one, a limited number at a time. A
 //! single range delete would be simpler, but the record cache would then search all its records for stale ones.
@@ -24,7 +25,7 @@ use crate::scheduler::{Life, Resume, Task};
 /// Request records of one node deleted per second. More than most gateways have connections.
 const PORTION: usize = 1000;
 
-/// See the [module](self).
+/// The latest `Life` of each gateway (its process incarnation and connection epoch), and the progress of deleting its old request records.
 #[derive(Debug, Default)]
 pub(crate) struct Gateways {
     /// Gateways heard in the current term.
@@ -36,12 +37,12 @@ pub(crate) struct Gateways {
 }
 
 impl Gateways {
-    /// How a writing batch that begins to wait now will go on.
+    /// The resume state for a write batch that is parked now. It holds a remote gateway's `Life`, to detect a restart or reconnect during the wait.
     pub(super) fn resume(&self, task: &Task) -> Resume {
         Resume::Write(self.lives.get(&task.origin().node).copied().filter(|_| !task.is_local()))
     }
 
-    /// Records the life of a gateway. False for a delayed copy of a request from an earlier life, unless it `accepts_stale` ones.
+    /// Records a gateway's incarnation and connection epoch. False if later ones are known, so that the request is stale, unless `accepts_stale`.
     pub(super) fn hear(&mut self, node: NodeId, life: Life, accepts_stale: bool) -> bool {
         let known = self.lives.get(&node).copied();
         if known == Some(life) {
@@ -59,7 +60,7 @@ impl Gateways {
         true
     }
 
-    /// Deletes the request records of gateways' earlier starts.
+    /// Deletes the request records that gateways left before they restarted.
     pub(crate) fn forget_earlier_starts(
         &mut self,
         now: Now,
@@ -111,7 +112,7 @@ pub(crate) fn forget_connections(
     Ok(())
 }
 
-/// Deletes request records from a node's starts before `start`. False if there were none.
+/// Deletes up to `PORTION` request records of a node's incarnations before `start`. False if there were none.
 fn forget_requests(
     now: Now,
     node: NodeId,

@@ -1,4 +1,5 @@
-//! A leader as a *home*: it hands requests to its node's coordinator, which runs them in batches. Such a request is a *guest*.
+//! Forwards contending requests from a leader to its node's coordinator, which runs many of them in one cross-range transaction (a
+//! batch). A forwarded request is a *guest*, this range is its *home*, and a *ticket* is the leader's permission to commit it.
 //!
 //! A guest runs at most once, like any request of this range:
 //!
@@ -31,16 +32,16 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Scheduler, Task};
 
-/// A ticket ends after this time, unless its guest waits for data or the timeout of requests is longer.
+/// A ticket expires after this time or the request timeout, whichever is longer. A request that is blocked on data renews its ticket.
 const TICKET_LIFE: Duration = Duration::from_secs(3);
 
-/// See the [module](self).
+/// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator (guests).
 #[derive(Debug, Default)]
 pub(crate) struct Guests {
     term: Term,
     /// The valid ticket of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
-    /// The unreplicated lock or the prepared part of this node's latest batch, if writes of its keys should join the next one.
+    /// The lock owner of this node's latest cross-range batch, if requests for its keys should join the next batch.
     inviting: Option<LockOwner>,
     expires_at: Time,
 }
@@ -59,14 +60,14 @@ impl Guests {
         self.inviting.is_some()
     }
 
-    /// A Prepare has taken the place of an unreplicated lock.
+    /// Notes that the prepared transaction `id` has replaced the unreplicated lock `lock_id`.
     pub(super) fn note_prepared(&mut self, lock_id: Id, id: Id) {
         if self.inviting == Some(LockOwner::Unreplicated(lock_id.into())) {
             self.inviting = Some(LockOwner::Prepared(id));
         }
     }
 
-    /// Ends the tickets of requests that no gateway waits for any more. Most were never needed: their guests only read, or went elsewhere.
+    /// Expires the tickets of requests that no gateway waits for any more. Most were never needed: the request only read, or went elsewhere.
     pub(super) fn expire(&mut self, now: Time, timeout: Duration) {
         let timeout = timeout.max(TICKET_LIFE);
         if !self.tickets.is_empty() && now >= self.expires_at {
@@ -75,7 +76,7 @@ impl Guests {
         }
     }
 
-    /// The refusal of a batch that has a guest without a ticket, or has passed a blocked client.
+    /// Refuses a cross-range batch if one of its forwarded requests has no valid ticket, or if it would overtake a blocked client.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     pub(super) fn check_members(
         &self,
@@ -92,7 +93,7 @@ impl Guests {
             .then(|| refusal(Some(Why::Observed(())), awaited))
     }
 
-    /// Whether a batch should join the next batch of this home, instead of running here or waiting for locks.
+    /// Whether a request should join this range's next cross-range batch, instead of running here or waiting for locks.
     pub(super) fn is_invited(&self, request: &Request, has_homes: bool, concurrency: &ConcurrencyManager) -> bool {
         request.way == Way::ToHome
             || self.inviting.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(|locks| {
@@ -128,7 +129,7 @@ impl Guests {
         self.tickets.get(&origin).is_some_and(|(token, _)| self.ticket(*token) == ticket)
     }
 
-    /// Ends the ticket of a connection.
+    /// Revokes a connection's ticket, so that its forwarded request can no longer be prepared.
     #[inline]
     pub(crate) fn dismiss(&mut self, origin: Origin) {
         if !self.tickets.is_empty() {
@@ -136,24 +137,24 @@ impl Guests {
         }
     }
 
-    /// Keeps the ticket of a guest that waits for data. False if it has ended.
+    /// Renews the ticket of a forwarded request that is blocked on data. False if the ticket is no longer valid.
     pub(crate) fn renew_ticket(&mut self, now: Time, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
         self.tickets.get_mut(&request.origin).filter(|_| is_valid).map(|(_, at)| *at = now).is_some()
     }
 
-    /// Ends the tickets of another node's clients. If it lives, it sends their requests again.
+    /// Revokes the tickets of another node's clients. If that node is alive, it resends their requests.
     pub(super) fn dismiss_node(&mut self, node: NodeId) {
         self.tickets.retain(|origin, _| origin.node != node);
     }
 
-    /// Whether a guest that has not run may go on in this range. Its ticket ends.
+    /// Takes back a forwarded request that has not run, and revokes its ticket. True if the ticket was valid, so that the request may run here.
     pub(crate) fn takes_back(&mut self, Member { request, ticket }: &Member) -> bool {
         let is_valid = ticket.is_some_and(|ticket| self.is_valid(request.origin, ticket));
         is_valid && self.tickets.remove(&request.origin).is_some()
     }
 
-    /// The guests of a part that must not run, if there are any.
+    /// The invalid tickets among a part's forwarded requests, or None if all are valid.
     fn dismissed(&self, part: &Part) -> Option<Tickets> {
         let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin, guest.ticket));
         Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
@@ -161,12 +162,12 @@ impl Guests {
 }
 
 impl Leader {
-    /// A connection is closed.
+    /// Notes that a connection is closed, so that no request record is stored for its prepared request.
     pub(crate) fn forget_guest(&mut self, origin: Origin) {
         self.participant.forget_guest(origin);
     }
 
-    /// The clients that a batch must serve when it fills a key. `guest` finds one that waits at this node's coordinator, by its name there.
+    /// The blocked clients that a cross-range batch must serve when it fills a key. `guest` looks up a client that waits at this node's coordinator.
     pub(crate) fn waiters(
         &self,
         data_key: &[u8],
@@ -190,7 +191,8 @@ impl Leader {
         !self.concurrency.blocked().is_empty()
     }
 
-    /// Makes guests of the blocked clients that an evaluation has served. Does nothing and returns false unless all of them still wait.
+    /// Dequeues the blocked clients that a cross-range batch has served, and issues their tickets. Does nothing and returns false
+    /// unless all of them still wait.
     pub(crate) fn hand_over_woken(&mut self, now: Now, woken: &[Waiter], scheduler: &mut Scheduler) -> bool {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
@@ -210,7 +212,8 @@ impl Leader {
     }
 }
 
-/// A key that a batch may write, and the home of the clients that wait for it. That serves them in the transaction of the write.
+/// Finds a key of a write batch that forwarded requests are blocked on, and their home range. If the write is sent there, the blocked
+/// requests are served in the same transaction.
 pub(super) fn awaited_at_home(
     batch: &Batch,
     own: RangeId,
@@ -220,7 +223,7 @@ pub(super) fn awaited_at_home(
     if !concurrency.blocked().has_guests() || !batch.writes() || !batch.may_join() {
         return None;
     }
-    // The first client that waits here may move the element to such a key.
+    // The first client that is blocked on this key may be a BLMOVE, with forwarded requests blocked on its destination.
     let home_behind = |data_key: &[u8]| {
         let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().line(data_key).next()?)?;
         concurrency.blocked().home_of(&destination(first.task.batch())?).filter(|home| *home == own)
@@ -234,14 +237,14 @@ pub(super) fn awaited_at_home(
     })
 }
 
-/// Whether a batch begins with a script that belongs here by the keys that it names, though it needs others.
+/// Whether a batch that needs keys of other ranges begins with a script whose declared keys are all in this range.
 pub(super) fn is_home_of_script(batch: &Batch, proposals: &Proposals) -> bool {
     let (work, ownership) = (&batch.items[0].work, proposals.shard().span());
     let is_own = |key: &[u8]| ownership.start[..] <= *key && *key < ownership.end[..];
     work.runs_script() && work.commands().iter().all(|command| command.data_keys().all(|key| is_own(&key)))
 }
 
-/// The keys of a part on which the batch of this node has passed a blocked client.
+/// The keys of a part on which the cross-range batch of `node` has overtaken a blocked client.
 fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node = |token| concurrency.blocked().remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
     let is_its_guest = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
@@ -260,7 +263,7 @@ pub(super) fn remember_guests(
     for Guest { origin, end, record, .. } in guests {
         let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
         let key = request_record::key(replica.id(), *origin);
-        // Its client had its reply before this Finish, and may have gone on.
+        // The client got its reply before this Finish, so a later request may already have stored a newer record.
         let stored = proposals.view(IoMode::Blocking, replica).get(&key)?;
         if stored.is_none_or(|stored| RequestRecord::first_of(&stored) < Some(*end)) {
             proposals.make_room_for_cleanup(replica);

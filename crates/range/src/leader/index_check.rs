@@ -1,6 +1,6 @@
-//! [`IndexChecker`]: the second part of a check. Once the replicas agree, the leader compares its indexes with their documents.
+//! [`IndexChecker`]: the second phase of a consistency check. Once the replicas agree, the leader compares its search indexes with their documents.
 //!
-//! Each step is a job on the same frozen data. So the check ends with the leader's term, and never holds a thread for long.
+//! Each step is a separate background job on the same snapshot. So the check ends with the leader's term, and never holds a thread for long.
 
 use std::sync::Arc;
 
@@ -14,19 +14,19 @@ use crate::eval::view::OverlayView;
 use crate::job::{JobPurpose, Read, Reading, Token};
 use crate::output::Output;
 
-/// See the [module](self).
+/// The progress of comparing a range's search indexes with their documents.
 #[derive(Default)]
 pub(super) struct IndexChecker {
-    /// None before the first step.
+    /// The snapshot that all steps read. None before the first step.
     data: Option<Arc<dyn Reader + Send + Sync>>,
     job: Option<Token>,
-    /// Set between two steps.
+    /// The state of the comparison between two steps. None while a job has it.
     check: Option<IndexCheck>,
     found: Vec<Disagreement>,
 }
 
 impl IndexChecker {
-    /// Takes the result of a job, unless it is of an earlier check.
+    /// Stores the result of a step. Ignores a job of an earlier check.
     pub(super) fn handle_step(&mut self, token: Token, (check, found): (IndexCheck, Option<Disagreement>)) {
         if self.job.take_if(|job| *job == token).is_some() {
             self.check = Some(check);
@@ -50,7 +50,7 @@ impl IndexChecker {
 }
 
 impl Leader {
-    /// Goes on with the check of the indexes, at the end of a turn.
+    /// Advances the index check, at the end of an event loop iteration.
     #[inline(never)]
     pub(super) fn check_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
         let serves = self.serves(context.replica);
@@ -65,7 +65,7 @@ impl Leader {
             // The leader's documents may be the wrong ones. A repair would bring them into the index of every replica.
             IndexVerdict::Skipped("the replicas differ")
         } else if context.executor.settings().state.growth.is_some() {
-            // Frozen data keeps the space of deleted keys.
+            // The check's snapshot would keep the disk space of deleted keys from being freed.
             IndexVerdict::Skipped("a disk is nearly full")
         } else {
             return checker.begin_step(context);

@@ -1,4 +1,6 @@
-//! [`Indexing`]: runs the steps of the range's [`Indexer`] on other threads, and logs their results in portions.
+//! [`Indexing`]: runs the steps of the range's [`Indexer`] on background threads, and logs their writes in entries of bounded size.
+//!
+//! A step begins only when the writes of the step before it are applied. A *section* is the part of a search index for one span of keys.
 
 use std::time::Duration;
 
@@ -19,27 +21,28 @@ use crate::job::{JobPurpose, Read, Reading, Token};
 use crate::output::Output;
 use crate::replica::Replica;
 
-/// A step reads or writes so many times `portion_bytes_max`: about a tenth of a second of work.
+/// The I/O budget of a step, in multiples of `portion_bytes_max`: about a tenth of a second of work.
 const STEP_PORTIONS: u64 = 4;
-/// An indexer without work looks again after this time, or with the next sweep.
+/// An idle indexer is polled again after this time, or with the next expiry sweep.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// That time is longer with more sections than this.
+/// The poll interval grows by `POLL_INTERVAL` for every N index sections.
 const SECTIONS_A_POLL: u32 = 200;
-/// The pause after a step that has failed. The new section may fail in the same way.
+/// The pause after a step has found a damaged section, because the rebuilt section may fail in the same way.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
-/// The definitions are read when the library has changed, and after this time: the node may have stored that change later than it knew it.
+/// Index definitions are reread when the cluster metadata (library) changes, and also at this interval, because the node may learn of
+/// a change before it has stored it.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
 
-/// See the [module](self).
+/// Schedules a leader's background jobs for search indexes, one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Indexing {
     job: Option<Token>,
-    /// The entry with the last portion.
+    /// The last log entry with writes of the indexer. The next step waits until it is applied.
     logged: LogIndex,
     polls_at: Time,
-    /// The executor's count of changes of the library when the definitions were read, and until when they hold.
+    /// The executor's count of metadata changes when the index definitions were last read, and the time at which to reread them.
     catalog: Option<(u64, Time)>,
-    /// Whether no step has had its chance since. A library that keeps changing must not starve the steps.
+    /// Whether no step was attempted since the definitions were read. Metadata that keeps changing must not starve the steps.
     is_catalog_new: bool,
 }
 
@@ -57,7 +60,7 @@ fn has_documents(replica: &Replica<impl Engine>) -> bool {
 }
 
 impl Indexing {
-    /// Takes the result of a job, unless it is of an earlier leader.
+    /// Passes a job's result to the indexer. Ignores a job of an earlier leader.
     pub(super) fn handle_read(
         &mut self,
         token: Token,
@@ -80,7 +83,7 @@ impl Indexing {
         }
     }
 
-    /// Gives up sections that are wrong. Searches read the documents until new sections are filled.
+    /// Discards wrong index sections. Searches scan the documents until new sections are built.
     pub(super) fn rebuild(
         &mut self,
         sections: &[SectionId],
@@ -113,7 +116,8 @@ impl Indexing {
         true
     }
 
-    /// Begins to read the definitions if they may have changed. An older library than the range's would lack indexes that it has built.
+    /// Starts a job that reads the index definitions if they may have changed; true if it did. Waits until the node's metadata is as
+    /// new as the range's, because older metadata would lack indexes that the range has built.
     fn read_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
         let (now, reads, state) = (context.now.mono, context.executor.library_reads(), context.replica.state());
         let is_due = !self.is_catalog_new
@@ -178,7 +182,7 @@ impl Leader {
         &self.proposals.indexer
     }
 
-    /// Goes on with the indexes, at the end of a turn.
+    /// Advances index maintenance, at the end of an event loop iteration.
     #[inline]
     pub(super) fn keep_indexes(&mut self, context: &mut Context<'_, impl Engine>) {
         if context.executor.settings().state.shared.has_indexes || !self.proposals.indexer.is_empty() {
@@ -197,7 +201,7 @@ impl Leader {
         if waits || !serves || !has_documents(context.replica) || !context.executor.has_sections() {
             return;
         }
-        // A new leader must not give up the sections for a split whose plan it has yet to see.
+        // A new leader must not discard the sections that were built for a split whose plan it has not seen yet.
         let lacks_cut =
             reshaper.cut().is_none() && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
         if indexing.log_portion(proposals, context) || indexing.read_catalog(context) {
@@ -219,7 +223,7 @@ impl Leader {
         !indexer.is_empty() && batch.writes() && batch.data_keys().any(|key| indexer.is_outrun_at(&key))
     }
 
-    /// The same for the part of a transaction.
+    /// Whether a transaction's Prepare writes a key whose index does not keep up.
     pub(crate) fn is_index_outrun_by_step(&self, step: &Step) -> bool {
         let (indexer, Some(Action::Prepare(part))) = (&self.proposals.indexer, &step.action) else { return false };
         !indexer.is_empty() && part.changes.iter().any(|change| indexer.is_outrun_at(&change.key))

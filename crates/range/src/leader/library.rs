@@ -1,4 +1,5 @@
-//! A range that was down catches up with the changes of the library that have left it out.
+//! Lets a range catch up with changes of the cluster metadata that skipped it while it was down. The code calls this metadata
+//! (scripts, functions, users and settings) the *library*.
 
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, WriteOp};
@@ -8,7 +9,7 @@ use crate::context::Context;
 use crate::error::NodeError;
 use crate::format::spans::METADATA_RANGE;
 
-/// Logs the version of this node's library, if that is higher.
+/// Logs this node's metadata version as the range's, if the range's is lower.
 pub(super) fn follow_library(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,
@@ -17,7 +18,7 @@ pub(super) fn follow_library(
         return Ok(());
     };
     context.executor.load_library(context.executor.pool().latest_library(), context.replica)?;
-    // The metadata range gets a version together with its records, from the Finish.
+    // The metadata range must get a new version together with the changed records, from the transaction's Finish.
     let lacks_records = context.replica.id() == METADATA_RANGE && own.is_library_changing();
     if own.library_version() < context.executor.library_version() && !lacks_records {
         let (key, value) =

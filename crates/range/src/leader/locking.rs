@@ -1,4 +1,4 @@
-//! The steps with which a transaction waits at a leader: for unreplicated locks; or for data, as a blocked client.
+//! Handles the messages that make a transaction wait at a leader: for unreplicated (in-memory) locks, or for data as a blocked client.
 
 use std::time::Duration;
 
@@ -74,7 +74,7 @@ impl Leader {
         }
     }
 
-    /// Grants the unreplicated locks whose turn it is, after keys were released.
+    /// Grants the queued unreplicated locks that no longer conflict. Call it after locks were released.
     pub(crate) fn grant_locks(&mut self, context: &mut Context<'_, impl Engine>) {
         for (subject, locks) in self.concurrency.dequeue() {
             let granted = Verdict::Granted(grant(
@@ -98,7 +98,7 @@ fn grant(
     concurrency: &mut ConcurrencyManager,
     replica: &Replica<impl Engine>,
 ) -> Grant {
-    // A change of the library that is left in doubt blocks all later ones. Its coordinator waits for a new entry, which proves a quorum.
+    // A metadata change that is left in doubt blocks all later ones. So its coordinator first waits for a new entry, which proves a quorum.
     let new_entry = locks.writes.covers(&KeySet::everything()).then(|| {
         proposals.keep_time(now, replica);
         proposals.stamp(now, replica)
@@ -107,7 +107,7 @@ fn grant(
     Grant { changed_at: needs.as_u64(), date_ms: replica.next_stamp(now).ms() }
 }
 
-/// Keeps an unreplicated lock alive, and tells its state.
+/// Renews an unreplicated lock, and returns its state.
 pub(super) fn renew(
     now: Now,
     id: Id,
@@ -127,7 +127,7 @@ pub(super) fn renew(
     }
 }
 
-/// Puts a client that is blocked at a coordinator in line, if its evaluation is current.
+/// Queues a client that is blocked at a coordinator on its keys in this range, if its reads are still valid.
 pub(super) fn wait(
     subject: Subject,
     wait: Wait,
@@ -150,7 +150,7 @@ pub(super) fn wait(
     let remote = RemoteWait { keys: wait.keys.clone(), kind, claim_interval, home: wait.home.map(RangeId) };
     concurrency.block_remote(context.now.mono, (arrived, token), subject, remote);
     for key in wait.keys.iter().filter(|_| is_unchecked) {
-        // A prepared part that writes it does the same at its Finish.
+        // If a prepared part writes the key, its Finish signals the key too.
         if !matches!(proposals.view(IoMode::NonBlocking, context.replica).get(key), Ok(None)) {
             concurrency.blocked_mut().signal(key);
         }
@@ -158,7 +158,7 @@ pub(super) fn wait(
     Response::Nothing
 }
 
-/// It is the turn of a client at a coordinator: locks its keys that have data, so that the clients behind it wait.
+/// Wakes a client that is blocked at a coordinator. Locks those of its keys that have data, so that the clients queued after it wait.
 pub(super) fn offer(
     token: Token,
     proposals: &mut Proposals,

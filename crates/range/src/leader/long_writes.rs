@@ -1,4 +1,4 @@
-//! [`LongWrites`]: writes that are too long for the loop. Each is an optimistic transaction whose only participant is this range.
+//! [`LongWrites`]: writes that are too long for the event loop. Each is an optimistic transaction whose only participant is this range.
 //!
 //! ```text
 //!  the log is applied ──> evaluated over frozen data, on another thread ──> validated ──> portions ──> one entry
@@ -6,8 +6,9 @@
 //!          └───────────────── granted <── a lock waits in the queue <───────────┘
 //! ```
 //!
-//! It is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no record: it commits in one
-//! phase. A large new value is [staged](crate::eval::staged) first, under an unreplicated lock. A range runs one long write at a time.
+//! A long write is evaluated, validated and queued like a transaction across ranges. With one participant it needs no Prepare and no
+//! record: it commits in one phase. A large new value is [staged](crate::eval::staged) first, in several log entries (*portions*),
+//! under an unreplicated lock. A range runs one long write at a time.
 //!
 //! Invariants:
 //!
@@ -45,21 +46,21 @@ use crate::job::{Read, Token, Written};
 use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
-/// From this attempt on all keys are locked.
+/// After this many failed attempts, a long write locks all keys of the range.
 const LOCKS_ALL_FROM: u32 = 2;
 
-/// After this many attempts, the keys that it reads expire faster than it can run.
+/// A long write gives up after this many attempts: the keys that it reads expire faster than it can run, or it keeps meeting locks.
 const TRIES_MAX: u32 = 8;
 
-/// If nothing follows a portion for this many request timeouts, the sweep removes what was staged.
+/// The sweep deletes a partly staged value if no further portion or commit follows within this many request timeouts.
 const STAGED_FOR: u32 = 2;
 
-/// The progress of the batches that wait with [`Reason::LongWrite`]. See the [module](self).
+/// The queue of the batches that wait with [`Reason::LongWrite`], and the progress of the first.
 #[derive(Default)]
 pub(super) struct LongWrites {
     /// In order; only the first is in progress.
     queue: VecDeque<LongWrite>,
-    /// Of the first.
+    /// The phase of the first write in the queue.
     phase: Phase,
     /// The current attempt reads a state that has all changes up to this stamp.
     since: Stamp,
@@ -68,7 +69,7 @@ pub(super) struct LongWrites {
 struct LongWrite {
     token: Token,
     batch: Arc<Batch>,
-    /// The memory of its reply, changes and messages.
+    /// The memory reservation for the write's reply, changes and Pub/Sub messages.
     claim: Claim,
     /// Number of failed attempts.
     tries: u32,
@@ -84,26 +85,26 @@ enum Phase {
     Draining(LogIndex),
     /// Running on another thread, which stops when this is dropped.
     Running { _handle: CancelOnDrop },
-    /// Evaluated, and being logged in portions. The next one follows when it is loaded and this entry is applied.
+    /// Evaluated, and being logged in portions. The next portion is logged once it is loaded and the entry with this index is applied.
     Staging(Box<Written>, LogIndex),
 }
 
 /// What the leader must do next for the first long write.
 pub(super) enum Step {
-    /// Nothing.
+    /// Nothing can be done yet.
     Wait,
-    /// [`LongWrites::validate`].
+    /// Call [`LongWrites::validate`] with this result.
     Validate(Box<Written>),
-    /// Log its changes, in a new entry.
+    /// Log the write's changes, in a new entry.
     Commit(Box<Written>),
-    /// Answer it. It has changed nothing.
+    /// Send this reply. The write has changed nothing.
     Refuse(Done),
-    /// Return it to its gateway.
+    /// Return the batch to its gateway, for this reason.
     Return(Refused),
 }
 
 impl LongWrites {
-    /// Queues the first piece of a batch.
+    /// Parks a batch, and queues its first item as a long write.
     pub(super) fn push(
         &mut self,
         now: Time,
@@ -145,7 +146,7 @@ impl LongWrites {
         scheduler.take(Reason::LongWrite, token).expect("a long write is in the table").task
     }
 
-    /// Goes on with the first write, as far as its unreplicated lock, its memory and the applied entries allow.
+    /// Advances the first write, as far as its lock, its memory reservation and the applied index allow.
     pub(super) fn poll(
         &mut self,
         proposals: &mut Proposals,
@@ -157,7 +158,7 @@ impl LongWrites {
                 LockStatus::Waiting(Some(_)) => return Ok(Step::Return(Refused::Locked)),
                 LockStatus::Waiting(None) => None,
                 LockStatus::Granted(_) => self.queue[0].claim.try_grant().then_some(0),
-                // A write passes those that wait for memory.
+                // A write may overtake earlier writes that wait for memory.
                 LockStatus::Ended => self.queue.iter().position(|write| write.claim.try_grant()),
             };
             let Some(next) = next else { return Ok(Step::Wait) };
@@ -211,7 +212,7 @@ impl LongWrites {
         Ok(Step::Wait)
     }
 
-    /// Checks that the first write would read the same now. If so, logs its next portion or lets it commit; else it begins again.
+    /// Checks that the first write's reads are still valid. If so, logs its next portion or lets it commit; otherwise retries the write.
     pub(super) fn validate(
         &mut self,
         mut written: Box<Written>,
@@ -231,7 +232,7 @@ impl LongWrites {
         let Some(Outcome { versions_used, .. }) = written.outcome else {
             return Ok(refusal(why_too_long(&write.batch.items[0].work)));
         };
-        // It gets an entry of its own, which has the full size available, and comes after the time of the open one.
+        // The write gets a log entry of its own, with the full size available and a later timestamp than the open entry.
         proposals.seal(context.replica);
         let next_ms = context.replica.next_stamp(context.now).ms();
         let is_current = write.is_current(&written, self.since, proposals, concurrency, context);
@@ -344,7 +345,7 @@ impl LongWrite {
         handle
     }
 
-    /// Whether the evaluation of the state `since` is still valid, and no lock forbids its next entry.
+    /// Whether the write's reads at timestamp `since` are still valid, and no lock forbids its next log entry.
     #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     fn is_current(
         &mut self,
@@ -361,7 +362,7 @@ impl LongWrite {
         let Validation { is_unchanged, was_locked } =
             concurrency.validate(Holder::LongWrite(self.token), &locks.reads, since, &[]);
         let is_free = if staged.portions.is_empty() {
-            // The commit takes no locks, so it obeys those of others as a plain command does. But its own lock was granted past a woken client's turn.
+            // The commit takes no locks, so it obeys others' locks like a plain command. But a write that held a lock ignores `Turn` locks.
             let is_forbidden = outcome.as_ref().is_some_and(|outcome| concurrency.forbids(&outcome.changes));
             (!is_forbidden || (was_locked && concurrency.may_lock(locks, was_locked)))
                 && !proposals.ownership().is_some_and(|own| own.locked().meets(&locks.reads))
@@ -372,7 +373,8 @@ impl LongWrite {
         is_free && (is_unchanged || staged.portions.has_begun() || planted!(context.replica, MissChangesMeanwhile))
     }
 
-    /// The unreplicated lock for work on these keys. Transactions may go on reading them, until one has made an attempt fail.
+    /// The locks to request for these keys. They are read locks, so that transactions can still read the keys, until a transaction's
+    /// lock has made an attempt fail.
     fn wanted(&self, mut locks: Locks) -> Locks {
         if !self.has_met_lock {
             locks.reads.join(&std::mem::take(&mut locks.writes));
@@ -380,13 +382,13 @@ impl LongWrite {
         locks
     }
 
-    /// The attempt that needed these locks has met a conflict. The next one runs under an unreplicated lock.
+    /// Handles a conflict of the attempt that needed `locks`: requests an unreplicated lock for the next attempt, or gives up after `TRIES_MAX`.
     fn retry(&mut self, locks: Locks, concurrency: &mut ConcurrencyManager, executor: &Executor) -> Step {
         mark!(LongWriteAgain);
         self.claim.clear();
         self.tries += 1;
         let reads = match self.tries {
-            // Each attempt has written other keys, which transactions had read. So it becomes a transaction itself.
+            // Each attempt wrote different keys, which transactions had read. So the write is rerun as a transaction at a coordinator.
             TRIES_MAX.. if self.has_met_lock => return Step::Return(Refused::Locked),
             TRIES_MAX.. => return refusal(EXPIRES_TOO_FAST),
             LOCKS_ALL_FROM.. => KeySet::everything(),
@@ -394,7 +396,7 @@ impl LongWrite {
         };
         concurrency.request_for_long_write(self.token, self.wanted(Locks { reads, writes: locks.writes }));
         if let LockStatus::Waiting(_) = concurrency.status(Holder::LongWrite(self.token)) {
-            // The work ahead of it may need the memory that it was granted.
+            // Release the memory reservation: the work ahead in the lock queue may need it.
             self.claim = executor.pool().replies.claim();
         }
         Step::Wait

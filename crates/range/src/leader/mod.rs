@@ -69,7 +69,7 @@ use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
 use crate::scheduler::{Life, ParkedTask, Reason, Scheduler};
 
-/// See the [module](self).
+/// The in-memory state of a range's leader for one Raft term: its proposals, locks, transactions and background jobs.
 pub(crate) struct Leader {
     proposals: Proposals,
     concurrency: ConcurrencyManager,
@@ -78,18 +78,18 @@ pub(crate) struct Leader {
     gateways: Gateways,
     guests: Guests,
     chains: Chains,
-    /// While entries wait to be applied: the last one that was, and since when.
+    /// While the log has unapplied entries: the applied index, and the time since which it has not advanced.
     stall: Option<(LogIndex, Time)>,
     sweeper: Sweeper,
     eviction: Eviction,
     briefing: Briefing,
     indexing: Indexing,
     reshaper: Reshaper,
-    /// The last comparison of replicas.
+    /// The running or last consistency check of the replicas.
     check: Option<CheckStatus>,
-    /// Set until that comparison has ended for the indexes too.
+    /// Compares the search indexes with their documents. Set from the start of a consistency check until that comparison ends.
     index_checker: Option<Box<IndexChecker>>,
-    /// The system range logs too little to count.
+    /// This leader's share of the node's log cache. None for the system range, which logs too little to need one.
     _log_cache_share: Option<Arc<()>>,
 }
 
@@ -138,7 +138,8 @@ impl Leader {
         self.proposals.into_results().abandon(unresolved, scheduler);
     }
 
-    /// Whether it may execute commands: not during a transfer of leadership or the pause of a split or merge, nor once consensus knows that the term is over.
+    /// Whether the leader may execute commands. False during a leadership transfer, while paused for a split or merge, and once Raft
+    /// knows that the term is over.
     pub(crate) fn serves(&self, replica: &Replica<impl Engine>) -> bool {
         replica.leads_in(self.proposals.term()) && !self.reshaper.is_paused()
     }
@@ -181,7 +182,7 @@ impl Leader {
         self.participant.prepared()
     }
 
-    /// Whether a transaction that the applied state shows as prepared is committed, if that is known here.
+    /// `Some(true)` if readers may treat a transaction as committed although the applied state still shows it as prepared; otherwise None.
     pub(crate) fn outcome(&self, id: Id, replica: &Replica<impl Engine>) -> Option<bool> {
         let is_committed = self.participant.is_committed(id, replica.state().applied().stamp);
         (is_committed || planted!(replica, ReadUndecided)).then_some(true)
@@ -204,12 +205,12 @@ impl Leader {
         self.check.as_ref().filter(|check| !check.has_ended()).map(|check| check.id)
     }
 
-    /// The gateways, with the entries that their request records are deleted in.
+    /// Borrows the gateway table together with the proposals, through which it deletes request records.
     pub(crate) fn gateways(&mut self) -> (&mut Gateways, &mut Proposals) {
         (&mut self.gateways, &mut self.proposals)
     }
 
-    /// Checks that a request of another node is meant for this term, and not from an earlier life of its gateway.
+    /// Checks that another node's request is meant for this term, and is not from an earlier process or connection (`Life`) of its gateway.
     pub(crate) fn admit(
         &mut self,
         term: Term,
@@ -223,7 +224,7 @@ impl Leader {
         self.gateways.hear(node, life, planted!(replica, AcceptStale)).then_some(()).ok_or(Refused::Stale)
     }
 
-    /// Checks that a batch which has waited may still run: the leader serves, and the gateway is in the same life.
+    /// Checks that a parked batch may still run: the leader serves, and the batch's gateway has neither restarted nor reconnected.
     pub(crate) fn readmit(&self, waiter: &ParkedTask, replica: &Replica<impl Engine>) -> Result<(), Refused> {
         if !self.serves(replica) {
             return Err(Refused::NotLeader);
@@ -266,7 +267,8 @@ impl Leader {
         self.proposals.apply(replica)
     }
 
-    /// After entries were applied: sends their results, and goes on with a long write. True if there is more work for this turn.
+    /// Ends an event loop iteration (a turn): sends the results of applied entries, and advances long writes and background jobs. True
+    /// if there is more work for this turn.
     pub(crate) fn end_turn(&mut self, context: &mut Context<'_, impl Engine>) -> Result<bool, NodeError> {
         self.keep_census(context)?;
         self.proposals.results().note_waits(context.now.mono, context.replica);
@@ -288,7 +290,7 @@ impl Leader {
         Ok(self.concurrency.has_released() || self.can_wake(context.replica, context.executor))
     }
 
-    /// Whether blocked clients wait for the budget of the next turn, or a split or merge goes on in it.
+    /// Whether the next event loop iteration has work: blocked clients that exceeded this iteration's budget, or a step of a split or merge.
     pub(crate) fn waits_for_turn(&self, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let wakes = self.concurrency.blocked().has_ready_keys() && executor.pool().turn.is_spent_on_waking();
         (wakes && self.serves(replica)) || (self.reshaper.is_busy() && self.reshaper.has_more())
@@ -304,7 +306,8 @@ impl Leader {
         self.concurrency.blocked().deadline().map_or(sweep, |deadline| deadline.min(sweep))
     }
 
-    /// Sweeps, unless the node holds that back; and answers blocked clients whose timeout has ended.
+    /// Runs the leader's timers: expires locks, tickets and keys, and answers blocked clients that have timed out. `holds_sweeps`
+    /// suspends the expiry sweep and eviction.
     pub(crate) fn handle_timeout(
         &mut self,
         holds_sweeps: bool,
@@ -346,7 +349,7 @@ impl Leader {
         Ok(())
     }
 
-    /// A job of a leader has ended. That of an earlier term has a token that no part knows.
+    /// Dispatches the result of a background job. A job of an earlier term is ignored, because no component knows its token.
     pub(crate) fn handle_read(
         &mut self,
         token: Token,
@@ -396,7 +399,7 @@ impl Leader {
                 self.step_long_write(next, context)?;
             }
             Step::Commit(written) => {
-                // It may have set deadlines that are already past.
+                // The long write may have set expiry times that are already past.
                 self.sweeper.rewind(written.stamp.ms());
                 self.long_writes.commit(*written, &mut self.proposals, &mut self.concurrency, context)?;
             }

@@ -1,4 +1,6 @@
-//! [`OpenEntry`]: the log entry that commands currently write to, with its stamps and versions.
+//! [`OpenEntry`]: the log entry that commands currently write to, before it is proposed.
+//!
+//! It may stay open for several event loop iterations (turns). Each gets a timestamp above all earlier timestamps and key versions.
 
 use dstore_storage::WriteOp;
 use dstore_storage::layout::Stamp;
@@ -6,11 +8,11 @@ use dstore_wire::Outgoing;
 
 #[derive(Debug, Default)]
 pub(super) struct OpenEntry {
-    /// The stamp of its first turn.
+    /// The timestamp of the event loop iteration that opened the entry.
     pub(super) first_stamp: Stamp,
-    /// The stamp of the current turn.
+    /// The timestamp of the current event loop iteration.
     pub(super) stamp: Stamp,
-    /// That turn has ended: call [`OpenEntry::resume`] before the next command.
+    /// Whether the iteration of `stamp` has ended. If so, call [`OpenEntry::resume`] before the next command.
     pub(super) is_kept: bool,
     /// The version for the next written key.
     pub(super) next_version: u64,
@@ -20,7 +22,7 @@ pub(super) struct OpenEntry {
     pub(super) carries_time: bool,
     /// Messages to publish once the entry is applied.
     pub(super) messages: Vec<Outgoing>,
-    /// How many of them, at the end, are those of the last outcome and have no cause yet.
+    /// The number of trailing `messages` that come from the last command and are not yet tagged with their request.
     pub(super) unsigned: usize,
     /// The positions of the operations that evict keys.
     pub(super) evictions: Vec<std::ops::Range<u64>>,
@@ -31,7 +33,7 @@ impl OpenEntry {
         OpenEntry { first_stamp: stamp, stamp, next_version: stamp.as_u64(), ..OpenEntry::default() }
     }
 
-    /// Begins another turn.
+    /// Takes a new timestamp, for another event loop iteration.
     pub(super) fn resume(&mut self, date_ms: u64) {
         self.stamp = Stamp::next(self.last_stamp().as_u64(), date_ms);
         (self.next_version, self.is_kept) = (self.stamp.as_u64(), false);
@@ -42,7 +44,7 @@ impl OpenEntry {
         Stamp::from_u64(self.next_version - 1).max(self.stamp)
     }
 
-    /// Whether it must be logged.
+    /// Whether the entry must be logged: it has operations or messages, or a reply depends on its time.
     pub(super) fn matters(&self) -> bool {
         !self.ops.is_empty() || self.carries_time || !self.messages.is_empty()
     }

@@ -1,4 +1,5 @@
-//! [`ParticipantState`]: the parts of transactions that a leader has logged, those that it will never log, and the answers that wait for a commit.
+//! [`ParticipantState`]: a leader's side of two-phase commit. It tracks the logged *parts* (a transaction's reads and changes in this
+//! range), the transaction ids that can no longer be prepared, and the answers that wait for a Raft commit.
 //!
 //! It answers the steps that follow a Prepare: Probe, Revoke, Confirm, Finish and Forget.
 
@@ -30,7 +31,7 @@ use crate::replica::Replica;
 use crate::replica::commits::Uncommitted;
 use crate::scheduler::{Scheduler, Task};
 
-/// More coordinators than a term sees: a peer that names more is faulty.
+/// The maximum number of coordinators in `vote_floors`. No term sees this many, so a peer that names more is faulty.
 const VOTE_FLOORS_MAX: usize = 100_000;
 
 /// An answer that waits until the entry with its stamp is applied.
@@ -42,23 +43,24 @@ struct HeldAnswer {
     answer: Box<Answer>,
 }
 
-/// See the [module](self).
+/// A leader's transaction records, votes and delayed answers, as a participant in two-phase commit.
 #[derive(Debug, Default)]
 pub(super) struct ParticipantState {
-    /// The range's records in log order, each with the time at which it is overdue.
+    /// The range's transaction records, including unapplied ones, each with the time at which its recovery is due.
     records: BTreeMap<Id, (Record, Time)>,
-    /// The prepared ones that have guests.
+    /// The prepared transactions that contain requests forwarded by this range (guests).
     hosting: Vec<Id>,
-    /// The guests of aborted parts, until the entry with this stamp is applied. A deposed leader may abort what its successor has committed.
+    /// The forwarded requests of aborted parts, kept until the abort's entry, with this stamp, is applied. A deposed leader may abort
+    /// a transaction that its successor has committed.
     aborting: VecDeque<(Stamp, Guest)>,
-    /// The stamp of the last Finish that has woken blocked clients. Nobody may see its changes without what those have taken.
+    /// The stamp of the last Finish that has woken blocked clients. No reader may see its changes without also seeing those clients' pops.
     woke_at: Stamp,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
     /// only, so a No is final without being logged.
     vote_floors: BTreeMap<NodeId, Id>,
-    /// Each is sent when the entry with its stamp is applied.
+    /// Answers that clients wait for. Each is sent when the entry with its stamp is applied.
     answers: VecDeque<HeldAnswer>,
-    /// The same for the answers to Finish and Forget, if no client waits for them.
+    /// Answers to Finish and Forget that no client waits for. Each is sent when the entry with its stamp is applied.
     receipts: VecDeque<HeldAnswer>,
 }
 
@@ -80,7 +82,7 @@ impl ParticipantState {
         Ok(())
     }
 
-    /// Takes over the votes of this term, when the leader starts anew within it.
+    /// Carries the vote floors over when the leader's state is rebuilt within a term, after a split or merge.
     pub(super) fn keep_vote_floors(&mut self, before: ParticipantState) {
         self.vote_floors = before.vote_floors;
     }
@@ -124,12 +126,12 @@ impl ParticipantState {
         }
     }
 
-    /// The entry with this stamp aborts a part with these guests.
+    /// Keeps the forwarded requests of an aborted part until the entry with this stamp is applied.
     fn note_aborted(&mut self, stamp: Stamp, guests: Vec<Guest>) {
         self.aborting.extend(guests.into_iter().map(|guest| (stamp, guest)));
     }
 
-    /// Whether readers may take a transaction for committed that the applied state shows as prepared. An abort counts only when it is applied.
+    /// Whether readers may treat a transaction as committed although the applied state shows it as prepared. An abort counts only when it is applied.
     pub(super) fn is_committed(&self, id: Id, applied: Stamp) -> bool {
         self.woke_at <= applied && self.records.get(&id).is_some_and(|(record, _)| record.is_committed)
     }
@@ -138,17 +140,17 @@ impl ParticipantState {
         self.woke_at = stamp;
     }
 
-    /// Whether a Finish behind this stamp has woken blocked clients.
+    /// Whether a Finish after this stamp has woken blocked clients.
     pub(super) fn has_woken_behind(&self, stamp: Stamp) -> bool {
         self.woke_at > stamp
     }
 
-    /// Puts a record back that could not be finished. It is in doubt.
+    /// Restores a record whose Finish has failed. The transaction is in doubt at once.
     fn put_back(&mut self, now: Time, id: Id, record: Record) {
         self.put(id, record, now);
     }
 
-    /// Removes a record if it is in this state.
+    /// Removes and returns a transaction's record, if its state matches `is_committed`.
     fn take(&mut self, id: Id, is_committed: bool) -> Option<Record> {
         self.records.get(&id).filter(|(record, _)| record.is_committed == is_committed)?;
         self.hosting.retain(|hosting| *hosting != id);
@@ -164,7 +166,7 @@ impl ParticipantState {
         self.vote_floors.get(&id.node).map_or(self.vote_floors.len() < VOTE_FLOORS_MAX, |floor| *floor < id)
     }
 
-    /// Records a vote. True if it is the first on this id or a later one.
+    /// Records a vote on `id`. True if neither this id nor a later one of its coordinator was voted on before.
     pub(super) fn raise_vote_floor(&mut self, id: Id) -> bool {
         let is_first = self.is_above_vote_floor(id);
         if is_first {
@@ -189,7 +191,8 @@ impl ParticipantState {
         Some(Why::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
-    /// Adds the answers that clients wait for to the writers. The log ends at `sealed`. True if the open entry has a Finish or a Forget.
+    /// Counts the answers that clients wait for as writers in `load`, for group commit. `sealed` is the stamp of the last proposed
+    /// entry. True if the open entry has a Finish or a Forget that no client waits for.
     pub(super) fn count(&self, sealed: Stamp, load: &mut Uncommitted) -> bool {
         let sealed_answers = self.answers.partition_point(|held| held.stamp <= sealed);
         load.sealed_writers += sealed_answers;
@@ -216,7 +219,8 @@ impl ParticipantState {
         task.remembered().is_some_and(|origin| self.has_guest(origin, task.batch().first))
     }
 
-    /// Whether a step asks for a vote that may be forgotten, so that a No would be wrong. Records do not wait for a coordinator that is removed.
+    /// Whether a coordinator asks for a vote whose record may already be deleted, so that a No could be wrong. Records are deleted
+    /// without waiting for a coordinator that was removed from the cluster.
     pub(super) fn may_be_forgotten(
         &self,
         from: NodeId,

@@ -1,4 +1,4 @@
-//! Planted bugs in the effects of commands: see [`Planted`].
+//! Deliberate bugs in the effects of commands, which tests must detect: see [`Planted`].
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub(crate) fn spoil(bug: Planted, range: RangeId, stamp: Stamp, effects: &mut Ve
     }
 }
 
-/// Bytes of a large sorted set's fields before its late changes: see `dstore_kv`.
+/// The size of a large sorted set's head fields, which precede its deferred count updates (late changes): see `dstore_kv`.
 const SORTED_SET_BYTES: usize = 14;
 
 fn lose_late_counts(op: &mut WriteOp) {
@@ -40,7 +40,7 @@ fn lose_late_counts(op: &mut WriteOp) {
     }
 }
 
-/// The head in a record, if it is that of a key.
+/// Decodes a record as a user key's head (its main record). None for any other record.
 fn head_of(key: &[u8], value: &[u8]) -> Option<Head> {
     let is_head = key::is_users(key) && key::decode(key).is_ok_and(|decoded| decoded.sub.is_empty());
     is_head.then(|| Head::decode(value).ok())?
@@ -87,7 +87,7 @@ pub(super) fn hide_kill(bug: Option<Planted>, batch: Arc<Batch>) -> Arc<Batch> {
     batch.with_items(items)
 }
 
-/// The second half.
+/// The second half of `Planted::KeepKilledChanges`: reports the script as killed, but keeps its changes.
 pub(super) fn report_kill(bug: Option<Planted>, work: &Work, outcome: &mut Option<dstore_kv::Outcome>) {
     let mut callers = work.commands().iter().filter_map(|command| command.caller.as_ref());
     if let (Some(Planted::KeepKilledChanges), Some(outcome)) = (bug, outcome)

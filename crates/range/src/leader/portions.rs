@@ -1,14 +1,15 @@
-//! The steps that log a transaction's changes in several entries.
+//! Logs a large transaction's changes in several log entries (*portions*).
 //!
-//! **Stage** logs records of new generations before the Prepare, and files these as orphans that are due at once. Invariants:
+//! **Stage** logs the chunks or members of large new values (new *generations*) before the Prepare. It enters each generation in the
+//! expiry index as an *orphan* that is due at once, so the sweep deletes it if the transaction fails. Invariants:
 //!
-//! 1. The sweep passes them by, because their key is locked without a gap: by one unreplicated lock from the first portion on, then by the prepared
-//!    part. A lock counts its portions, so Prepare fails if it has ended in between.
-//! 2. Finish removes them from the expiry index before the lock ends.
+//! 1. The sweep skips these orphans, because their key is locked without a gap: by one unreplicated lock from the first portion on,
+//!    then by the prepared part. A lock counts its portions, so Prepare fails if the lock has ended in between.
+//! 2. Finish removes the orphans from the expiry index before the lock ends.
 //! 3. A generation is staged once. Its number is above the last change of its key, and a portion is such a change with a later stamp.
 //!
-//! **Finish** takes one entry, unless the part was prepared under a higher limit. Then the part stays prepared until its last entry, and
-//! the next leader may write it all again.
+//! **Finish** takes one entry, unless the part was prepared under a higher entry size limit. Then the part stays prepared until its
+//! last entry, and the next leader may write all its changes again.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Changes, DatabaseSet, Outcome, View, ViewError};
@@ -36,12 +37,12 @@ use crate::format::stored_size::SIZES_BYTES_MAX;
 use crate::replica::Replica;
 use crate::replica::validator::STAMP_MAX;
 
-/// How a transaction files its staged generations: they are due at once.
+/// The builder of expiry index records for a transaction's staged values. The records are due at once.
 fn orphans(range: RangeId, assumptions: &Assumptions) -> Orphans {
     Orphans { range, due_ms: Stamp::from_u64(assumptions.stamp).ms() }
 }
 
-/// What must be logged with these changes of a part, so that the staged generations which they name are no longer orphans.
+/// The operations that remove the staged values which `changes` refer to from the expiry index. They must be logged with these changes.
 pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> Vec<WriteOp> {
     let changes = if part.portions > 0 { changes } else { &[] };
     let names = changes
@@ -50,7 +51,8 @@ pub(super) fn adoptions(range: RangeId, part: &Part, changes: &[WireChange]) -> 
     names.map(|name| orphans(range, &part.assumptions).withdraw(&name)).collect()
 }
 
-/// What the range refuses for lack of space, if that is more than an evaluation has assumed. `has_staged`: its own records may have filled it.
+/// The range's out-of-space restrictions, if they are stricter than the transaction has assumed. With `has_staged`, full databases are
+/// ignored, because the transaction's own staged records may have filled them.
 pub(super) fn stricter_quota_state(
     assumptions: &Assumptions,
     has_staged: bool,
@@ -61,12 +63,12 @@ pub(super) fn stricter_quota_state(
     (quota_state != assumptions.quota_state).then_some(quota_state)
 }
 
-/// The bytes of a change in an entry, without what is derived from it.
+/// The encoded size of a change in a log entry, without derived records such as those of the expiry index.
 fn bytes_of(change: &Change) -> usize {
     change.bytes_len() + entry::encoded_len(&WriteOp::Put { key: Bytes::new(), value: Bytes::new() })
 }
 
-/// Makes changes replace the heads that are there now: an earlier leader may have written some of them.
+/// Rereads the previous head (`was`) of each changed key, because an earlier leader may already have written some of the changes.
 fn read_replaced(changes: &mut Changes, view: &dyn View) -> Result<(), ViewError> {
     for change in changes {
         if let Change::Key { key, was, .. } = change {
@@ -96,7 +98,7 @@ pub(super) fn effect_bytes(
         return Ok(None);
     };
     let (view, mut effects) = (proposals.view(IoMode::Blocking, replica), adoptions(replica.id(), part, &part.changes));
-    // Until then only the range's key counts can change: a deletion of one may become a write. Finish adds the sizes.
+    // Until the Finish only the range's key counts can change: the deletion of a count may become a write. Finish also adds the sizes.
     let spare = 256 * size_of::<u64>() + SIZES_BYTES_MAX;
     match dstore_kv::settle(changes, replica.state().owner(), Stamp::ZERO, &view, &mut effects) {
         Err(ViewError::Corrupt { .. }) => Ok(None),
@@ -108,7 +110,7 @@ pub(super) fn effect_bytes(
     }
 }
 
-/// Logs the next portion under an unreplicated lock.
+/// Handles Stage: logs the next portion of a transaction's large values, under its unreplicated lock.
 pub(super) fn stage(
     lock_id: Id,
     portion: &Portion,
@@ -187,7 +189,7 @@ pub(super) fn write_changes(
     }
     let (mut left, mut count_max, mut versions) = (&part.changes[..], usize::MAX, FeedVersions::of(part));
     while !left.is_empty() {
-        // The heads that the other changes replace can be read only behind the flushes.
+        // Log database flushes first: the previous heads for the other changes can be read only after them.
         let empties = |wire: &&WireChange| is_inherited && matches!(wire.to_change(), Some(Change::Emptied { .. }));
         let flushes = left.iter().take_while(empties).count();
         let (portion, rest) = left.split_at(count_max.min(if flushes > 0 { flushes } else { left.len() }));
@@ -218,7 +220,7 @@ pub(super) fn write_changes(
         }
     }
     if part.assumptions.changes_library {
-        // The range may have followed a later change, which skipped it.
+        // The range may already have caught up with a later metadata change that skipped it.
         let version = part.assumptions.stamp.max(proposals.shard().library_version());
         let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
         proposals.put(now, WriteOp::Put { key, value }, replica);

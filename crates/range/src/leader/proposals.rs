@@ -1,12 +1,12 @@
-//! [`Proposals`]: everything that a leader has evaluated and not applied yet. Entries are opened, filled and sealed here.
+//! [`Proposals`]: everything that a leader has evaluated and not applied yet. Log entries are opened, filled and *sealed* (proposed to Raft) here.
 //!
 //! ```text
 //!   append ──> open entry ──seal──> proposed ──committed──> applied ──> release: results are sent
 //!                  └────── overlay ──────┘
 //! ```
 //!
-//! Commands of one turn of the loop, or of several, share the *open* entry. Each turn has its own stamp, as if it had an entry of its
-//! own. So no command runs at a time from before it arrived.
+//! Commands of one or more event loop iterations (*turns*) share the *open* entry. Each turn has its own *stamp* (hybrid logical
+//! timestamp), as if it had an entry of its own. So no command runs at a time from before it arrived.
 //!
 //! Invariants:
 //!
@@ -45,7 +45,7 @@ use crate::replica::validator::STAMP_MAX;
 use crate::scheduler::{Scheduler, Task};
 use crate::tally::{Delta, Tally};
 
-/// See the [module](self).
+/// A leader's write pipeline: the open log entry, the overlay of unapplied effects, and the results that wait for their entries.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     term: Term,
@@ -60,7 +60,7 @@ pub(crate) struct Proposals {
     writer: Option<Author>,
     /// The watched prefixes; see [`Feeds::add`].
     feeds: Feeds,
-    /// What the range owns in log order. None in an unsplit range.
+    /// The range's span and prepared locks, including unapplied entries. None in an unsplit range.
     shard: Option<Box<Ownership>>,
     /// If the key space is split: no key, change in a feed or prepared part has a higher version.
     last_version: u64,
@@ -95,7 +95,7 @@ impl Proposals {
         self.term
     }
 
-    /// Begins to follow the ownership, from the applied state on.
+    /// Starts to track the range's ownership, from that of the applied state. `last` is the last stamp of the log.
     pub(super) fn follow(&mut self, ownership: Ownership, last: Stamp) {
         self.last_version = last.as_u64();
         self.shard = Some(Box::new(ownership));
@@ -106,7 +106,7 @@ impl Proposals {
         self.shard.as_deref()
     }
 
-    /// The ownership, for the steps of transactions.
+    /// The range's ownership, for handlers of transaction messages. Panics in an unsplit range, which handles none.
     pub(super) fn shard(&self) -> &Ownership {
         self.shard.as_ref().expect("only a range with a span takes steps")
     }
@@ -186,7 +186,7 @@ impl Proposals {
         self.open = Some(OpenEntry::at(Stamp::next(used.as_u64(), replica.date_ms(now))));
     }
 
-    /// A stamp that the log has or will have, and that the next version is above.
+    /// A stamp below the next key version, which the log has reached or will reach.
     pub(super) fn before_next_version(&self, replica: &Replica<impl Engine>) -> Stamp {
         let open = self.open.as_ref().filter(|open| open.matters());
         open.map_or(replica.state().last_stamp(), |open| Stamp::from_u64(open.next_version - 1))
@@ -199,7 +199,7 @@ impl Proposals {
         }
     }
 
-    /// Gives out so many versions, and logs that. Returns the first.
+    /// Allocates `count` consecutive versions, and ensures that the open entry is logged. Returns the first version.
     pub(super) fn reserve(&mut self, now: Now, count: u64, replica: &Replica<impl Engine>) -> u64 {
         let open = self.open(now, replica);
         let first = open.next_version;
@@ -216,12 +216,12 @@ impl Proposals {
         &self.feeds
     }
 
-    /// Names the versions that the next effects have reserved in feeds.
+    /// Sets the feed versions that a Prepare has reserved for the effects that are appended next.
     pub(super) fn set_prepared_versions(&mut self, versions: Option<FeedVersions>) {
         self.prepared_versions = versions;
     }
 
-    /// The current writer has changed these keys for other connections.
+    /// For client tracking: attributes these keys to the connections on whose behalf the current writer has changed them.
     pub(super) fn name_writers(&self, writers: &[Writer], replica: &mut Replica<impl Engine>) {
         let index = replica.state().last().next();
         for Writer { origin, key } in writers {
@@ -229,7 +229,7 @@ impl Proposals {
         }
     }
 
-    /// Names the connection that the next effects come from.
+    /// Sets the author of the next effects, for client tracking.
     pub(super) fn set_writer(&mut self, writer: Option<Author>) {
         self.writer = writer;
     }
@@ -309,7 +309,7 @@ impl Proposals {
         replica: &mut Replica<impl Engine>,
     ) -> Result<bool, ViewError> {
         assert!(!self.has_open(), "work that was done elsewhere has an entry of its own");
-        // Versions in this entry must be above those used by this work. The replica's stamp stays: without changes there is no entry.
+        // Versions in this entry must be above those used by this work. The replica's stamp must not advance: without changes there is no entry.
         let used =
             replica.state().last_stamp().as_u64().max(done_at.as_u64() + std::mem::take(&mut outcome.versions_used));
         self.open = Some(OpenEntry::at(Stamp::next(used, replica.date_ms(now))));
@@ -318,13 +318,13 @@ impl Proposals {
         if has_changed {
             self.last_version = self.last_version.max(used);
         }
-        // Too large to keep.
+        // Free the buffer: after a long write it is too large to keep for reuse.
         self.effects = Vec::new();
         Ok(has_changed)
     }
 
-    /// Names item `at` of a task as the cause of the last outcome's messages. Call it only if that outcome is the item's result:
-    /// a client gets its own messages behind the reply, and a blocking command may have none for a long time.
+    /// Tags the last outcome's Pub/Sub messages with item `at` of a task as their cause. Call it only if that outcome is the item's
+    /// result: a client gets its own messages after the reply, and a blocking command may have no reply for a long time.
     #[inline]
     pub(super) fn sign_messages(&mut self, task: &Task, at: usize) {
         if let Some(open) = self.open.as_mut().filter(|open| open.unsigned > 0) {
@@ -333,7 +333,7 @@ impl Proposals {
         }
     }
 
-    /// Adds messages that have their cause to the open entry.
+    /// Adds Pub/Sub messages that are already tagged with their request to the open entry.
     pub(super) fn publish(&mut self, now: Now, messages: Vec<Outgoing>, replica: &Replica<impl Engine>) {
         if !messages.is_empty() {
             let open = self.open(now, replica);
@@ -368,8 +368,8 @@ impl Proposals {
         Ok(fits)
     }
 
-    /// Sets `delta` to how the effects change the counts of the databases, if these are followed. It is large, so it is not returned.
-    /// Adds the range's new size to the effects, if it stores one.
+    /// Sets `delta` to the change that the effects make to key counts and sizes, if these are tracked. It is an out parameter because it is large.
+    /// Adds the range's new size to the effects, if the range stores one.
     #[inline]
     fn add_sizes(
         &self,
@@ -383,7 +383,7 @@ impl Proposals {
         Ok(())
     }
 
-    /// The last effects fit into the open entry, and are about to be added.
+    /// Updates the sizes and the indexer for the current effects, once these are known to fit into the open entry.
     #[inline]
     fn commit_derived(&mut self, delta: Option<&Delta>) {
         self.sizes.note_delta(delta);
@@ -412,7 +412,7 @@ impl Proposals {
         self.open.as_ref().map_or(0, |open| open.ops.len() as u64)
     }
 
-    /// Logs that the operations from this position on evict keys, so that the archive does not show them as deletions.
+    /// Marks the open entry's operations from position `first` on as evictions, so that the backup archive does not show them as deletions.
     pub(super) fn mark_evictions(&mut self, now: Now, first: u64, replica: &mut Replica<impl Engine>) {
         let open = self.open(now, replica);
         open.evictions.push(first..open.ops.len() as u64);
@@ -506,10 +506,10 @@ impl Proposals {
         Some(position)
     }
 
-    /// At the end of a turn: seals the open entry if the node's group commit `seals`, or keeps it open.
+    /// At the end of an event loop iteration: proposes the open entry if the node's group commit says so (`seals`), or keeps it open.
     pub(crate) fn seal_or_keep(&mut self, seals: bool, replica: &mut Replica<impl Engine>) {
         if !seals && self.has_open() && replica.leads_in(self.term) {
-            // They may be committed before the open entry is sealed.
+            // Entries that Raft has appended by itself may be committed before the open entry is sealed.
             self.adopt_own_entries(replica);
             self.keep_open();
         } else {
@@ -524,7 +524,7 @@ impl Proposals {
         }
     }
 
-    /// Makes way for the entries that consensus has appended by itself. Commands do not read their records, so the overlay does not need them.
+    /// Accounts for the entries that Raft has appended by itself. Commands do not read their records, so the overlay does not need them.
     fn adopt_own_entries(&mut self, replica: &mut Replica<impl Engine>) {
         while let Some(index) = replica.adopt_own_entry() {
             if self.open.is_some() && !planted!(replica, KeepPlaceOfOpenEntry) {
@@ -550,7 +550,7 @@ impl Proposals {
         Ok(())
     }
 
-    /// How the data will change when everything is applied. None while a flush is not applied.
+    /// The change in key counts and sizes that the unapplied effects will make. None while a database flush is unapplied.
     pub(super) fn unapplied(&self, replica: &Replica<impl Engine>) -> Result<Option<Tally>, EngineError> {
         self.overlay.user_records().map(|records| Tally::of_changes(records, replica.state().engine())).transpose()
     }
@@ -564,7 +564,7 @@ impl Proposals {
         {
             return context.scheduler.finish(result.task, result.done);
         }
-        // See invariant 2.
+        // The result must wait for an entry that is proposed after its evaluation: invariant 2 of this module.
         self.keep_time(context.now, context.replica);
         let bytes = result.done.iter().map(Done::bytes).sum();
         if !self.replies.is_small(bytes) {
@@ -573,7 +573,7 @@ impl Proposals {
         self.results.push(result);
     }
 
-    /// Answers the first piece of a batch alone, with its request record if it `has_changed` anything.
+    /// Answers only the first item of a batch, and logs its request record if it `has_changed` anything.
     pub(super) fn answer_one(
         &mut self,
         task: Task,
@@ -590,7 +590,7 @@ impl Proposals {
     /// Writes the request record for the finished part of a batch into the entry with its effects.
     #[inline]
     pub(super) fn remember(&mut self, now: Now, task: &Task, done: &[Done], replica: &mut Replica<impl Engine>) {
-        // A read may have had an event. Its gateway would never have the record deleted.
+        // A read gets here if it raised a keyspace event. Store no record for it: its gateway would never ask for the deletion.
         if let Some(origin) = task.remembered().filter(|_| task.batch().writes()) {
             let (key, value) = (request_record::key(replica.id(), origin), request_record::encode(task.batch(), done));
             self.put(now, WriteOp::Put { key, value }, replica);
@@ -609,12 +609,12 @@ impl Proposals {
         &self.results
     }
 
-    /// Leadership is lost: only the results are left.
+    /// Discards everything but the pending results, when leadership is lost.
     pub(super) fn into_results(self) -> PendingResults {
         self.results
     }
 
-    /// What [`Planted::KeepOverlay`](dstore_wire::Planted) leaves behind: the overlay alone.
+    /// Moves the overlay into an otherwise empty `Proposals`, for the planted bug [`Planted::KeepOverlay`](dstore_wire::Planted).
     #[cfg(feature = "planted")]
     pub(crate) fn leak_overlay(&mut self) -> Proposals {
         Proposals { overlay: std::mem::take(&mut self.overlay), ..Proposals::new(self.term, 0, self.replies.clone()) }

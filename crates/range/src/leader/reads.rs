@@ -1,7 +1,7 @@
-//! Answers reads that have travelled here as commands, for requests that need other ranges too.
+//! Executes the read commands that a coordinator forwards to this leader as part of a cross-range request.
 //!
-//! A reply counts only if it would have been the same at any moment since the stamp that the step names. So a command is refused if a
-//! key that it reads has changed or expired since, or if a prepared part writes it.
+//! A reply is valid only if it would have been the same at any time since the request's timestamp `since`. So a command is refused if
+//! a key that it reads has changed or expired since then, or if a prepared transaction writes the key.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -25,27 +25,28 @@ use crate::eval::Tried;
 use crate::eval::ownership::{Barrier, Guarded};
 use crate::eval::view::IoMode;
 
-/// The replies of one step take about so much. Further commands are sent again, and larger ones need an evaluation, which can wait for memory.
+/// The approximate size limit for the replies to one message. The coordinator resends the commands beyond it. A command with a larger
+/// reply must be evaluated by the coordinator, which can wait for memory.
 const BYTES_MAX: usize = 256 << 10;
 
-/// The keys that a command must not read.
+/// The keys that a command must not read: those that a prepared transaction writes, or that have changed since the request's timestamp.
 struct Unsteady<'a> {
     locked: &'a KeyBag,
-    /// None if the history does not reach back that far.
+    /// The keys changed since the request's timestamp. None if the history does not reach back that far.
     changed: Option<ChangedKeys<'a>>,
-    /// Set when a command has met a key that has only changed or expired.
+    /// Set when a command has read a key that has changed or expired, but is not locked.
     is_outdated: Cell<bool>,
 }
 
-/// A view that fails on keys which have expired lately.
+/// A view that fails on keys which have expired since the request's timestamp.
 struct Expiring<'a> {
     below: &'a dyn View,
-    /// From the millisecond behind the named stamp to the one behind the applied stamp.
+    /// The expiry times after the request's timestamp, up to and including the applied timestamp.
     lately_ms: Range<u64>,
     unsteady: &'a Unsteady<'a>,
 }
 
-/// A command with whether its elements are wanted. None unless a coordinator may send it.
+/// Parses a forwarded read into an item and its `wants_elements` flag. None unless it is a read-only command that names all its keys.
 fn item_of(now: Now, Read { args, db, is_resp3, no_touch, wants_elements }: Read) -> Option<(Item, bool)> {
     let spec = (!args.is_empty()).then(|| resolve(&args).ok()).flatten().filter(|spec| spec.is_evaluated())?;
     let db = u8::try_from(db).ok().filter(|db| *db < DATABASES)?;
@@ -86,7 +87,7 @@ impl View for Expiring<'_> {
         let found = self.below.get(data_key)?;
         let head = found.as_ref().filter(|_| key::is_head(data_key) == Ok(true)).and_then(|it| Head::decode(it).ok());
         let Some(Head { expires_at_ms, members_expire_from_ms, .. }) = head else { return Ok(found) };
-        // The head tells only the first deadline of its members.
+        // The head stores only the earliest expiry of its members, so any member may have expired in the interval.
         if members_expire_from_ms.is_some_and(|at| at < self.lately_ms.end) {
             return Err(ViewError::Locked);
         } else if expires_at_ms.is_some_and(|at| self.lately_ms.contains(&at)) {
@@ -96,7 +97,7 @@ impl View for Expiring<'_> {
         Ok(found)
     }
 
-    /// A command that names its keys reads their heads first.
+    /// Needs no expiry check: a command that names its keys reads their heads with `get` first.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         self.below.scan(span, direction, visit)
     }

@@ -1,4 +1,4 @@
-//! [`PendingResults`]: results that wait for their entries; and [`Unresolved`]: those that a step-down leaves in doubt.
+//! [`PendingResults`]: results that wait until their log entries are applied. [`Unresolved`]: results that a step-down leaves in doubt.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use dstore_wire::{Done, Outgoing, Refused, planted};
 use crate::replica::Replica;
 use crate::scheduler::{Scheduler, Task};
 
-/// A write to the log that takes so long is noted before it ends: the requests that wait for it may time out first.
+/// A log write that takes this long is recorded as a cause of latency before it ends, because the requests that wait for it may time out first.
 const STALL_MIN: Duration = Duration::from_secs(1);
 
 /// The result of a batch that has run.
@@ -26,9 +26,9 @@ pub(super) struct Pending {
 /// Results and messages in the order of their entries.
 #[derive(Debug, Default)]
 pub(crate) struct PendingResults {
-    /// Those of the sealed entries, then those of the open one.
+    /// The results of the proposed entries, followed by those of the open entry.
     results: VecDeque<Pending>,
-    /// How many of them belong to the open entry.
+    /// The number of trailing `results` that belong to the open entry.
     open: usize,
     sealed: VecDeque<SealedEntry>,
 }
@@ -36,9 +36,10 @@ pub(crate) struct PendingResults {
 #[derive(Debug)]
 struct SealedEntry {
     position: Position,
-    /// How many results wait for it.
+    /// The number of results that wait for this entry.
     results: usize,
-    /// To publish once it is applied. They are not logged: another leader can only [copy](dstore_wire::Request::copies) some.
+    /// Pub/Sub messages to publish once the entry is applied. They are not logged: another leader can only
+    /// [copy](dstore_wire::Request::copies) those of PUBLISH commands.
     messages: Vec<Outgoing>,
 }
 
@@ -50,7 +51,7 @@ impl PendingResults {
         self.open += 1;
     }
 
-    /// The open entry got its position.
+    /// Notes that the open entry was proposed at `position`.
     pub(super) fn seal(&mut self, position: Position, messages: Vec<Outgoing>) {
         self.sealed.push_back(SealedEntry { position, results: std::mem::take(&mut self.open), messages });
     }
@@ -60,7 +61,7 @@ impl PendingResults {
         (self.open, self.results.len() - self.open)
     }
 
-    /// Notes what the late results of the applied entries have waited for.
+    /// For each slow request whose entry is applied, records the causes of the commit's latency in its stopwatch.
     #[inline]
     pub(super) fn note_waits(&self, now: Time, replica: &Replica<impl Engine>) {
         let (applied, commits) = (replica.state().applied().position.index, &replica.commits().waits);
@@ -76,7 +77,7 @@ impl PendingResults {
         }
     }
 
-    /// Notes the wait so far, if nothing is committed while this node's own disk stands still.
+    /// Attributes the wait of all pending requests to the log sync, if this node's disk has stalled and nothing was committed for `STALL_MIN`.
     pub(crate) fn note_stall(&self, now: Time, replica: &Replica<impl Engine>) {
         let Some((written, proposed)) = replica.writes().oldest().zip(replica.commits().first_proposed_at()) else {
             return;
@@ -89,11 +90,11 @@ impl PendingResults {
         }
     }
 
-    /// Sends what waits for the entries up to `applied`.
+    /// Sends the Pub/Sub messages and results of the entries up to `applied`.
     pub(super) fn release(&mut self, applied: LogIndex, scheduler: &mut Scheduler) {
         let mut ready = 0;
         while let Some(sealed) = self.sealed.pop_front_if(|sealed| sealed.position.index <= applied) {
-            // Before the results, behind which a connection may publish its next message.
+            // Publish before replying, to keep the order: after its reply, a connection may publish its next message.
             scheduler.publish(sealed.messages);
             ready += sealed.results;
         }
@@ -125,20 +126,20 @@ impl PendingResults {
 pub(crate) struct Unresolved(Vec<(Position, Pending)>);
 
 impl Unresolved {
-    /// The results have waited for the next leader until now.
+    /// Attributes each request's wait until `now` to the change of leader.
     pub(crate) fn note_waits(&self, now: Time) {
         for (_, result) in &self.0 {
             result.task.batch().stopwatch.note_until(now, Cause::Leader, None);
         }
     }
 
-    /// The log will never decide them.
+    /// Reports all outcomes as unknown. Call it when this replica's log will never decide them.
     pub(crate) fn give_up(&mut self, scheduler: &mut Scheduler) {
         self.0.drain(..).for_each(|(_, result)| scheduler.refuse(result.task, Refused::Lost));
     }
 
-    /// Decides them by the log. A committed entry stays in the log forever. An entry is certainly lost once an entry of a *later term*
-    /// is committed at or before its index, since terms never decrease along a log. Until then the result is unknown.
+    /// Decides each result by the log. A committed entry stays in the log forever. An entry is certainly lost once an entry of a
+    /// *later term* is committed at or before its index, since terms never decrease along a log. Until then the result is unknown.
     pub(crate) fn resolve(&mut self, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
         if self.0.is_empty() {
             return;
@@ -146,7 +147,7 @@ impl Unresolved {
         let (raft, applied) = (replica.raft(), replica.state().applied().position.index);
         let commit = raft.commit();
         let commit_term = raft.term_at(commit).expect("the log knows the term of what it has just committed");
-        // None if the log is cut there.
+        // None if the log is compacted past that index.
         let is_committed = |at: Position| {
             if at.index > commit { Some(false) } else { raft.term_at(at.index).map(|term| term == at.term) }
         };

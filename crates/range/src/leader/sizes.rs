@@ -1,7 +1,8 @@
-//! [`Sizes`]: the size of each database in log order, for a leader.
+//! [`Sizes`]: the size of each database in a leader's range, including unapplied writes.
 //!
-//! A range with a span stores its sizes. The only range does not, so that a cluster without a limit pays nothing for them. Its leader takes
-//! a [`Census`] when a limit is set. A leader also takes one if its range has not yet counted its keys with an expiry.
+//! The ranges of a split key space store their sizes. An unsplit range does not, so that a cluster without a limit pays nothing for
+//! them. Its leader counts the data in a [`Census`] when a limit is set. A leader also does so if its range has not yet counted its
+//! keys with an expiry.
 
 use dstore_kv::{PerDatabase, View, ViewError};
 use dstore_storage::layout::local;
@@ -17,18 +18,18 @@ use crate::job::{Read, Token};
 use crate::replica::Replica;
 use crate::tally::{Delta, Tally};
 
-/// See the [module](self).
+/// A leader's view of the database sizes: from the range's stored sizes, or from a count of its data.
 #[derive(Debug, Default)]
 pub(crate) struct Sizes {
     /// None if the key space is not split.
     stored: Option<Box<StoredSize>>,
     census: Option<Box<Census>>,
-    /// Whether the range has its record of the keys with an expiry.
+    /// Whether the range stores its count of keys with an expiry.
     has_expiring: bool,
 }
 
 impl Sizes {
-    /// Those of the applied state.
+    /// Reads the sizes of the applied state.
     pub(super) fn read(replica: &Replica<impl Engine>) -> Result<Sizes, ViewError> {
         let state = replica.state();
         let has_expiring = dstore_kv::expiring_counts(&state.view(IoMode::Blocking), replica.id())?.is_some();
@@ -45,7 +46,7 @@ impl Sizes {
         self.stored.is_some() || self.census.is_some()
     }
 
-    /// What these effects will do to `view`. Adds the new sizes to them, if the range stores its sizes.
+    /// Returns the change in counts and sizes that the effects make to `view`. Appends the new sizes to the effects, if the range stores them.
     pub(super) fn add_to(
         &self,
         effects: &mut Vec<WriteOp>,
@@ -61,7 +62,7 @@ impl Sizes {
         Ok(delta)
     }
 
-    /// The effects with this delta are logged.
+    /// Adds the delta of newly logged effects to the census, if there is one.
     #[inline]
     pub(super) fn note_delta(&mut self, delta: Option<&Delta>) {
         if let Some((delta, census)) = delta.zip(self.census.as_mut()) {
@@ -69,7 +70,7 @@ impl Sizes {
         }
     }
 
-    /// An operation is logged.
+    /// Updates the stored sizes from a newly logged operation.
     #[inline]
     pub(super) fn note_op(&mut self, op: &WriteOp) {
         self.stored.iter_mut().for_each(|stored| stored.note(op));
@@ -83,7 +84,7 @@ impl Sizes {
 }
 
 impl Leader {
-    /// Begins or ends the census, and stores the number of keys with an expiry once it is known.
+    /// Starts or stops counting the data (the census) as needed, and stores the number of keys with an expiry once it is known.
     #[inline]
     pub(super) fn keep_census(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         let (sizes, state) = (self.proposals.sizes_mut(), &context.executor.settings().state);
@@ -101,7 +102,7 @@ impl Leader {
         if lacks_expiring && self.serves(context.replica) {
             let counted = match census {
                 Some(census) => census.tally().map(Tally::expiring),
-                // A new cluster needs no census.
+                // An empty expiry index, as in a new cluster, needs no census: all counts are zero.
                 None => dstore_kv::next_deadline(&self.proposals.view(IoMode::Blocking, context.replica), range, 0)?
                     .is_none()
                     .then(PerDatabase::default)

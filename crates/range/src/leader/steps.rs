@@ -1,4 +1,4 @@
-//! Answers the steps of transactions across ranges: see [`Action`], and `docs/internals/transactions.md`.
+//! Handles the coordinator's messages (*steps*) of cross-range transactions: see [`Action`], and `docs/internals/transactions.md`.
 //!
 //! Invariants:
 //!
@@ -32,7 +32,7 @@ use crate::scheduler::{Reason, Scheduler};
 /// No coordinator asks for a longer timeout before recovery.
 const TIMEOUT_MS_MAX: u64 = 600_000;
 
-/// A refusal names at most so many keys.
+/// The maximum number of keys that a refusal lists.
 const NAMED_KEYS_MAX: usize = 128;
 
 /// An answer, and when it may be sent.
@@ -69,7 +69,7 @@ fn followers(replica: &Replica<impl Engine>) -> Followers {
 }
 
 impl Leader {
-    /// Carries out a step from a node. This leader serves, and its range has a span.
+    /// Handles a transaction message from a node. Requires that this leader serves, and that the key space is split.
     pub(crate) fn handle_step(
         &mut self,
         (from, step): (NodeId, Step),
@@ -135,7 +135,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Finishes a part, and serves the clients that wait for its keys.
+    /// Commits or aborts a prepared part, and serves the clients that are blocked on its keys.
     fn finish_and_wake(
         &mut self,
         sender @ (_, subject): (NodeId, Subject),
@@ -160,8 +160,8 @@ impl Leader {
         Ok(Response::Nothing)
     }
 
-    /// The node is congested. Returns the refusal of a step that would add to that, or lead to such a step.
-    /// If the range `is_stalled`, it also refuses those whose transactions would wait for it with keys of other ranges.
+    /// Sheds load on a congested node: returns a refusal for a message that would add writes or lead to them. If the range
+    /// `is_stalled`, it also refuses transactions that would wait for this range while they lock keys of other ranges.
     pub(crate) fn refuse_for_load(&mut self, from: NodeId, step: &Step, is_stalled: bool) -> Option<Output> {
         let Step { subject: subject @ Subject { id, range, .. }, term, ref action } = *step;
         let is_refused = match action.as_ref().filter(|_| term == self.proposals.term().0 && from == id.node)? {
@@ -170,7 +170,7 @@ impl Leader {
                 self.concurrency.unlock(Id { number: part.lock_number, ..id });
                 self.participant.raise_vote_floor(id)
             }
-            // The part was admitted with its unreplicated lock, if it has one. The vote floor makes the No final.
+            // A part with an unreplicated lock was already admitted with that lock. Raising the vote floor makes the No final.
             Action::Prepare(part) => {
                 part.lock_number == 0 && !part.changes.is_empty() && self.participant.raise_vote_floor(id)
             }
@@ -199,7 +199,7 @@ impl Leader {
     fn prepare(&mut self, id: Id, part: Part, context: &mut Context<'_, impl Engine>) -> Result<Response, ViewError> {
         let (now, Leader { proposals, concurrency, participant, guests, reshaper, .. }) = (context.now, self);
         if participant.has(id) || !participant.raise_vote_floor(id) {
-            // Its part may be revoked in an entry that is not committed yet.
+            // A repeated or late Prepare is answered like a Probe, after a commit: an uncommitted entry may have revoked its part.
             concurrency.unlock(Id { number: part.lock_number, ..id });
             return Ok(participant.probe(id, context.replica));
         }
@@ -263,7 +263,7 @@ impl Leader {
     }
 }
 
-/// The record of a part that is prepared. It lacks what only the vote has needed.
+/// The record to store for a prepared part, without the fields that only the vote needed.
 fn record_of(part: Part, continues_chain: bool) -> Record {
     let (watched, after, reused, served, home, used_code) = Default::default();
     let timeout_ms = part.timeout_ms.min(TIMEOUT_MS_MAX);

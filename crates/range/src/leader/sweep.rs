@@ -23,13 +23,13 @@ use crate::pool::removals::expired_by;
 /// Interval between sweeps for expired keys; as in Redis.
 pub(super) const SWEEP_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The interval while more keys are expired than one sweep removes. A sweep takes about half of it.
+/// The sweep interval while more keys are expired than one sweep removes. A sweep takes about half of this time.
 const SWEEP_BULK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// With more uncommitted entries, sweeps would outrun the quorum at that interval.
+/// `SWEEP_BULK_INTERVAL` applies only up to this many uncommitted entries, so that sweeps do not outrun replication.
 const BULK_ENTRIES_MAX: usize = 4;
 
-/// The interval then, and while other cleanups have more to do.
+/// The sweep interval while expired keys remain but replication lags, and while other cleanups have a backlog.
 const SWEEP_BACKLOG_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Expiry index records read per sweep. Bounds how long it blocks the loop.
@@ -38,17 +38,17 @@ const SWEEP_RECORDS_MAX: usize = 500;
 /// Interval between sweeps for outdated changes of watched keys, which are kept for an hour.
 const FEED_SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Records of such changes deleted per sweep.
+/// The maximum number of outdated feed records that one sweep deletes.
 const FEED_RECORDS_MAX: usize = 500;
 
 /// An upper estimate of the bytes that an operation takes besides its key.
 const SWEEP_RECORD_OVERHEAD_BYTES: usize = 64;
 
-/// See the [module](self).
+/// The schedule and position of a leader's active expiry (the sweep), and of its cleanup of change feeds.
 #[derive(Debug, Default)]
 pub(super) struct Sweeper {
     deadline: Time,
-    /// No record of the expiry index is before it.
+    /// The position at which the next sweep starts. The expiry index has no record before it.
     from: SweepPosition,
     prefetches: Prefetches,
     feeds_deadline: Time,
@@ -73,12 +73,12 @@ impl Sweeper {
         !self.prefetches.is_running()
     }
 
-    /// There is more to do: the next sweep comes sooner.
+    /// Schedules the next sweep sooner, because there is a backlog.
     pub(super) fn hurry(&mut self, now: Time) {
         self.deadline = self.deadline.min(now + SWEEP_BACKLOG_INTERVAL);
     }
 
-    /// Deadlines from this time on may have been written.
+    /// Moves the sweep's position back, because expiry times from `from_ms` on may have been written.
     pub(super) fn rewind(&mut self, from_ms: u64) {
         if from_ms <= self.from.ms {
             self.from = from_ms.into();
@@ -182,13 +182,13 @@ impl Sweeper {
     }
 }
 
-/// A view whose expiry index lacks the locked keys, so that a sweep passes them by.
+/// A view whose expiry index hides the locked keys, so that a sweep skips them.
 struct Unlocked<'a> {
     view: &'a dyn View,
     concurrency: &'a ConcurrencyManager,
-    /// The end of the range's keys. Just after a split, the index still names later ones.
+    /// The end of the range's span. Just after a split, the expiry index still has keys beyond it.
     end: &'a [u8],
-    /// The first deadline that was left out.
+    /// The earliest expiry time that was skipped.
     skipped_ms: Cell<u64>,
 }
 

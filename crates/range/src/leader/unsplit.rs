@@ -1,7 +1,7 @@
 //! What differs for the leader of an *unsplit* range: the system range, and the only range of a cluster that was never split.
 //!
-//! Such a range keeps the records of older releases, and its writes pay nothing for transactions. It stores no span and no size, has the
-//! library itself, and keeps its feeds under keys of the whole node.
+//! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no span and no
+//! size, holds the cluster metadata (the library) itself, and keeps its feeds under node-wide keys.
 
 use std::sync::Arc;
 
@@ -22,7 +22,8 @@ use crate::format::spans::{METADATA_RANGE, UNSHARDED};
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
-/// Has a new leader's proposals follow the range's span, if it has one. Returns the history that the range needs.
+/// Makes a new leader's proposals track the range's span, if it has one. Returns the change history for validation, which in an
+/// unsplit range records only on demand.
 pub(super) fn follow_ownership(proposals: &mut Proposals, replica: &Replica<impl Engine>) -> History {
     let Some(ownership) = replica.state().ownership() else { return History::on_demand() };
     let (mut ownership, last) = (Arc::unwrap_or_clone(ownership.clone()), replica.state().last_stamp());
@@ -41,7 +42,8 @@ pub(super) fn range_of_feeds(replica: &Replica<impl Engine>) -> RangeId {
     if replica.state().span().is_some() { replica.id() } else { UNSHARDED }
 }
 
-/// Finds the full databases of an unsplit range, whose size only its leader knows. Other ranges hear the cluster's size from their node.
+/// Tells the executor which databases of an unsplit range are full. Only the leader knows that range's size; other ranges get the
+/// cluster's size from their node.
 #[inline]
 pub(crate) fn set_full(leader: Option<&Leader>, replica: &Replica<impl Engine>, executor: &mut Executor) {
     if replica.state().span().is_none() {
@@ -66,7 +68,7 @@ pub(super) fn data_size(
     }
     let logged = proposals.sizes().bytes().unwrap_or_default();
     let (mut size, applied) = (executor.pool().size.get(), replica.state().stored_size().0);
-    // The node adds up the applied sizes after the turn, so its sum may lack a part of this range's.
+    // The node sums the applied sizes only after each event loop iteration, so its sum may lack a part of this range's size.
     for (db, sum) in size.bytes.iter_mut().enumerate() {
         *sum = sum.saturating_add(logged[db]).saturating_sub(applied[db]);
     }
@@ -81,7 +83,7 @@ pub(super) fn has_latest_quotas(
 ) -> Result<bool, ViewError> {
     match proposals.ownership() {
         Some(ownership) => {
-            // A change may have skipped this range while it was down.
+            // A metadata change may have skipped this range while it was down.
             let version = ownership.library_version().max(context.executor.pool().latest_library());
             Ok(context.executor.has_library(version) && !concurrency.awaits_library_change())
         }

@@ -1,4 +1,5 @@
-//! Checks whether a transaction's part is current: its keys, its date, its span and its watched keys. Validate, Prepare and Wait begin with this.
+//! Optimistic validation of a transaction's part: checks its read set, its clock, the range's span and its watched keys. Validate,
+//! Prepare and Wait begin with these checks.
 
 use std::ops::RangeInclusive;
 
@@ -19,11 +20,11 @@ use crate::eval::view::IoMode;
 use crate::replica::Replica;
 use crate::replica::validator::STAMP_MAX;
 
-/// How far the date of an evaluation may be from the leader's, in milliseconds. An earlier date shortens the deadlines that it sets; a later one makes
-/// all keys of the range expire early.
+/// The tolerated offset of a transaction's wall-clock time from the leader's, in milliseconds. An earlier time shortens the TTLs that
+/// the transaction sets; a later one makes all keys of the range expire early.
 const DATE_ERROR_MS: RangeInclusive<i64> = -100..=5;
 
-/// Ends the unreplicated lock of a part. None unless its evaluation would read the same now; else whether it had the lock.
+/// Validates a part's reads, and releases its unreplicated lock. None if validation fails; otherwise whether the part still held the lock.
 pub(super) fn check_reads(
     now: Now,
     id: Id,
@@ -40,7 +41,7 @@ pub(super) fn check_reads(
     let is_unchanged = is_unchanged
         || (planted!(replica, IgnoreChangesAfterBatch) && !part.after.is_empty())
         || (planted!(replica, TrustEndedHold) && part.lock_number != 0);
-    // An evaluation under unreplicated locks has its date from the leaders.
+    // The clock check is skipped if time does not matter, or under unreplicated locks, whose grants carry the leaders' time.
     let is_timeless = part.changes.is_empty()
         && part.participants.is_empty()
         && assumptions.expires_at_ms.is_none()
@@ -63,12 +64,12 @@ pub(super) fn check_reads(
     is_current.then_some(was_locked)
 }
 
-/// The records of the library that a part relies on, and that no prepared change may have locked.
+/// The metadata records, such as scripts and functions, that a part relies on. No prepared transaction may have locked them.
 fn used_code(part: &Part) -> KeySet {
     part.used_code.as_ref().map_or_else(KeySet::library_version, KeySet::from)
 }
 
-/// The No after a conflict. For a batch it names the keys that are locked or have changed.
+/// Builds the No vote for a conflict. For a batch or a pipeline it lists the keys that are locked or have changed.
 pub(super) fn conflict(
     part: &Part,
     locks: &Locks,

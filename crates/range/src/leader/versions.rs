@@ -1,6 +1,6 @@
-//! The versions of a part of a transaction: those of its keys, and those of its changes in feeds.
+//! Assigns versions to the keys that a transaction writes in this range, and to its records in change feeds.
 //!
-//! They are fixed at Prepare, since the client is answered before Finish. So whatever begins after the answer gets higher ones.
+//! Versions are fixed at Prepare, since the client is answered before Finish. So any write that begins after the answer gets higher versions.
 
 use bytes::Bytes;
 use dstore_kv::{Change, Feeds};
@@ -14,14 +14,14 @@ use super::proposals::Proposals;
 use crate::format::feeds::localized;
 use crate::replica::Replica;
 
-/// The versions under which changes appear in the feeds of a range with a span.
+/// The versions under which changes appear in a range's feeds, when the key space is split.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FeedVersions {
-    /// That of the first changed key.
+    /// The version of the first changed key.
     first: u64,
     /// The emptied databases, each as the start of its span.
     flushed: Vec<Bytes>,
-    /// Their version. It is the same in all ranges, so that a reader sees one flush.
+    /// The version of the flushes. It is the same in all ranges, so that a reader sees one flush.
     flushed_at: u64,
 }
 
@@ -39,7 +39,7 @@ impl FeedVersions {
         }
     }
 
-    /// Goes on behind the versions of these changes.
+    /// Advances past the versions that these changes use.
     pub(super) fn pass(&mut self, feeds: &Feeds, changes: &[WireChange]) {
         let op = |WireChange { key, record, .. }| match record {
             Some(value) => WriteOp::Put { key, value },
@@ -73,14 +73,15 @@ fn flushed(part: &Part) -> impl Iterator<Item = &Bytes> {
     part.changes.iter().filter(empties).map(|wire| &wire.key)
 }
 
-/// Whether a part must keep the versions of its evaluation, although the range has given out later ones.
+/// Whether a part must be refused: its versions are visible and cannot be renumbered, but the range has already allocated later ones.
 pub(super) fn is_overtaken(part: &Part, proposals: &Proposals) -> bool {
     let is_watched = |start: &Bytes| !part.feeds.is_empty() || proposals.feeds().flushes(start, 0).next().is_some();
     let is_late = !part.changes.is_empty() && part.assumptions.stamp <= proposals.last_version();
     is_late && (part.assumptions.shows_versions || flushed(part).any(is_watched))
 }
 
-/// Gives a part versions above all that the range has given out; also for so many records in feeds. Generations stay.
+/// Allocates versions for a part's keys and its `feed_records` feed records, above all earlier ones of the range. Renumbers the keys
+/// if needed; the generations of their values do not change.
 pub(super) fn assign(
     now: Now,
     part: &mut Part,

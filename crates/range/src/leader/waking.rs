@@ -19,7 +19,7 @@ use crate::replica::Replica;
 use crate::scheduler::{Reason, Task};
 
 impl Leader {
-    /// Ends a client's wait without data: with `error`, or as after its timeout.
+    /// Unblocks a client without data. It gets `error`, or else its timeout reply.
     pub(crate) fn unblock(&mut self, token: Token, error: Option<Reply>, context: &mut Context<'_, impl Engine>) {
         if let Some((task, nothing)) = self.concurrency.blocked_mut().take(token, context.scheduler) {
             let done = Done::Reply(error.unwrap_or(nothing));
@@ -97,7 +97,7 @@ impl Leader {
                 self.proposals.answer_one(task, (done, has_changed), context);
                 Served::Done
             }
-            // Another thread looks at it. If it finds nothing either, the client waits again.
+            // Too much work for the event loop: rerun the command as a long write. If that finds no data, the client blocks again.
             Tried::TooMuch => {
                 self.concurrency.blocked_mut().take(token, context.scheduler);
                 self.park(task, Reason::LongWrite, context);
@@ -136,7 +136,7 @@ impl Leader {
     }
 }
 
-/// Blocks a batch whose first command found no data; or answers it with `nothing`, if its timeout has ended.
+/// Blocks a batch whose first command found no data. If its timeout has already passed, sends the timeout reply `nothing` instead.
 pub(super) fn block(
     task: Task,
     nothing: Reply,

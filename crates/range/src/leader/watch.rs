@@ -1,4 +1,4 @@
-//! The versions of keys in log order, for WATCH and EXEC.
+//! Looks up key versions for WATCH and EXEC on the leader, including unapplied writes.
 
 use dstore_kv::{Meter, ViewError};
 use dstore_storage::Engine;
@@ -12,7 +12,7 @@ use crate::eval::view::IoMode;
 use crate::pool::absent_keys::is_absent;
 use crate::replica::Replica;
 
-/// Calls `read` with the versions of keys in log order.
+/// Calls `read` with a view of the key versions that includes unapplied writes.
 pub(super) fn with_versions<T>(
     now: Now,
     (io, meter): (IoMode, &Meter<'_>),

@@ -1,4 +1,7 @@
-//! [`Evictor`]: a leader's keys to evict for one quota, and the surveys that find them.
+//! [`Evictor`]: a leader's eviction candidates for one quota, and the background scans that find them.
+//!
+//! A *survey* is one such scan over a snapshot. It yields the keys with the lowest scores as candidates, and a random sample that
+//! estimates the distribution of scores. A *lap* is one full pass over the range's keys, and takes several surveys in a large range.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,61 +24,61 @@ use crate::shares::{Allowance, divide};
 const CANDIDATES_BYTES_MAX: usize = 8 << 20;
 const CANDIDATES_BYTES_MIN: usize = 64 << 10;
 
-/// What a candidate with a usual name takes.
+/// The estimated memory of a candidate with a key of typical length.
 const CANDIDATE_BYTES: usize = 128;
 
-/// A survey keeps at least so many candidates, so that a small range is not surveyed for each key.
+/// The minimum number of candidates that a scan collects, so that a small range is not rescanned for each evicted key.
 const CANDIDATES_MIN: u64 = 16;
 
-/// Under `volatile-ttl`, a new key with a short life is the best candidate at once, and stays only until the next survey. The time between
-/// two surveys is multiplied by this, so that such a key can be read before it goes.
+/// Under `volatile-ttl`, a new key with a short TTL is the best candidate at once, and survives only until the next scan. This factor
+/// stretches the time between scans, so that such a key can be read before it is evicted.
 const TTL_SURVEY_FACTOR: u64 = 2;
 
-/// The next survey begins when this share of the candidates is left.
+/// The next scan begins when only 1/N of the candidates are left.
 const REFILL_SHARE: usize = 4;
 
-/// The sample is outdated when the range has gained or lost this share of its keys, besides those evicted.
+/// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const CHANGED_SHARE: u64 = 4;
 
-/// It is also outdated after any write, once it is so old, and so many times older than its survey took.
+/// Any write also outdates a sample that is older than both this age and `SAMPLE_AGE_IN_SURVEYS` times the duration of its scan.
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(2);
 const SAMPLE_AGE_IN_SURVEYS: u32 = 50;
 
-/// The pause after a survey of which no key was evicted.
+/// The minimum pause before the next scan, if no candidate of the last scan was evicted.
 const FRUITLESS_PAUSE: Duration = Duration::from_millis(10);
 
-/// A lap goes through the expiry index if at most one in so many keys has an expiry.
+/// A scan walks the expiry index instead of all keys if fewer than 1/N of the keys have an expiry.
 const INDEX_SHARE: u64 = 8;
 
-/// The places in the sorted sample at which the steps of [`Scores`] begin. The lowest scores matter most.
+/// The ranks in the sorted sample at which the histogram buckets of [`Scores`] begin. Buckets are finest at the lowest scores, which matter most.
 const STEP_PLACES: [usize; 18] = [0, 1, 2, 3, 4, 5, 6, 8, 11, 16, 22, 30, 40, 52, 72, 104, 152, 208];
 
-/// So many evictions of collections are remembered while the sweep is behind. So an endless sweep does not lift the limit.
+/// The maximum length of `Evictor::orphans`. Their bytes count as freed, so without this bound a sweep that never catches up would lift the quota.
 const ORPHANS_MAX: usize = 100;
 
-/// What the range has of the quota's databases, in log order.
+/// The range's size and key counts in the quota's databases, including unapplied writes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Stock {
     pub(super) bytes: u64,
     pub(super) keys: u64,
-    /// The number of keys in the applied data, which is all that a survey sees.
+    /// The number of keys in the applied data, which is all that a scan sees.
     pub(super) applied_keys: u64,
     /// The keys that the policy may evict; none if the range has not counted them yet.
     pub(super) eligible: Option<u64>,
 }
 
-/// A survey on another thread.
+/// A candidate scan that is running on a background thread.
 #[derive(Debug)]
 struct Running {
     token: Token,
-    /// The survey ends when this is dropped.
+    /// Dropping this cancels the scan.
     _wanted: Arc<()>,
     began: Began,
-    /// Whether it will find the lowest keys of the whole range.
+    /// Whether the scan covers the whole range, and so finds its lowest scores.
     is_whole: bool,
 }
 
-/// The state of the range when a survey began.
+/// The state of the range when a scan began.
 #[derive(Clone, Copy, Debug)]
 struct Began {
     at: Time,
@@ -83,43 +86,43 @@ struct Began {
     keys: u64,
 }
 
-/// What the last complete lap has found.
+/// The result of the last full pass over the range's keys.
 #[derive(Debug)]
 struct Surveyed {
     sample: Sample,
     began: Began,
-    /// After this time, any write outdates it.
+    /// After this time, any write outdates the sample.
     fresh_until: Time,
-    /// Keys evicted since.
+    /// The number of keys evicted since the pass.
     evicted: u64,
     /// Keys below this score are evicted or were deleted, if the candidates are the lowest of the range.
     passed_score: Option<u64>,
 }
 
-/// See the [module](self).
+/// Chooses the keys that one range evicts for one quota.
 #[derive(Debug)]
 pub(super) struct Evictor {
     pub(super) quota: Quota,
     stock: Stock,
-    /// In order. The first `passed` of them are done with.
+    /// Sorted by score, lowest first. The first `passed` of them are already evicted or skipped.
     candidates: Vec<Candidate>,
     passed: usize,
     ranking: Option<Ranking>,
-    /// Whether a key was evicted since the last survey ended, and since the one before.
+    /// Whether a key was evicted since the last scan ended. `had_evicted` is the corresponding flag for the scan before.
     has_evicted: bool,
     had_evicted: bool,
     surveyed: Option<Surveyed>,
-    /// A lap that needs further surveys.
+    /// An unfinished pass over the keys, which the next scan resumes.
     lap: Option<Lap>,
     running: Option<Running>,
-    /// The keys evicted since the last survey ended. The next one's sample may have them.
+    /// The keys evicted since the last scan ended. They must be removed from the next scan's sample.
     evicted: Vec<KeyHash>,
     pauses_until: Time,
-    /// While a survey waits for a burst of writes to be applied: the least number of keys that the log has had since.
+    /// While a scan waits for a burst of writes to be applied: the lowest key count, with unapplied writes, since the wait began.
     awaited_keys: Option<u64>,
-    /// None if the key space is not split: the only range evicts all that is too much.
+    /// This range's share of the cluster's evictions. None if the key space is not split: the only range evicts the whole excess.
     allowance: Option<Allowance>,
-    /// Whether it needs the cluster's lowest score, and has not been told. Random scores from zero would be the worst of all.
+    /// Whether a random policy still waits for the cluster's lowest score. Scores that start from zero would rank below those of all other ranges.
     lacks_floor: bool,
     /// The size of the members of evicted collections, and the time from which the sweep removes them; oldest first.
     orphans: VecDeque<(u64, Time)>,
@@ -156,12 +159,12 @@ impl Evictor {
         self.stock = stock;
     }
 
-    /// The sweep has removed all orphans that were due.
+    /// Notes that the sweep has deleted the members of all evicted collections that were due by `now`.
     pub(super) fn swept(&mut self, now: Time) {
         self.orphans.retain(|(_, due)| now < *due);
     }
 
-    /// The keys that the policy may evict. Without a count, the last lap tells.
+    /// The number of keys that the policy may evict. If the range has not counted them, it is estimated from the last full pass.
     fn eligible(&self) -> u64 {
         self.stock.eligible.or(self.surveyed.as_ref().map(|it| it.sample.visited)).unwrap_or(self.stock.keys)
     }
@@ -171,20 +174,21 @@ impl Evictor {
         self.eligible() == 0 && self.orphans.is_empty()
     }
 
-    /// How many bytes to evict now. Evicted members may still count as data, and no further keys go for them.
+    /// How many bytes to evict now. Members of evicted collections that await the sweep are subtracted from `excess`, so that no
+    /// further keys are evicted for them.
     pub(super) fn bytes_wanted(&self, excess: u64) -> u64 {
         let excess = excess.saturating_sub(self.orphans.iter().map(|(bytes, _)| bytes).sum());
         self.allowance.map_or(excess, |allowance| excess.min(allowance.bytes))
     }
 
-    /// The next candidates, their ranking, and whether to spare those that were used since the survey. If that has spared all of the
-    /// last survey's candidates, every key is in use, and some must go anyway.
+    /// The remaining candidates, their ranking, and whether to skip candidates that were accessed since the scan. If all candidates of
+    /// the previous scan were skipped, every key is in use, and some must be evicted anyway.
     pub(super) fn next(&self) -> Option<(&[Candidate], Ranking, bool)> {
         let left = Some(&self.candidates[self.passed..]).filter(|left| !left.is_empty())?;
         Some((left, self.ranking?, self.had_evicted))
     }
 
-    /// Some of these candidates were evicted or spared.
+    /// Advances past the candidates that an eviction step has evicted or skipped, and updates the sample and the allowance.
     pub(super) fn note_evicted(&mut self, now: Time, done: &Evicted) {
         self.passed += done.passed;
         self.has_evicted |= !done.keys.is_empty();
@@ -204,7 +208,7 @@ impl Evictor {
         }
     }
 
-    /// How the range's keys rank now.
+    /// A histogram of the range's bytes by eviction score, estimated from the sample.
     fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
@@ -223,8 +227,8 @@ impl Evictor {
         scores
     }
 
-    /// The same for those who know only the `applied` size. It still has the keys that were just evicted, so they stay in the first
-    /// step. Otherwise other ranges would evict better keys in their place.
+    /// The score histogram to report to nodes, which know only the `applied` size. That size still includes the keys that were just
+    /// evicted, so their bytes are added to the first bucket. Otherwise other ranges would evict more valuable keys in their place.
     pub(super) fn told_scores(&self, applied: &PerDatabase, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let mut scores = self.scores(uses, now_ms);
         if let Some(first) = scores.steps.first_mut() {
@@ -233,7 +237,7 @@ impl Evictor {
         scores
     }
 
-    /// Whether the range is too large for one survey to keep its share of candidates. Its first lap then takes long.
+    /// Whether the candidates that the range wants exceed its memory budget. Its first full pass then takes long.
     pub(super) fn is_large(&self, context: &Context<'_, impl Engine>) -> bool {
         self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
     }
@@ -248,7 +252,7 @@ impl Evictor {
             .max(CANDIDATES_MIN)
     }
 
-    /// Whether the last lap no longer describes the range.
+    /// Whether the sample of the last full pass no longer represents the range.
     fn is_outdated(&self, context: &Context<'_, impl Engine>) -> bool {
         let Some(Surveyed { sample, began, fresh_until, evicted, .. }) = &self.surveyed else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
@@ -258,8 +262,8 @@ impl Evictor {
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
     }
 
-    /// Begins a survey if the candidates run out while the range `has_work`, or if the last lap is outdated. Nodes tell the lowest
-    /// score only while the data `is_near` its limit.
+    /// Starts a scan if the candidates run low while the range must evict (`has_work`), or if the sample is outdated. A scan waits for
+    /// the cluster's lowest score only while the data `is_near` its limit, because nodes provide that score only then.
     pub(super) fn maybe_survey(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
         let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
@@ -267,7 +271,7 @@ impl Evictor {
             && !(self.lacks_floor && is_near)
             && self.stock.eligible != Some(0)
             && ((is_low && has_work) || self.is_outdated(context));
-        // Before a burst is applied, the survey would find only the older keys, and take even the best of them.
+        // Until a burst of writes is applied, a scan would see only the older keys, and make even the hottest of them candidates.
         let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
         self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
@@ -279,10 +283,10 @@ impl Evictor {
         let (uses, now_ms) = (context.executor.settings().state.uses.clone(), context.replica.date_ms(context.now));
         let Allowance { floor, ceiling, .. } =
             self.allowance.unwrap_or_else(|| divide(&[&self.scores(uses.as_deref(), now_ms).steps], 0)[0]);
-        // Without a sample, nobody knows which scores are low.
+        // Without a sample, the distribution of scores is unknown, so there is no ceiling.
         let has_sample = self.surveyed.as_ref().is_some_and(|surveyed| !surveyed.sample.is_empty());
         let ceiling = (is_low && has_sample && self.is_large(context)).then_some(ceiling);
-        // The other ranges have evicted up to the same score since the floor was told.
+        // Since the floor was received, the other ranges have evicted up to the same score as this one.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
         let mut lap = self.lap.take().filter(|_| ceiling.is_some()).unwrap_or_else(|| {
             let ranking = Ranking {
@@ -311,7 +315,7 @@ impl Evictor {
         self.running.as_ref().is_some_and(|running| running.token == token)
     }
 
-    /// The survey that it [awaits](Self::awaits) has ended.
+    /// Stores the result of the scan that this evictor [awaits](Self::awaits).
     pub(super) fn take_survey(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
         let Some(Running { began, is_whole, .. }) = self.running.take() else { return };
         self.evicted.drain(..).for_each(|key| lap.sample.remove(key));

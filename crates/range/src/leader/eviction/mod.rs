@@ -1,6 +1,6 @@
 //! [`Eviction`]: keeps the databases of each quota below its limit. See `docs/internals/eviction.md`.
 //!
-//! It runs at the end of each turn, so keys are evicted in the entry of the writes that need their room.
+//! Eviction runs at the end of each event loop iteration, so keys are evicted in the same log entry as the writes that need the space.
 
 mod evictor;
 
@@ -35,24 +35,24 @@ use crate::shares::Allowance;
 /// Writes wait for eviction no longer than this, so that they do not fail when the limit is lowered by much.
 pub const WAIT_MAX: Duration = Duration::from_millis(500);
 
-/// Keys are ranked once the data is within this share of its limit. A large range begins earlier, and so does the bookkeeping.
+/// Keys are ranked once the data is within 1/N of its limit. Evictors are created, and large ranges begin to rank, earlier: at `LARGE_NEAR_SHARE`.
 pub const NEAR_SHARE: u64 = 64;
 const LARGE_NEAR_SHARE: u64 = 8;
 
 /// Candidates that one step looks at. Bounds how long it blocks the loop.
 const STEP_KEYS_MAX: usize = 1_000;
 
-/// Their names may take this share of an entry. Each name is also in the expiry index, and in those of up to 64 chunks.
+/// The key names of one step may fill 1/N of a log entry. Each name is repeated in the expiry index, and in the keys of up to 64 chunks.
 const ENTRY_SHARE: usize = 256;
 
-/// See the [module](self).
+/// A leader's eviction state for all quotas.
 #[derive(Debug, Default)]
 pub(crate) struct Eviction {
     /// One for each quota that evicts and is near its limit.
     evictors: Vec<Evictor>,
-    /// The node holds sweeps back, and so evictions.
+    /// Whether the node has suspended expiry sweeps, which also suspends eviction.
     is_held: bool,
-    /// Whether this leader has looked at the quotas before. If one comes near its limit later, all ranges begin to rank together.
+    /// Whether this leader has checked the quotas before. If a quota nears its limit after that, all ranges begin to rank their keys together.
     has_looked: bool,
     prefetches: Prefetches,
 }
@@ -65,7 +65,7 @@ pub fn may_grow(batch: &Batch, databases: DatabaseSet) -> bool {
 }
 
 impl Eviction {
-    /// A sweep has run. `has_more` if it has left something.
+    /// Notes that an expiry sweep has run. `has_more` is true if it has left due records for the next sweep.
     pub(super) fn swept(&mut self, now: Time, has_more: bool) {
         self.evictors.iter_mut().filter(|_| !has_more).for_each(|evictor| evictor.swept(now));
     }
@@ -84,7 +84,7 @@ impl Eviction {
         }
     }
 
-    /// How the range's keys rank, for each quota that is near its limit.
+    /// The range's histogram of eviction scores, for each quota that is near its limit.
     pub(crate) fn scores(&self, applied: &PerDatabase, now_ms: u64, executor: &Executor) -> Vec<Scores> {
         let uses = executor.settings().state.uses.as_deref();
         self.evictors.iter().map(|evictor| evictor.told_scores(applied, uses, now_ms)).collect()
@@ -100,7 +100,7 @@ impl Eviction {
         self.evictors.iter_mut().filter(|it| it.quota == *quota).for_each(|evictor| evictor.allow(allowance));
     }
 
-    /// Keeps the evictors of the quotas that are near their limits. What one has found outlasts a change of the limit alone.
+    /// Keeps one evictor for each quota that is near its limit. An evictor keeps its candidates if only the limit has changed.
     fn follow(&mut self, quotas: impl Iterator<Item = Quota>, size: &DataSize, is_split: bool) {
         let mut before = std::mem::take(&mut self.evictors);
         let is_late = !std::mem::replace(&mut self.has_looked, true);
@@ -153,7 +153,7 @@ impl Eviction {
         Ok(())
     }
 
-    /// Evicts an evictor's next candidates, up to so many bytes; or reads them into memory.
+    /// Evicts the next candidates of evictor `place` to free `bytes`, or prefetches them if they are not in memory.
     fn evict_some(
         &mut self,
         place: usize,
@@ -187,7 +187,7 @@ impl Eviction {
                 self.evictors[place].note_evicted(context.now.mono, &done);
                 context.executor.pool().removals().count_evicted(&done.keys);
             }
-            // The next turn has a new entry.
+            // The open entry is full. Retry in the next event loop iteration, with a new entry.
             Ok((None, _)) => {}
             Err(ViewError::NotInMemory) => self.prefetch_candidates(place, context),
             Err(error) => return Err(error),
@@ -218,7 +218,7 @@ impl Eviction {
 }
 
 impl Leader {
-    /// Whether a batch has to wait, because eviction does not keep up with the writes to its database, or indexing with those to its keys.
+    /// Whether a batch must wait for backpressure: eviction lags behind the writes to its database, or indexing behind the writes to its keys.
     #[inline]
     pub(crate) fn is_outrun_by(&self, batch: &Batch, replica: &Replica<impl Engine>, executor: &Executor) -> bool {
         let shared = &executor.settings().state.shared;
@@ -246,7 +246,7 @@ impl Leader {
 
 /// The candidates for one step: at least one, and no more than fit into an entry.
 fn first_step(candidates: &[Candidate], names_bytes_max: usize, bytes_wanted: u64) -> &[Candidate] {
-    // Most turns evict a few keys, and should not add up the lengths of a thousand.
+    // Most steps evict only a few keys, and should not sum the lengths of a thousand candidates.
     let keys_max = STEP_KEYS_MAX.min(64 + (bytes_wanted / 32) as usize);
     let mut bytes = 0;
     let fitting = candidates.iter().take(keys_max).take_while(|candidate| {

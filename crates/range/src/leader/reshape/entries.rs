@@ -1,4 +1,4 @@
-//! The operations of the entries that move a boundary, besides the new shape: counts, sizes and feeds.
+//! Builds the updates of key counts, sizes and feeds that the log entry of a split or a merge carries beside the new `Shape`.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,7 +14,7 @@ use crate::format::feeds::{LocalFeeds, covers};
 use crate::format::spans::UNSHARDED;
 use crate::tally::Tally;
 
-/// The only range begins to store its size, and its feeds among its own records.
+/// The operations for a cluster's first split: the only range begins to store its size, and its feeds among its own records.
 pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, bytes) in (0..).zip(all.bytes()) {
@@ -25,7 +25,7 @@ pub(super) fn of_sharding(range: RangeId, all: &Tally, view: &dyn View) -> Resul
     Ok(ops)
 }
 
-/// A range loses the keys of its child.
+/// The operations for a split: they subtract the child's key counts and sizes from the parent's.
 pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result<Vec<WriteOp>, ViewError> {
     let mut ops = Vec::new();
     for (db, (keys, bytes)) in (0..).zip(child.keys().into_iter().zip(child.bytes())) {
@@ -38,7 +38,8 @@ pub(super) fn of_split(range: RangeId, child: &Tally, view: &dyn View) -> Result
     Ok(ops)
 }
 
-/// A range gains the keys of its right neighbour. `versions` are those of this entry: one for each of the right's feeds, and one more.
+/// The operations for a merge: they add the right range's counts, sizes, suspect replicas and feeds to the left range's. `versions`
+/// are reserved for this entry: one for each feed of the right range, and one more.
 pub(super) fn of_merge(
     (left, left_span): (RangeId, &Range<Bytes>),
     (right, right_span): (RangeId, &Range<Bytes>),
@@ -52,7 +53,7 @@ pub(super) fn of_merge(
     }
     ops.extend(match (expiring_counts(view, left)?, expiring_counts(view, right)?) {
         (Some(ours), Some(theirs)) => Some(put_expiring(left, ours, theirs, u64::saturating_add)),
-        // The leader counts again.
+        // The right range has not counted its keys with an expiry. Deleting the left's count makes the leader recount.
         (Some(_), None) => Some(WriteOp::Delete { key: local::expiring_key(left) }),
         (None, _) => None,
     });
@@ -65,7 +66,7 @@ pub(super) fn of_merge(
     let prefixes: BTreeSet<&Bytes> = ours.keys().chain(theirs.keys()).collect();
     let first = versions.start;
     for prefix in prefixes.into_iter().filter(|prefix| covers(prefix, right_span)) {
-        // A feed has all changes only as far as each range with such keys has kept them.
+        // A merged feed is complete only from the version since which every range that overlaps its prefix has kept the changes.
         let merged = match (ours.get(prefix), theirs.get(prefix), covers(prefix, left_span)) {
             (Some(ours), Some(theirs), is_shared) => Feed {
                 from: if is_shared { ours.from.max(theirs.from) } else { theirs.from },

@@ -1,7 +1,8 @@
-//! The leaders of the two ranges of a merge. Each acts on the other's applied shape.
+//! The merge protocol, for the leaders of both ranges. Each acts on the other range's applied `Shape`. The right range *seals* itself
+//! (stops serving), and is *ready* once all its replicas have that entry.
 //!
-//! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may do that until it is ready,
-//! and later only after the left one. The left one absorbs only a ready range. So they never decide differently.
+//! A range *declines* by taking the plan's number as its generation, and keeping its span. The right range may decline until it is
+//! ready, and later only after the left one has. The left one absorbs only a ready range. So they never decide differently.
 
 use dstore_raft::{ProgressState, Time};
 use dstore_storage::layout::Stamp;
@@ -19,21 +20,21 @@ use crate::format::shape::{Absorbed, Phase, Seal, Sealed, Shape};
 use crate::leader::proposals::Proposals;
 use crate::replica::applied::Applied;
 
-/// The right range waits for long work, and for members that lag, for so many election timeouts.
+/// The number of election timeouts for which the right range waits for long writes, long transactions and lagging replicas.
 const WAITS_FOR: u32 = 3;
 
-/// How far the right range is.
+/// The progress of the right range of a merge.
 #[derive(Debug)]
 pub(super) enum Sealing {
-    /// It waits for a good moment.
+    /// The range waits until it has no long-running work and no lagging replica.
     Waiting { plan: u64, until: Time },
-    /// It refuses transactions, until it has no record of one.
+    /// The range refuses new transactions, and waits until it has no transaction record.
     Draining { plan: u64, until: Time },
-    /// It is sealed at this entry, and has waited since this time for all members to have that.
+    /// The range is sealed at this log position, and has waited since this time for all replicas to store that entry.
     Sealed(Time, Position),
 }
 
-/// Whether the members do not change, and all of them follow the log and have it durably up to `index`.
+/// Whether no membership change is under way, and all replicas are replicating and have the log durably up to `index`.
 fn have_all(index: LogIndex, context: &Context<'_, impl Engine>) -> bool {
     let status = context.replica.raft().status();
     let follows = |peer: &dstore_raft::PeerStatus| {
@@ -121,7 +122,7 @@ impl Reshaper {
         self.log_declined(plan, proposals, context)
     }
 
-    /// Absorbs the right range once that is ready, if each member here has its seal; else declines.
+    /// Absorbs the right range once it is ready, if every member of this range has stored the right range's seal entry; otherwise declines.
     pub(super) fn follow_merge_as_left(
         &mut self,
         plan: &Plan,
@@ -131,7 +132,7 @@ impl Reshaper {
     ) -> Result<bool, NodeError> {
         let (right, now) = (RangeId(plan.right), context.now.mono);
         let shape = stored_shape(context.replica.state().engine(), right)?;
-        // A sealed range adds no members, so this node might never get it.
+        // This node has no replica of the right range, and might never get one, because a sealed range adds no members.
         if shape.is_none() && self.job.is_none() && context.shape().phase.is_none() {
             self.job = self.decline(plan.number, proposals, context);
             return Ok(true);
@@ -169,7 +170,7 @@ impl Reshaper {
         Ok(true)
     }
 
-    /// Logs the entry that merges. Its stamp is above all that the right range has used.
+    /// Logs the merge entry. Its timestamp is above every timestamp that the right range has used.
     fn log_merge(
         &mut self,
         plan: u64,

@@ -1,4 +1,4 @@
-//! [`Reshaper`]: a leader's share of a split or a merge. `docs/internals/ranges.md` has the protocol.
+//! [`Reshaper`]: the leader's side of a range split or merge. `docs/internals/ranges.md` has the protocol.
 //!
 //! ```text
 //!  split.rs   count and copy ──> drain ──> pause ──> Divided ─┐
@@ -40,14 +40,14 @@ use crate::job::Token;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
-/// See the [module](self).
+/// The state machine that takes a leader through a split or a merge.
 #[derive(Debug, Default)]
 pub(super) struct Reshaper {
     job: Option<Job>,
     is_paused: bool,
-    /// The last entry of the last step.
+    /// The last log entry of the previous step. The next step waits until it is applied.
     logged: LogIndex,
-    /// The next step needs no event.
+    /// Whether the next step can run at once, without waiting for an event.
     has_more: bool,
     prefetches: Prefetches,
 }
@@ -55,25 +55,25 @@ pub(super) struct Reshaper {
 #[derive(Debug)]
 enum Job {
     Split(Box<Split>),
-    /// The right range of a merge.
+    /// The right range of a merge stops serving, so that the left one can absorb it.
     Seal(Sealing),
     /// The left range waits until this time for its members to answer.
     Absorb(Time),
-    /// The leader starts anew when the last step is applied.
+    /// The leader's state is rebuilt once the last step is applied.
     Resume,
-    /// The last phase of a split or a merge.
+    /// The cleanup after a split or a merge: trims the expiry index, or moves inherited records.
     Tidy(Mover),
 }
 
 /// The work in a range that a split or a merge waits for.
 struct Activity<'a> {
     participant: &'a ParticipantState,
-    /// Whether a pause would end work that takes long. Under constant splits and merges, that would never finish.
+    /// Whether a pause would abort a long write or long transaction. Under constant splits and merges, such work would never finish.
     has_long_work: bool,
 }
 
 impl Reshaper {
-    /// Goes on with the phase of the applied state. A split that has not happened yet begins again with its plan.
+    /// Resumes the phase of the applied state. A split whose entry is not logged yet restarts from its plan.
     pub(super) fn new(now: Time, replica: &Replica<impl Engine>) -> Reshaper {
         let Some(shape) = replica.state().shape() else { return Reshaper::default() };
         let job = match &shape.phase {
@@ -121,7 +121,7 @@ impl Reshaper {
         self.prefetches.ended(token);
     }
 
-    /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
+    /// Takes the next step that depends on the split or merge plan, or on the other range's state. True if a step was taken.
     fn follow(
         &mut self,
         plan: &Plan,
@@ -203,7 +203,7 @@ impl Reshaper {
             }
             Some(Job::Tidy(mut mover)) => {
                 self.move_portion(&mut mover, proposals, context)?;
-                // Deadlines may have arrived that are long past.
+                // The moved expiry index records may have times before the sweep's position.
                 sweeper.rewind(0);
                 Some(Job::Tidy(mover))
             }
@@ -212,7 +212,7 @@ impl Reshaper {
         Ok(())
     }
 
-    /// Logs the next portion of a mover, or reads its records into memory.
+    /// Logs the mover's next group of records, or prefetches them if they are not in memory.
     fn move_portion(
         &mut self,
         mover: &mut Mover,
@@ -247,7 +247,7 @@ impl Reshaper {
         self.end_step(proposals, context);
     }
 
-    /// Ends the open entry with a new shape.
+    /// Adds the range's new shape (span, generation and phase) to the open entry, and proposes the entry.
     fn log_shape(&mut self, shape: &Shape, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         proposals.put(context.now, shape.put(context.replica.id()), context.replica);
         self.end_step(proposals, context);
@@ -258,7 +258,7 @@ impl Reshaper {
         self.logged = context.replica.state().last();
     }
 
-    /// Stops serving.  The leader then drops the work that waits.
+    /// Stops serving. The leader then drops the waiting work.
     fn pause(&mut self, proposals: &mut Proposals, context: &mut Context<'_, impl Engine>) {
         self.end_step(proposals, context);
         (self.is_paused, self.has_more) = (true, true);
@@ -266,7 +266,7 @@ impl Reshaper {
 }
 
 impl Leader {
-    /// Takes this range's next step in the running plan, as far as that depends on the plan or on the other range. True if it has.
+    /// Takes the next step that depends on the split or merge plan, or on the other range's state. True if a step was taken.
     pub(crate) fn follow_plan(
         &mut self,
         plan: &Plan,
@@ -280,7 +280,7 @@ impl Leader {
         Ok(has_stepped)
     }
 
-    /// Goes on with a split or a merge, at the end of a turn.
+    /// Advances a split or a merge, at the end of an event loop iteration.
     #[inline(never)]
     pub(super) fn reshape(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         if matches!(self.reshaper.job, Some(Job::Resume))
@@ -300,7 +300,7 @@ impl Leader {
         self.long_writes.first().is_some() || self.concurrency.is_locked_by_long_transaction()
     }
 
-    /// If a pause has just begun, the waiting batches return to their gateways. The results of the others follow with their entries.
+    /// If a pause has just begun, returns the waiting batches to their gateways. Batches that have run are answered when their entries are applied.
     fn drop_waiters_at_pause(&mut self, was_paused: bool, scheduler: &mut Scheduler) {
         if self.reshaper.is_paused && !was_paused {
             scheduler.cancel_writes();
@@ -309,7 +309,7 @@ impl Leader {
         }
     }
 
-    /// Starts anew from the applied state. It keeps what must hold for the whole term.
+    /// Rebuilds the leader's state from the applied state. The vote floors, the gateways and the consistency check are kept: they last for the term.
     fn resume(&mut self, context: &mut Context<'_, impl Engine>) -> Result<(), NodeError> {
         context.replica.state_mut().end_division();
         let before = std::mem::replace(

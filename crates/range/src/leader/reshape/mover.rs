@@ -1,4 +1,6 @@
-//! [`Mover`]: walks over the records that follow their keys in a split or a merge, one portion for each log entry.
+//! [`Mover`]: copies, moves or deletes a range's expiry index, request records and feeds in a split or a merge, one portion for each log entry.
+//!
+//! Meanwhile the range also owns these records of the other range (the child, or the absorbed range): its *annex*.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::{ControlFlow, Range};
@@ -13,26 +15,26 @@ use crate::format::feeds::{LocalFeeds, stored_key};
 use crate::format::request_record::RequestRecord;
 use crate::format::spans::UNSHARDED;
 
-/// A portion ends at this size.
+/// The size limit for the records that one step reads.
 const PORTION_BYTES_MAX: usize = 256 << 10;
 
 /// What is done with each record.
 #[derive(Clone, Debug)]
 enum Purpose {
-    /// The annex gets copies of the records of the keys from `split_key` on, and loses all others.
+    /// Before a split: copies the records for the keys from `split_key` on to the child, and deletes stale copies.
     Copy { child: RangeId, split_key: Bytes },
-    /// The expiry index loses the keys from `end` on.
+    /// After a split: deletes the expiry index records for the keys from `end` on.
     Trim { end: Bytes },
-    /// The records of the annex become the range's own.
+    /// After a merge or the first split: moves the records of range `annex` to this range.
     Inherit { annex: RangeId },
 }
 
-/// See the [module](self).
+/// A resumable scan over the per-range records that a split or a merge must copy, move or delete.
 #[derive(Clone, Debug)]
 pub(super) struct Mover {
     range: RangeId,
     purpose: Purpose,
-    /// What is left to walk over, in order.
+    /// The spans that remain to be scanned, in order.
     left: VecDeque<Range<Vec<u8>>>,
 }
 
@@ -40,7 +42,7 @@ pub(super) struct Mover {
 type Prefixes = BTreeMap<u64, Bytes>;
 
 impl Mover {
-    /// An earlier attempt may have left copies, so the annex is looked at first.
+    /// A mover that copies records to the child. It scans the child's records first, because an earlier attempt may have left stale copies.
     pub(super) fn copy(range: RangeId, child: RangeId, split_key: Bytes) -> Mover {
         let left = [child, range].into_iter().flat_map(local::annex_spans).collect();
         Mover { range, purpose: Purpose::Copy { child, split_key }, left }
@@ -50,7 +52,7 @@ impl Mover {
         Mover { range, purpose: Purpose::Trim { end }, left: [local::expiry_span(range)].into() }
     }
 
-    /// The changes of a feed come before the feed, whose record names them.
+    /// A mover that takes over the records of `annex`. A feed's changes are moved before its own record, which maps their feed id to a prefix.
     pub(super) fn inherit(range: RangeId, annex: RangeId) -> Mover {
         let stored = |span: Range<[u8; 2]>| stored_key(annex, &span.start).into()..stored_key(annex, &span.end).into();
         let own = (annex != UNSHARDED).then(|| [local::request_span(annex), local::expiry_span(annex)]);
@@ -62,7 +64,7 @@ impl Mover {
         self.left.is_empty()
     }
 
-    /// The operations for the next records. After an error, the same ones are next again.
+    /// Returns the operations for the next records. After an error the position is unchanged, so the call can be retried.
     pub(super) fn portion(&mut self, view: &dyn View, records_max: usize) -> Result<Vec<WriteOp>, ViewError> {
         let (mut left, mut records, mut bytes) = (self.left.clone(), Vec::new(), 0);
         while let Some(span) = left.pop_front() {
@@ -109,7 +111,7 @@ impl Mover {
         Ok(ops)
     }
 
-    /// The feeds whose changes it reads.
+    /// The prefixes of the source range's feeds, by feed id.
     fn prefixes(&self, view: &dyn View) -> Result<Prefixes, ViewError> {
         let range = if let Purpose::Inherit { annex } = self.purpose { annex } else { self.range };
         Ok(LocalFeeds { view, range }.all()?.into_iter().map(|(prefix, feed)| (feed.id, prefix)).collect())
@@ -132,7 +134,7 @@ impl Mover {
         Some(WriteOp::Put { key, value })
     }
 
-    /// Writes the range's own copy of a record of the annex, unless it has that or a better one.
+    /// The write that copies an inherited record to this range. None if the range does not need it, or has an equal or newer record.
     fn inherited(
         &self,
         key: &[u8],
@@ -148,7 +150,7 @@ impl Mover {
             let is_later = progress(value.clone()) > view.get(&key)?.and_then(progress);
             return Ok(is_later.then_some(WriteOp::Put { key, value }));
         }
-        // The entry that began this has written the feeds themselves.
+        // Only the changes of feeds are moved. The entry of the merge or first split has written the feeds' own records.
         let Some((id, version)) = feed::change_of(local::decode_feed(key).unwrap_or(key)) else { return Ok(None) };
         let own = LocalFeeds { view, range: self.range };
         let Some(feed) = prefixes.get(&id).map(|prefix| own.feed(prefix)).transpose()?.flatten() else {

@@ -1,4 +1,6 @@
-//! The leader of a range that is split. The first split of a cluster gives away the metadata range, which has no records to copy.
+//! The split protocol, for the parent's leader: counts and copies the child's records, drains transactions, pauses, and logs the split.
+//!
+//! The first split of a cluster creates the metadata range, which has no records to copy.
 
 use std::ops::Range;
 
@@ -23,10 +25,11 @@ use crate::job::Read;
 use crate::leader::proposals::Proposals;
 use crate::tally::Tally;
 
-/// A split waits for long work for so many election timeouts. Then that begins again: it may never pause, and later plans wait too.
+/// The number of election timeouts for which a split waits for long writes and transactions. Then it forces them to restart, because
+/// such work may never cease, and later plans wait for this one.
 const YIELD_TIMEOUTS: u32 = 30;
 
-/// A split until its entry is logged.
+/// The state of a split whose entry is not logged yet.
 #[derive(Debug)]
 pub(super) struct Split {
     plan: u64,
@@ -36,9 +39,9 @@ pub(super) struct Split {
     mover: Option<Mover>,
     /// Until this time, transactions on the child's keys are refused, so that those in progress can end.
     drains_until: Option<Time>,
-    /// If they did not, the next attempt waits until this time.
+    /// If the transactions did not drain in time, the next attempt waits until this time.
     rests_until: Time,
-    /// Set when it first meets long work.
+    /// The end of the wait for long-running work. Set when the split first finds such work.
     yields_until: Option<Time>,
 }
 
@@ -56,7 +59,7 @@ impl Split {
     }
 }
 
-/// Begins to count and to copy, from the applied state on.
+/// Begins to count the child's keys and to copy its records, from a snapshot of the applied state.
 fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
     let (range, token) = (context.replica.id(), context.scheduler.next_token());
     let data = context.replica.state().engine().freeze(Caching::Pass);
@@ -68,7 +71,7 @@ fn begin_division(split: &mut Split, context: &mut Context<'_, impl Engine>) {
 }
 
 impl Reshaper {
-    /// Begins the split of a plan, unless the range is busy with the last one. True if it has.
+    /// Begins the split of a plan, unless the range is busy with the previous plan. True if the split has begun.
     pub(super) fn begin_split(
         &mut self,
         plan: &Plan,
@@ -111,7 +114,7 @@ impl Reshaper {
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Job, NodeError> {
         let Some(division) = context.replica.state_mut().division() else {
-            // A flush ends a division: what it has counted and copied is gone.
+            // Counting and copying have not begun, or a database flush has invalidated their results.
             begin_division(&mut split, context);
             self.has_more = true;
             return Ok(Job::Split(split));
@@ -128,7 +131,7 @@ impl Reshaper {
             }
         }
         match tally {
-            // The child's members are those of this entry, so no change of them may be under way.
+            // The child inherits the Raft membership at this entry, so no membership change may be under way.
             Some(tally) if self.is_paused && !context.replica.raft().configuration().is_joint() => {
                 self.log_split(&split, &tally, proposals, context)?;
                 return Ok(Job::Resume);
@@ -150,7 +153,7 @@ impl Reshaper {
         let (now, timeout) = (context.now.mono, context.election_timeout());
         let is_changing = context.replica.raft().configuration().is_joint();
         let yields = activity.has_long_work && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
-        // Without its own sections, the child would answer searches slowly. They are not built while the disks are nearly full.
+        // Without its own index sections, the child would answer searches slowly. They are not built while the disks are nearly full.
         let lacks_sections = split.cut().is_some_and(|cut| !proposals.indexer.is_divided_at(cut))
             && context.executor.settings().state.growth.is_none();
         if now < split.rests_until || yields || is_changing || lacks_sections {
