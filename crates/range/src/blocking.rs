@@ -10,16 +10,16 @@ use dstore_wire::{Batch, Command, Done, Work};
 /// Why a client keeps waiting after an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// There is nothing, so there is nothing for the clients behind it either.
+    /// The keys have no data, neither for this client nor for the clients queued behind it.
     Nothing,
-    /// There is nothing for this client, but perhaps for those behind it.
+    /// The keys have no data for this client, but may have some for later clients, which read from other positions.
     NothingForItself,
     /// A key has the wrong type, and may be replaced. If that key is the destination of a [move](is_move), the client gets the error.
     WrongType,
 }
 
 impl Found {
-    /// Judges the result of an evaluation. None if that is the client's reply. Only a client that `has_waited` outlasts a wrong type.
+    /// Why the client keeps waiting after this result; none if the result is its reply. WRONGTYPE is ignored only if the client `has_waited`.
     #[inline]
     pub fn of(work: &Work, done: &Done, has_waited: bool) -> Option<Found> {
         match (done, work) {
@@ -63,7 +63,7 @@ impl Awaited {
         }
     }
 
-    /// The number in a [`Wait`](dstore_transaction::messages::Wait).
+    /// Encodes the condition as the number in a [`Wait`](dstore_transaction::messages::Wait).
     pub fn encode(self) -> u32 {
         match self {
             Awaited::AnyChange => 0,

@@ -1,4 +1,4 @@
-//! [`Context`]: what a leader and its parts get of their range, for one event.
+//! [`Context`]: the components of a range that the leader borrows while it handles one event.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub(crate) struct Context<'a, E> {
 }
 
 impl<E: Engine> Context<'_, E> {
-    /// The applied shape; an empty one in an unsplit range.
+    /// The applied span, generation and split or merge phase; the default if the key space is not split.
     pub(crate) fn shape(&self) -> Shape {
         self.replica.state().shape().cloned().unwrap_or_default()
     }

@@ -13,26 +13,26 @@ use dstore_storage::{EngineError, RangeId, Reader, WriteOp};
 use crate::job::Token;
 use crate::tally::Tally;
 
-/// See the [module](self).
+/// Tracks a split in preparation (a *division*): the child's key counts and sizes, and the records that must be copied to it again.
 #[derive(Debug)]
 pub(crate) struct Division {
     range: RangeId,
     /// The keys that are counted.
     span: Range<Bytes>,
-    /// Names the job that counts the frozen data; none once it is done.
+    /// The token of the job that counts the engine snapshot; none once the job is done.
     counting: Option<Token>,
-    /// That job ends when this is dropped.
+    /// Dropping this handle cancels the counting job.
     _wanted: Arc<()>,
     tally: Tally,
-    /// The range's own records in the fields of an annex that have changed.
+    /// The keys of the range's expiry index, request records and feeds that have changed, and so must be copied again.
     changed: BTreeSet<Bytes>,
 }
 
-/// What some entries will change, once they are applied.
+/// The effect of some entries on a `Division`: the change of its counts, and the keys of the records to copy again.
 pub(crate) struct Changes(Tally, Vec<Bytes>);
 
 impl Division {
-    /// Begins at frozen data. Also returns the work for the other thread, which has no result if it ends early.
+    /// Starts tracking at the engine snapshot `data`. Also returns the counting job, which yields none if it is cancelled.
     pub(crate) fn begin(
         (range, token): (RangeId, Token),
         span: Range<Bytes>,
@@ -43,14 +43,14 @@ impl Division {
         (Division { range, span, counting, _wanted: wanted, tally, changed }, count)
     }
 
-    /// Takes the result of that work, unless it is that of an earlier division.
+    /// Adds the result of the counting job, unless the job belongs to an earlier split.
     pub(crate) fn counted(&mut self, token: Token, tally: &Tally) {
         if self.counting.take_if(|counting| *counting == token).is_some() {
             self.tally.add(tally);
         }
     }
 
-    /// That of the applied data, once it is known.
+    /// The span's key counts and sizes in the applied state; none until the counting job is done.
     pub(crate) fn tally(&self) -> Option<&Tally> {
         self.counting.is_none().then_some(&self.tally)
     }
@@ -59,7 +59,7 @@ impl Division {
         &mut self.changed
     }
 
-    /// Looks at operations that are about to change `data`. Commands read what they replace, so this seldom waits for the disk.
+    /// Computes the effect of `ops` before they are applied to `data`. Commands read the records they replace, so this seldom waits for the disk.
     pub(crate) fn changes<'a>(
         &self,
         ops: impl Iterator<Item = &'a WriteOp>,
@@ -77,7 +77,7 @@ impl Division {
         Ok(Changes(Tally::of_changes(newest.into_iter(), data)?, changed))
     }
 
-    /// Those operations are applied.
+    /// Adds the result of `Division::changes`, once its operations are applied.
     pub(crate) fn applied(&mut self, Changes(tally, changed): Changes) {
         self.tally.add(&tally);
         self.changed.extend(changed);

@@ -40,7 +40,7 @@ pub enum NodeError {
     /// An entry of the log cannot be decoded.
     #[error("entry {position} of the log: {error}")]
     Entry {
-        /// Its position.
+        /// The entry's index and term.
         position: Position,
         /// The error.
         error: EntryError,
@@ -85,7 +85,7 @@ pub enum NodeError {
     /// An entry's stamp is not above the previous one.
     #[error("entry {position} of the log has a stamp that is not above its predecessor's")]
     StampOrder {
-        /// Its position.
+        /// The entry's index and term.
         position: Position,
     },
 }

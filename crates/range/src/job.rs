@@ -13,24 +13,24 @@ use crate::eval::read_set::ReadSet;
 use crate::eval::staged::Staged;
 use crate::tally::Tally;
 
-/// Names a job, a waiting batch, or both if the batch waits for the job. Tokens of a range increase.
+/// Identifies a job, a waiting batch, or both if the batch waits for the job. The tokens of a range increase.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Token(pub(crate) u64);
 
-/// What a job is for. That decides which other jobs it may delay.
+/// A job's scheduling class, which decides which other jobs it may delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobPurpose {
-    /// A follower waits for it, and may be needed for a quorum. It must run before the jobs for clients.
+    /// A log read for Raft. It must run before the jobs for clients: the follower that waits for it may be needed for a quorum.
     Consensus,
-    /// Clients may wait for it.
+    /// Work that clients may be waiting for. The default.
     Clients,
-    /// It is the first try of a search, which mostly computes. The indexer and the writers go first, or the next search would have more to read.
+    /// The first attempt of a search, mostly CPU-bound. Indexing and writes take priority, or the next search would have more to read.
     Search,
-    /// It is a search that has outgrown its first try, or KV.SIZES.
+    /// A search that has exceeded the read limit of its first attempt, or KV.SIZES.
     Scan,
-    /// It fills an index, or merges its segments. A new index has such a job in each range, for a long time.
+    /// Backfills an index, or merges its segments. A new index has such a job in each range, for a long time.
     Indexing,
-    /// It compares an index with its documents.
+    /// Compares an index with its documents.
     Check,
 }
 
@@ -41,22 +41,22 @@ pub struct Job<T> {
 }
 
 impl<T: 'static> Job<T> {
-    /// The job that does this work.
+    /// Creates a job with the purpose `Clients`.
     pub fn of(work: impl FnOnce() -> T + Send + 'static) -> Job<T> {
         Job { purpose: JobPurpose::Clients, work: Box::new(work) }
     }
 
-    /// The job that does the same work, and converts its result.
+    /// Maps the job's result with `convert`.
     pub fn map<U: 'static>(self, convert: fn(T) -> U) -> Job<U> {
         Job { purpose: self.purpose, work: Box::new(move || convert(self.run())) }
     }
 
-    /// The same job, for another purpose than serving clients.
+    /// Sets the job's scheduling class.
     pub(crate) fn with_purpose(self, purpose: JobPurpose) -> Job<T> {
         Job { purpose, ..self }
     }
 
-    /// What the job is for.
+    /// The job's scheduling class.
     pub fn purpose(&self) -> JobPurpose {
         self.purpose
     }
@@ -73,10 +73,10 @@ impl<T> std::fmt::Debug for Job<T> {
     }
 }
 
-/// A job of a range.
+/// A background job of a range: a disk read, a long read or write, or a step of indexing.
 pub type Reading = Job<ReadDone>;
 
-/// The result of a read.
+/// The result of a range's background job.
 #[derive(Debug)]
 pub(crate) enum Read {
     /// Nothing: the data is in memory now, or the result is no longer needed.
@@ -87,23 +87,23 @@ pub(crate) enum Read {
     Stopped,
     /// Long work needs keys of another range, or locked ones: it must run as a transaction.
     Refused(Refused),
-    /// The answer of a prefetch.
+    /// The reply that the prefetch of a single read has computed.
     Prefetched(Box<Prefetched>),
     /// The records that a prefetch has read from the engine.
     Records(dstore_cache::Misses),
     /// The result of a long write.
     Written(Box<Written>),
-    /// A survey of keys to evict: its lap, and the candidates.
+    /// A sample of keys for eviction (a *survey*): the progress of the scan, and the candidates found.
     Survey(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
-    /// The recorded uses of some keys, and the key at which to go on.
+    /// The access statistics of some keys, and the key at which the scan continues.
     Uses(dstore_kv::KnownUses, Option<Bytes>),
-    /// The keys of a range, or of its future child.
+    /// The key counts and sizes of a range, or of its future child.
     Tally(Box<Tally>),
     /// The definitions of the indexes.
     Catalog(dstore_kv::Catalog),
     /// A step of the indexer.
     Indexed(Box<dstore_kv::IndexStepDone>),
-    /// A check of indexes after its next step, and what that has found.
+    /// The state of an index check after one more step, and the mismatch that the step has found, if any.
     IndexChecked(Box<(dstore_kv::IndexCheck, Option<dstore_kv::Disagreement>)>),
     /// Where to split a range; empty if there is no good split key.
     SplitKey(Bytes),
@@ -111,7 +111,7 @@ pub(crate) enum Read {
     Entries(LogIndex, Result<Vec<Entry>, LogError>),
 }
 
-/// The answer to a read over the engine alone. It holds only if what it has read is still current.
+/// The reply to a read that bypassed the cache and the write buffer. It is valid only if its read set is still current.
 #[derive(Debug)]
 pub(crate) struct Prefetched {
     pub(crate) done: Done,
@@ -123,31 +123,31 @@ pub(crate) struct Prefetched {
 /// The result of a long read.
 #[derive(Debug)]
 pub(crate) struct Answer {
-    /// What its meter has counted.
+    /// The cost of the read, as counted by its `Meter`.
     pub(crate) spent: u64,
-    /// None if the read needs a later time than the log has.
+    /// None if a key has expired by the clock but not yet by the log's timestamp, so that the read must be repeated.
     pub(crate) done: Option<Done>,
     pub(crate) events: Vec<Message>,
-    /// What scripts have called.
+    /// The commands that the read's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// The cursors that it created.
+    /// The cursors that the read has created.
     pub(crate) cursors: Cursors,
 }
 
 /// The result of a long write.
 #[derive(Debug)]
 pub(crate) struct Written {
-    /// None if it would read more than any work may, or if its reply waits for memory.
+    /// None if the write has exceeded its read limit, or if its reply waits for memory.
     pub(crate) outcome: Option<Outcome>,
     /// Changes that are logged before those in the outcome.
     pub(crate) staged: Staged,
-    /// What scripts have called.
+    /// The commands that the write's scripts have called, for statistics, MONITOR and client tracking.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// The time that it was evaluated at; its versions start here.
+    /// The timestamp of the evaluation. The versions of the written keys start here.
     pub(crate) stamp: Stamp,
-    /// The keys that it has read and changed.
+    /// The write's read set and write set.
     pub(crate) locks: Locks,
-    /// The first deadline of a key that it has read as present.
+    /// The earliest expiry time among the live keys that the write has read.
     pub(crate) expires_at_ms: Option<u64>,
     pub(crate) cursors: Cursors,
 }
@@ -183,12 +183,12 @@ impl Reading {
 }
 
 impl ReadDone {
-    /// Whether a command was evaluated that is too long for the loop.
+    /// Whether the job has evaluated a command that is too long for the event loop.
     pub fn is_of_long_command(&self) -> bool {
         matches!(self.result, Ok(Read::Answer(_) | Read::Stopped | Read::Written(_)))
     }
 
-    /// The range that requested it.
+    /// The range that started the job.
     pub fn range(&self) -> RangeId {
         self.range
     }

@@ -12,7 +12,7 @@
 //!
 //! | module | holds |
 //! |---|---|
-//! | `range` | [`Range`]: the turn of the loop, and the way of a batch |
+//! | `range` | [`Range`]: the work of each event loop iteration (*turn*), and the request path |
 //! | `leader` | the state of one term: open entry, overlay, steps of transactions, long writes, sweeps, eviction, splits and merges |
 //! | `concurrency` | the concurrency manager: prepared and unreplicated locks, the history of changes, blocked clients |
 //! | `context` | the parts below, as one argument |
@@ -24,7 +24,7 @@
 //! | `pool` | [`NodePool`]: what the ranges of a node share, besides the [cache](dstore_cache::Cached) |
 //! | `format` | entries and records as they are stored |
 
-/// Records that a marked place was reached. Expands to nothing without the feature `marks`.
+/// Records that a coverage point (a *mark*) was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
     ($name:ident) => {
         #[cfg(feature = "marks")]
@@ -94,5 +94,6 @@ pub use replica::validator::STAMP_MAX;
 pub use scratch::{BlockAddress, MemoryScratch, Scratch, ScratchBlocks, ScratchFile};
 pub use shares::{Allowance, divide};
 
-/// A revived range skips so many terms. The lost nodes may have reached later terms than any survivor knows, and transactions name those.
+/// The number of terms that a range skips when it is recovered from a lost quorum. The lost nodes may have reached later terms than any
+/// survivor knows, and transactions refer to those terms.
 pub const RECOVERY_TERM_LEAP: u64 = 1 << 20;

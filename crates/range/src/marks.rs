@@ -1,4 +1,4 @@
-//! The marked places of this crate; see [`dstore_raft::marks`].
+//! The coverage points (*marks*) of this crate; see [`dstore_raft::marks`].
 
 dstore_raft::list_marks! {
     BatchRemembered => "a batch comes again, and is answered from what is remembered",

@@ -38,13 +38,13 @@ pub enum Output {
     /// Read, or evaluate a long command, on a thread that may block on the disk; then call
     /// [`Range::handle_read`](crate::Range::handle_read). Long writes come back the same way.
     Read(Reading),
-    /// Pass the answer to a step of a transaction to this node's or another's coordinator.
+    /// Send the answer to a transaction step to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
-    /// Pass a request to this node's coordinator, for the line of this range. Its outcome comes from there.
+    /// Forward a request (a *guest*) to this node's coordinator, which queues it for this range's next cross-range batch and answers it.
     Guest(Box<Member>),
     /// The coordinator of a transaction has not ended it in time.
     Overdue(Overdue),
-    /// Tell the gateway.
+    /// Pass a notification to the gateway, such as a Pub/Sub message or the keys that have changed.
     Tell(Told),
     /// An event for the node.
     Event(Event),
@@ -63,6 +63,6 @@ pub enum Event {
     Members,
     /// A follower needs entries that the log no longer has.
     SnapshotWanted(NodeId),
-    /// A snapshot must be sent to this node, opened with this message.
+    /// Send a snapshot to the given node. The transfer begins with this encoded Raft message.
     SnapshotReady(NodeId, Bytes),
 }

@@ -1,6 +1,6 @@
-//! [`Scheduler`]: the one table of batches that wait before they can run, each with its [`Reason`]; and the way out for their results and jobs.
+//! [`Scheduler`]: the table of batches that cannot run yet, each with its [`Reason`], and the output queue for results and jobs.
 //!
-//! Nothing of a waiting batch has taken effect, so it can always be returned to its gateway. Other parts know it only by its token.
+//! A waiting batch has had no effect yet, so it can always be returned to its gateway. Other modules refer to it only by its token.
 //! A batch that has run and waits for its entry is not here: plain writes never touch this table.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,7 +17,7 @@ use crate::eval::view::IoMode;
 use crate::job::{Read, Reading, Token};
 use crate::output::Output;
 
-/// A gateway's start, and the count of its peer connections at its newest request.
+/// A gateway's incarnation and connection epoch: the count of its peer connections at its newest request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Life {
     pub(crate) incarnation: Incarnation,
@@ -28,13 +28,13 @@ pub(crate) struct Life {
 #[derive(Clone, Debug)]
 pub(crate) struct Task {
     pub(crate) request: Request,
-    /// How many times its data was missing and was then read into memory.
+    /// How many prefetches have run for the batch.
     pub(crate) prefetches: u8,
-    /// When it first had to wait for a lock; zero if it has not.
+    /// When the batch first had to wait for a lock; zero if it has not.
     pub(crate) locked_at: Time,
-    /// What its scripts have called, when they have ended.
+    /// The commands that the batch's scripts have called; set after the evaluation.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Counts its results while they wait for their entry.
+    /// Charges the results to the reply memory budget while they wait for their log entry.
     pub(crate) charge: Option<Arc<Charge>>,
 }
 
@@ -47,22 +47,22 @@ impl Task {
         &self.request.batch
     }
 
-    /// The connection it came from. Each has one batch in progress at a time.
+    /// The connection that sent the batch. Each connection has one batch in progress at a time.
     pub(crate) fn origin(&self) -> Origin {
         self.request.origin
     }
 
-    /// The connection whose record it updates, if it may be retried through another path.
+    /// The connection whose request record the batch updates; none unless the batch may be retried through another path.
     pub(crate) fn remembered(&self) -> Option<Origin> {
         self.request.is_remembered.then_some(self.request.origin)
     }
 
-    /// Whether its client is connected to this node.
+    /// Whether the batch's client is connected to this node.
     pub(crate) fn is_local(&self) -> bool {
         matches!(self.request.reply_to, ReplyTo::Session(_))
     }
 
-    /// Whether it may wait for the disk by now.
+    /// Whether the evaluation may block on the disk. It may after several prefetches.
     pub(crate) fn io(&self) -> IoMode {
         IoMode::after_prefetches(self.prefetches)
     }
@@ -73,19 +73,19 @@ impl Task {
 pub(crate) enum Reason {
     /// A quorum must confirm that the applied state is the latest.
     Quorum,
-    /// A prefetch brings its data into memory.
+    /// A prefetch is loading the batch's data into memory.
     Disk,
-    /// The budget of this turn is spent.
+    /// The work budget of this event loop iteration is spent.
     NextTurn,
-    /// It changes locked keys, or reads keys that a prepared transaction changes.
+    /// The batch changes locked keys, or reads keys that a prepared transaction changes.
     Lock,
-    /// Eviction or indexing does not keep up with writes like it.
+    /// Backpressure: eviction or indexing does not keep up with the writes.
     Backlog,
-    /// It is a blocked client: one of its keys must be written.
+    /// A blocking command such as BLPOP waits for a write to one of its keys.
     Key,
-    /// Its first piece is a read that is too long for the loop.
+    /// The batch's first item is a read that is too long for the event loop.
     LongRead,
-    /// The same for a write.
+    /// The batch's first item is a write that is too long for the event loop.
     LongWrite,
 }
 
@@ -94,16 +94,16 @@ const REASONS: usize = Reason::LongWrite as usize + 1;
 /// How a batch goes on after its wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resume {
-    /// It reads the applied state. Any later state will do, so it outlives a step-down.
+    /// Read the applied state. Any later state is valid too, so the batch survives a step-down.
     Read,
-    /// The same, on another thread.
+    /// Read the applied state on another thread.
     LongRead,
-    /// It runs in log order, in this term and this life of its gateway (none if local). In a later one, a copy may have been
-    /// executed and its request record deleted.
+    /// Run in log order, but only in the current term and with this incarnation and epoch of the gateway (none if local). After these
+    /// change, a retry may have been executed and its request record deleted.
     Write(Option<Life>),
 }
 
-/// A batch in the table.
+/// A waiting batch, with how it resumes and when it began to wait.
 #[derive(Debug)]
 pub(crate) struct ParkedTask {
     pub(crate) task: Task,
@@ -111,12 +111,12 @@ pub(crate) struct ParkedTask {
     pub(crate) since: Time,
 }
 
-/// See the [module](self).
+/// A range's waiting batches, and its output queue for results and jobs.
 #[derive(Debug, Default)]
 pub(crate) struct Scheduler {
     /// By reason, then in the order in which they began to wait.
     waiting: [BTreeMap<Token, ParkedTask>; REASONS],
-    /// The batches that must end with their connection. A short read need not: it does no harm.
+    /// The batches to cancel when their connection closes. Short reads are harmless, and not listed.
     cancellable: BTreeMap<(Origin, Token), Reason>,
     last_token: Token,
     outputs: VecDeque<Output>,
@@ -165,7 +165,7 @@ impl Scheduler {
         self.take(reason, token)
     }
 
-    /// The batches that must end with this connection.
+    /// The batches to cancel when this connection closes.
     #[inline]
     pub(crate) fn of_connection(&self, origin: Origin) -> Vec<(Reason, Token)> {
         if self.cancellable.is_empty() {
@@ -177,7 +177,7 @@ impl Scheduler {
             .collect()
     }
 
-    /// The batches of some connections that wait for this reason.
+    /// The batches that wait for `reason` and whose connection satisfies `is_meant`.
     pub(crate) fn select(&self, reason: Reason, is_meant: impl Fn(Origin) -> bool) -> Vec<Token> {
         self.waiting(reason)
             .iter()
@@ -219,7 +219,7 @@ impl Scheduler {
         }
     }
 
-    /// The range is gone: returns all batches.
+    /// Returns all batches to their gateways, because the replica is removed.
     pub(crate) fn cancel_all(&mut self) {
         self.cancellable.clear();
         for waiter in std::mem::take(&mut self.waiting).into_iter().flat_map(BTreeMap::into_values) {
@@ -240,7 +240,7 @@ impl Scheduler {
         self.tell_outcome(task, Err(why));
     }
 
-    /// The same with a hint for its gateway.
+    /// Like `refuse`, but first sends a hint to the batch's gateway.
     pub(crate) fn refuse_with(&mut self, task: Task, why: Refused, hint: Hint) {
         self.tell(Told::Hint(task.request.reply_to, hint.into()));
         self.refuse(task, why);
@@ -257,7 +257,7 @@ impl Scheduler {
         messages.into_iter().for_each(|message| self.tell(Told::Message(Box::new(message))));
     }
 
-    /// The same for the keyspace events of item `at` of a batch that only reads.
+    /// Publishes the keyspace events of item `at` of a read-only batch.
     #[inline]
     pub(crate) fn publish_events(&mut self, task: &Task, at: usize, events: Vec<Message>) {
         if !events.is_empty() {
@@ -267,12 +267,12 @@ impl Scheduler {
         }
     }
 
-    /// Sends the gateway something besides a result.
+    /// Queues a notification for the gateway.
     pub(crate) fn tell(&mut self, told: Told) {
         self.outputs.push_back(Output::Tell(told));
     }
 
-    /// Sends the node anything else.
+    /// Queues an output for the node.
     pub(crate) fn push(&mut self, output: Output) {
         self.outputs.push_back(output);
     }

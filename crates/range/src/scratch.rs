@@ -8,7 +8,7 @@ use dstore_kv::ViewError;
 
 /// Creates files that vanish when they are dropped, or when the process ends.
 pub trait Scratch: fmt::Debug + Send + Sync {
-    /// An empty file.
+    /// Creates an empty file.
     ///
     /// # Errors
     ///
@@ -16,7 +16,7 @@ pub trait Scratch: fmt::Debug + Send + Sync {
     fn create(&self) -> io::Result<Box<dyn ScratchFile>>;
 }
 
-/// One of these files.
+/// An append-only temporary file.
 pub trait ScratchFile: Send {
     /// Adds bytes at the end.
     ///

@@ -4,13 +4,13 @@
 
 use dstore_wire::eviction::ScoreStep;
 
-/// The ceiling is the score below which this share of all ranked bytes lies, besides those to evict now.
+/// An `Allowance`'s ceiling is the score below which lie the bytes to evict now, plus 1/N of all ranked bytes.
 const CEILING_SHARE: u64 = 5;
 
-/// What a range may evict until its node looks again.
+/// How much a range may evict until its node recomputes the shares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
-    /// Its share of the bytes.
+    /// The range's share of the bytes to evict.
     pub bytes: u64,
     /// The lowest score in the cluster.
     pub floor: u64,
@@ -18,7 +18,7 @@ pub struct Allowance {
     pub ceiling: u64,
 }
 
-/// Divides `bytes` among ranges with these steps. Ranges with equal scores share in proportion to their bytes.
+/// Divides `bytes` among ranges by their score histograms, lowest scores first. Ranges with equal scores share in proportion to their bytes.
 pub fn divide(ranges: &[&[ScoreStep]], bytes: u64) -> Vec<Allowance> {
     let steps = ranges.iter().enumerate().flat_map(|(range, steps)| steps.iter().map(move |step| (*step, range)));
     let mut steps = Vec::from_iter(steps);

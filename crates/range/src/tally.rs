@@ -1,4 +1,4 @@
-//! [`Tally`]: the keys and bytes of each database in some data; and [`Delta`], by which effects change it.
+//! [`Tally`]: key counts and sizes per database; and [`Delta`], the change that a command makes to them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -11,25 +11,25 @@ use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, Reader, WriteOp};
 use dstore_wire::DATABASES;
 
-/// The figures of one database; or how they change, modulo 2^64.
+/// The key counts and the size of one database; or their change, modulo 2^64.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) keys: u64,
-    /// Those with an expiry.
+    /// The number of keys with an expiry.
     pub(crate) expiring: u64,
-    /// As `maxmemory` counts them.
+    /// The size, as `maxmemory` counts it.
     pub(crate) bytes: u64,
 }
 
 impl Counts {
-    /// Those of one record that [has a size](has_size).
+    /// The counts of one record that [has a size](has_size).
     fn of(data_key: &[u8], stored: &[u8]) -> Counts {
         let is_head = key::is_head(data_key) == Ok(true);
         let expires = is_head && Head::decode(stored).is_ok_and(|head| head.expires_at_ms.is_some());
         Counts { keys: is_head.into(), expiring: expires.into(), bytes: size_of_record(data_key, stored) }
     }
 
-    /// How they change if a record is replaced, created or deleted.
+    /// The change of the counts when a record is replaced, created or deleted.
     fn of_change(data_key: &[u8], old: Option<&Bytes>, new: Option<&Bytes>) -> Counts {
         let [old, new] = [old, new].map(|stored| stored.map(|it| Counts::of(data_key, it)).unwrap_or_default());
         new.combined(old, u64::wrapping_sub)
@@ -45,17 +45,17 @@ impl Counts {
     }
 }
 
-/// The database of a record that counts.
+/// The database of a record; none if the record does not count towards sizes.
 fn database_of(data_key: &[u8]) -> Option<u8> {
     data_key.get(1).copied().filter(|db| *db < DATABASES && has_size(data_key))
 }
 
-/// See the [module](self).
+/// The key counts and the size of each database.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally([Counts; DATABASES as usize]);
 
 impl Tally {
-    /// The work of counting frozen data, for another thread. It ends without a result once the other value is dropped.
+    /// Returns a handle, and a job that counts `span` in the engine snapshot `data`. Dropping the handle ends the job without a result.
     pub(crate) fn count(
         data: Box<dyn Reader + Send + Sync>,
         span: Range<Bytes>,
@@ -78,8 +78,8 @@ impl Tally {
         (wanted, count)
     }
 
-    /// By how much `data` changes with these records; one without a value is deleted. No key may occur twice. Commands read
-    /// what they replace, so this seldom waits for the disk.
+    /// The change of the counts if `records` are written to `data`. A record without a value is a deletion, and no key may occur twice.
+    /// Commands read the records they replace, so this seldom waits for the disk.
     pub(crate) fn of_changes<'a>(
         records: impl Iterator<Item = (&'a Bytes, Option<&'a Bytes>)>,
         data: &dyn Reader,
@@ -123,12 +123,12 @@ impl Tally {
 #[derive(Debug, Default)]
 pub(crate) struct Delta {
     pub(crate) emptied: DatabaseSet,
-    /// Has each emptied database too.
+    /// The change of each affected database, including the emptied ones.
     pub(crate) changes: Vec<(u8, Counts)>,
 }
 
 impl Delta {
-    /// That of effects which are about to change `view`. Commands read what they replace, so this seldom waits for the disk.
+    /// The delta of `effects`, before they change `view`. Commands read the records they replace, so this seldom waits for the disk.
     pub(crate) fn of(effects: &[WriteOp], view: &dyn View) -> Result<Delta, ViewError> {
         let (mut newest, mut delta) = (BTreeMap::<&Bytes, Option<&Bytes>>::new(), Delta::default());
         for op in effects {
@@ -136,7 +136,7 @@ impl Delta {
                 WriteOp::Put { key, value } if key::is_users(key) => _ = newest.insert(key, Some(value)),
                 WriteOp::Delete { key } if key::is_users(key) => _ = newest.insert(key, None),
                 WriteOp::Put { .. } | WriteOp::Delete { .. } => {}
-                // It takes everything that the range has of a database, or nothing.
+                // A range deletion covers either all of this range's keys in a database, or none.
                 WriteOp::DeleteRange { start, end } => {
                     newest.retain(|key, _| !(start..end).contains(key));
                     let is_met = |span: Range<Vec<u8>>| span.start[..] < end[..] && start[..] < span.end[..];

@@ -1,7 +1,7 @@
-//! [`Decided`]: the prepared parts whose outcome is known, although their Finish is not applied yet.
+//! [`Decided`]: the prepared transactions of a range whose outcome is known, although their Finish is not applied yet.
 //!
-//! An outcome is a fact from the last vote on. So a reader that knows it need not wait for another commit: it reads the changes of a
-//! committed part from its record, and passes the locks of an aborted one.
+//! The last participant's vote fixes the outcome. So a reader that knows the outcome need not wait for another Raft commit: it reads a
+//! committed transaction's changes from the prepared record, and ignores the locks of an aborted one.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, Range};
@@ -15,33 +15,33 @@ use dstore_transaction::messages::{Id, WireChange};
 use super::ownership::{Barrier, Ownership, Prepared};
 use crate::pool::UnfinishedLibrary;
 
-/// The prepared parts of a range whose outcome a reader knows, so that it need not wait for their Finish.
+/// The prepared transactions of a range whose outcome a reader knows, so that it need not wait for their Finish.
 #[derive(Clone, Debug, Default)]
 pub struct Decided {
-    /// Each with whether it is committed.
+    /// Each transaction's id, its writes in this range, and whether it is committed.
     parts: Vec<(Id, Arc<Prepared>, bool)>,
 }
 
-/// A view with the changes of the committed parts on top.
+/// A view with the changes of committed but unfinished transactions on top.
 pub struct DecidedView<'a> {
     decided: &'a Decided,
     below: &'a dyn View,
 }
 
-/// The keys that the other prepared parts write.
+/// The keys written by prepared transactions whose outcome is unknown.
 pub struct Undecided<'a> {
     decided: &'a Decided,
     ownership: &'a Ownership,
 }
 
 impl Decided {
-    /// Those of an applied state. `outcome` tells whether a transaction is committed, if that is known.
+    /// Collects the prepared cross-range batches whose `outcome` is known: true for committed, false for aborted.
     pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> Decided {
         let of_batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
         Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
     }
 
-    /// A committed change of the library.
+    /// Wraps a metadata change that is committed but not finished on this node.
     pub(crate) fn of_library(UnfinishedLibrary { id, part }: &UnfinishedLibrary) -> Decided {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
@@ -63,12 +63,12 @@ impl Decided {
         DecidedView { decided: self, below }
     }
 
-    /// The locks of the parts whose outcome is not known.
+    /// The write locks of the prepared transactions whose outcome is unknown.
     pub fn undecided<'a>(&'a self, ownership: &'a Ownership) -> Undecided<'a> {
         Undecided { decided: self, ownership }
     }
 
-    /// No two prepared parts write the same key.
+    /// The changes of each committed transaction. No two of these transactions write the same key.
     fn changes(&self) -> impl Iterator<Item = &[WireChange]> {
         self.parts.iter().filter(|(.., is_committed)| *is_committed).filter_map(|(_, part, _)| part.changes.as_deref())
     }
@@ -92,7 +92,7 @@ impl View for DecidedView<'_> {
         scan_through(self.decided, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
     }
 
-    /// Only Finish counts the keys of a part.
+    /// Always fails: key counts include a transaction's changes only after its Finish.
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::Locked)
     }

@@ -1,6 +1,7 @@
 //! [`LongWork`]: the limits, the memory and the cancellation of an evaluation that is too long for the loop.
 //!
-//! Long reads, long writes and long evaluations all run under it, over [frozen](freeze_for) data. Their owners decide only when they start.
+//! Long reads, long writes and long cross-range evaluations all use it, over an [engine snapshot](freeze_for). Their callers decide
+//! only when they start.
 
 use std::sync::{Arc, Weak};
 
@@ -19,26 +20,26 @@ const READ_BYTES_MAX: u64 = 2 << 30;
 /// Maximum work of a script: what Redis does in a few seconds. Other long writes wait that long for one that never ends.
 const SCRIPT_WORK_MAX: u64 = 8 << 30;
 
-/// The limit on the loop for a script that may write: restarting it on another thread costs more than restarting a read.
+/// On the loop, a script that may write may read this multiple of `portion_bytes_max`: it costs more to restart on another thread than a read.
 const SCRIPT_PORTIONS: u64 = 4;
 
 /// The limit for a read-only script: about ten seconds.
 const SCRIPT_BYTES_MAX: u64 = 10 << 30;
 
-/// The loop's end of [`LongWork`]. When it is dropped, the evaluation stops within one portion.
+/// The event loop's handle to a [`LongWork`]. Dropping it stops the evaluation within `portion_bytes_max` of further reads.
 #[derive(Debug, Default)]
 pub struct CancelOnDrop(Arc<()>);
 
-/// One evaluation on another thread.
+/// The read limit, memory reservation and cancellation flag of one evaluation on another thread.
 pub struct LongWork {
     wanted: Weak<()>,
-    /// The memory of its reply, changes and messages.
+    /// The memory reservation for the reply, the changes and the messages.
     claim: Claim,
     read_bytes_max: u64,
 }
 
 impl LongWork {
-    /// Prepares an evaluation of `work` whose claim is granted.
+    /// Prepares an evaluation of `work`. The memory reservation `claim` must be granted already.
     pub fn new(work: &Work, claim: Claim, handle: &CancelOnDrop) -> LongWork {
         let loads = |id| matches!(id, CommandId::FunctionLoad | CommandId::FunctionRestore);
         let read_bytes_max = match (work.writes(), work.runs_script()) {
@@ -50,7 +51,7 @@ impl LongWork {
         LongWork { wanted: Arc::downgrade(&handle.0), claim, read_bytes_max }
     }
 
-    /// Limits even work that only reads, because it keeps the long writes of its range waiting.
+    /// Applies the read limit of writes to otherwise unlimited read-only work, because that work delays the range's long writes.
     pub(crate) fn within_write_limit(self) -> LongWork {
         LongWork {
             read_bytes_max: if self.read_bytes_max == u64::MAX { READ_BYTES_MAX } else { self.read_bytes_max },
@@ -62,7 +63,7 @@ impl LongWork {
         self.read_bytes_max = read_bytes_max;
     }
 
-    /// The claim that must hold the result.
+    /// The memory reservation that must cover the result.
     pub fn claim(&self) -> &Claim {
         &self.claim
     }
@@ -72,7 +73,7 @@ impl LongWork {
         WorkMemory::new(self.claim.clone(), pool, limits)
     }
 
-    /// Calls `evaluate` with a meter. That runs out at the limit, without memory, after a cancellation, or unless the work `is_worth_more`.
+    /// Calls `evaluate` with a meter that stops it at the read limit, when memory runs out, on cancellation, or once `is_worth_more` returns false.
     pub fn metered<T>(
         &self,
         limits: &NodeLimits,
@@ -91,13 +92,13 @@ impl LongWork {
     }
 }
 
-/// The node's data as it is now, for an evaluation of `work` on another thread. The many keys of a scan are not worth caching.
+/// Takes an engine snapshot for evaluating `work` on another thread. Scans do not fill the cache: their many keys are not worth caching.
 pub fn freeze_for(work: &Work, engine: &impl Engine) -> Box<dyn Reader + Send + Sync> {
     let walks = work.commands().iter().any(|command| command.spec.walks());
     engine.freeze(if walks { Caching::Pass } else { Caching::Keep })
 }
 
-/// The meter for a piece of work on the loop.
+/// The meter that limits how much `work` may read on the event loop.
 #[inline]
 pub fn loop_meter(limits: &NodeLimits, work: &Work) -> Meter<'static> {
     Meter::new(match work.writes() {

@@ -1,6 +1,6 @@
-//! [`Evaluator`]: evaluates a command or a block over a view of the data, on any thread. It changes nothing.
+//! [`Evaluator`]: evaluates a command or a MULTI block over a view of the data, on any thread. It returns the changes, and never writes them.
 //!
-//! The dispatcher evaluates work across ranges with the same evaluator, views, limits and staging. This module exports these.
+//! The dispatcher evaluates cross-range work with the same evaluator, views, limits and staging, so this module exports them.
 
 pub(crate) mod decided;
 pub(crate) mod long_work;
@@ -45,7 +45,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The error reply for work that may grow the data while the disks are full.
+    /// The OOM error for work that may grow the data while the disks are full or its database is over its quota.
     #[inline]
     pub fn has_no_room(&self, work: &Work) -> Option<Done> {
         let state = &self.state;
@@ -61,34 +61,34 @@ impl Settings {
     }
 }
 
-/// The result of a piece of work, or the reason why nothing of it was done.
+/// The result of a command, MULTI block or WATCH; or the reason why it was not executed.
 pub(crate) enum Tried {
-    /// Its result, and whether it changed anything.
+    /// The result, and whether the work changed anything.
     Done(Done, bool),
-    /// Retry in log order: it depends on a time that the log has not reached.
+    /// Retry in log order: the result depends on a time that the log's timestamps have not reached.
     NeedsTime,
-    /// Retry when its data is in memory.
+    /// Retry after a prefetch has loaded the data.
     NotInMemory,
-    /// It would read more than allowed.
+    /// The work exceeds its limit for reads or for reply memory.
     TooMuch,
     /// Retry with a new entry.
     EntryFull,
-    /// Retry when its keys are unlocked.
+    /// Retry when the keys are unlocked.
     Locked,
-    /// It needs data of another range: retry as a transaction.
+    /// The work needs data of another range: retry as a transaction.
     NotHere,
 }
 
-/// What an evaluation needs besides the data.
+/// Evaluates commands over a view, with a given time, settings, cursors and read limit.
 pub struct Evaluator<'a> {
     now_ms: u64,
     settings: &'a Settings,
     cursors: &'a mut dyn CursorTable,
     /// Limits the bytes read.
     meter: &'a Meter<'a>,
-    /// See [`Context::spare`].
+    /// An empty list of changes whose allocation is reused; see [`Context::spare`].
     pub(crate) spare: Changes,
-    /// Whether a block goes on behind a command that lacks data, to find all its misses.
+    /// Whether a MULTI block continues after a command that lacks remote records, so that one pass finds all missing records.
     pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -98,7 +98,7 @@ pub struct Evaluator<'a> {
 }
 
 impl<'a> Evaluator<'a> {
-    /// Creates an evaluator for this date.
+    /// Creates an evaluator with the wall-clock time `now_ms`.
     pub fn new(
         now_ms: u64,
         settings: &'a Settings,
@@ -213,7 +213,7 @@ impl<'a> Evaluator<'a> {
         Ok(block.into_outcome(Reply::Array(replies)))
     }
 
-    /// Evaluates any piece of work without comparing versions. Watched keys are read, so that they count as read.
+    /// Evaluates `work` without checking the versions of watched keys. These keys are still read, so that they enter the read set.
     pub fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
         let with_spilled = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
@@ -234,7 +234,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Evaluates a long write or a transaction as of `stamp`, over data that may change meanwhile. Returns the outcome and the records that
-    /// must be staged before it. The result counts only if a leader finds the read set unchanged.
+    /// must be logged ahead of it, and the read set. The result is valid only if a leader finds the read set unchanged.
     pub fn optimistic(
         &mut self,
         work: &Work,
@@ -315,7 +315,7 @@ fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
 /// The versions of keys in one state of the data, for WATCH.
 pub(crate) struct Versions<'a> {
     pub(crate) view: &'a dyn View,
-    /// None on a node that does not lead.
+    /// The versions of absent keys; none on a node that does not lead.
     pub(crate) absent: Option<&'a AbsentKeys>,
     /// Keys expire as of this time.
     pub(crate) at: Stamp,
@@ -333,7 +333,7 @@ impl Versions<'_> {
         })
     }
 
-    /// The same for a key that had this version at WATCH. It is that version if the key is unchanged.
+    /// The current version of a key that had the version `watched` at WATCH. Equals `watched` if the key is unchanged.
     pub(crate) fn since(&self, db: u8, name: &[u8], watched: u64) -> Result<u64, ViewError> {
         let current = self.of(db, name)?;
         let has_stayed = |absent: &AbsentKeys| absent.has_stayed(&key::encode_buf(db, name), watched);
@@ -355,7 +355,7 @@ pub fn done_of(work: &Work, reply: Reply) -> Done {
     }
 }
 
-/// A meter without a limit, for reads of the range itself, which are bounded otherwise.
+/// A meter without a limit, for the range's internal reads, which have bounds of their own.
 pub(crate) fn unmetered() -> Meter<'static> {
     Meter::new(u64::MAX)
 }
@@ -378,8 +378,8 @@ fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
     Reply::Pieces(PieceEncoder::encode(reply, version))
 }
 
-/// What scripts have called, without the errors that the client gets: these are counted as replies.
-/// If a script has a question, that becomes the result, and nothing counts.
+/// Completes the record of script calls: removes the errors that reach the client, since these are counted as replies. If a script has
+/// stopped with a `question` for the gateway, the question replaces `done`, and the record is discarded.
 pub fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
     if let Some(question) = calls.question.take() {
         *done = Done::Question(question);

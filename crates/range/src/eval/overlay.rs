@@ -8,7 +8,7 @@ use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
-/// With each entry, the peak falls by one in so many keys. So it never falls below about this number.
+/// With each entry, `keys_peak` decays by 1/N, rounded down. So it stops decaying at about N keys.
 const FORGETS_ONE_IN: usize = 32;
 
 /// Effects on top of an engine; the newest per key.
@@ -18,7 +18,7 @@ pub(crate) struct Overlay {
     keys: KeyMap<Slot>,
     /// Deleted key ranges: they hide the engine's records.
     ranges: Vec<Tombstone>,
-    /// The most keys that it has had lately.
+    /// The decaying maximum of the number of keys.
     keys_peak: usize,
 }
 
@@ -39,14 +39,14 @@ struct Tombstone {
     index: LogIndex,
 }
 
-/// What the overlay knows of a key.
+/// The result of a lookup in the overlay.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Covered<'a> {
     /// The key has this value.
     Value(&'a Bytes),
     /// The key is deleted.
     Deleted,
-    /// Nothing: read the engine.
+    /// The overlay has no effect on the key: read the engine.
     Open,
 }
 
@@ -103,7 +103,7 @@ impl Overlay {
         (slot.position != position).then_some(slot.position)
     }
 
-    /// An entry is sealed. A table that has grown in a burst shrinks again, so that it fits into the processor's caches.
+    /// Called when an entry is proposed. Shrinks a table that has grown in a burst, so that it fits into the CPU caches.
     #[inline(never)]
     pub(crate) fn end_entry(&mut self) {
         self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / FORGETS_ONE_IN);

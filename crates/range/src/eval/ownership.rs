@@ -1,8 +1,9 @@
-//! [`Ownership`]: which data a range may read by itself, when the key space is split. The node's engine also has that of other ranges.
+//! [`Ownership`]: restricts a range's reads to its own unlocked keys when the key space is split, since all ranges of a node share one engine.
 //!
-//! Every range reads scripts, functions and users from the node's replica of the metadata range, which stores this *library*. That is safe because a
-//! change of the library is a transaction over all ranges, which stores its new version in each. New scripts come without one, and new functions and indexes skip a
-//! range that is down. So a missing script, function or index proves nothing.
+//! Every range reads the cluster metadata (the *library*: scripts, functions, users and settings) from the node's replica of the
+//! metadata range. That is safe because a metadata change is a transaction over all ranges, which stores the new metadata version in
+//! each. But new scripts do not raise the version, and new functions and indexes skip a range that is down. So a script, function or
+//! index that is missing locally may still exist.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -28,27 +29,27 @@ use crate::format::transaction_record;
 pub struct Ownership {
     shape: Shape,
     library_version: u64,
-    /// The prepared change of the library. There is at most one.
+    /// The prepared transaction that changes the metadata. There is at most one.
     library_change: Option<Id>,
     prepared: BTreeMap<Id, Arc<Prepared>>,
     locked: KeyBag,
-    /// The first version in feeds of each prepared part that changes watched keys.
+    /// For each prepared transaction that changes keys under KV.WATCH: the first version that it has reserved in the change feeds.
     feed_versions: BTreeMap<Id, u64>,
 }
 
-/// What a prepared part writes.
+/// The writes of a prepared transaction in this range.
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(super) keys: KeySet,
-    /// Only those of a batch are kept. They are in the order of their keys.
+    /// The changes in key order; kept only for cross-range batches.
     pub(super) changes: Option<Vec<WireChange>>,
 }
 
-/// The keys that a view must not show.
+/// A set of locked keys, which a view must not show.
 pub trait Barrier {
-    /// Whether the key that a record belongs to is one of them.
+    /// Whether the key that a record belongs to is locked.
     fn has(&self, data_key: &[u8]) -> bool;
-    /// Whether one of them has records in this span.
+    /// Whether a locked key has records in this span.
     fn meets_span(&self, start: &[u8], end: &[u8]) -> bool;
 }
 
@@ -63,7 +64,7 @@ impl Barrier for KeyBag {
     }
 }
 
-/// The data of a range, without the keys behind a barrier. That takes the place of the range's locks.
+/// A view of a range's data that checks reads against `barrier` instead of the range's own locks.
 pub(crate) struct Guarded<'a, B> {
     pub(crate) below: &'a dyn View,
     pub(crate) ownership: &'a Ownership,
@@ -125,17 +126,17 @@ pub(crate) fn stored_transactions(range: RangeId, data: &dyn Reader) -> Result<V
     Ok(records)
 }
 
-/// Decodes a version of the library.
+/// Decodes a stored metadata version; 0 if there is none.
 pub(crate) fn library_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
-/// Whether a record of the library may appear without a new version.
+/// Whether a metadata key belongs to a script. Scripts are added without a new metadata version.
 pub fn is_of_script(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
-/// Whether a record of the library may exist although the version of a range does not have it.
+/// Whether a metadata key belongs to a script, function, index or dictionary. These may exist without being in a range's metadata version.
 pub fn is_of_code(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
@@ -143,7 +144,7 @@ pub fn is_of_code(key: &[u8]) -> bool {
 }
 
 impl Ownership {
-    /// That of the applied state; none if the key space is not split.
+    /// Loads a range's ownership from the applied state; none if the key space is not split.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
         let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
         let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
@@ -170,12 +171,12 @@ impl Ownership {
         self.library_version
     }
 
-    /// Whether a change of the library is prepared.
+    /// Whether a metadata change is prepared.
     pub(crate) fn is_library_changing(&self) -> bool {
         self.library_change.is_some()
     }
 
-    /// The keys that nobody may read.
+    /// The keys that prepared transactions write, and that therefore cannot be read.
     pub fn locked(&self) -> &KeyBag {
         &self.locked
     }
@@ -184,12 +185,12 @@ impl Ownership {
         &self.prepared
     }
 
-    /// The keys that a prepared part writes.
+    /// The keys that the prepared transaction `id` writes in this range.
     pub(crate) fn writes_of(&self, id: Id) -> Option<&KeySet> {
         self.prepared.get(&id).map(|part| &part.keys)
     }
 
-    /// The lowest version that a prepared part has reserved in the feeds of these keys.
+    /// The lowest change feed version reserved by a prepared transaction that writes in `span`.
     pub fn first_prepared_change(&self, span: Range<Bytes>) -> Option<u64> {
         let keys = KeySet::from(span);
         self.feed_versions
@@ -199,13 +200,13 @@ impl Ownership {
             .min()
     }
 
-    /// Whether [`Ownership::note`] needs an operation.
+    /// Whether `op` changes a transaction record or the metadata version, and so must be passed to [`Ownership::note`].
     #[inline]
     pub(crate) fn follows(op: &WriteOp) -> bool {
         op.key().is_some_and(|key| local::is_library_version(key) || transaction_record::id_of(key).is_some())
     }
 
-    /// Takes in the next such operation of the log.
+    /// Applies an operation on a transaction record or on the metadata version. Must be called in log order.
     pub(crate) fn note(&mut self, op: &WriteOp) {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         match op.key().and_then(|key| transaction_record::id_of(key)) {
@@ -247,7 +248,7 @@ impl Ownership {
         changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
     }
 
-    /// Reads a record from `all`, the data of the whole node, if the range may.
+    /// Reads a record from `all`, the data of the whole node. Fails if the key is locked or outside the range, or if the metadata may be stale.
     #[inline(never)]
     pub(super) fn get(
         &self,
@@ -270,7 +271,7 @@ impl Ownership {
         }
     }
 
-    /// The same for a scan. It may name a span beyond the range, if it stops before the end of the range.
+    /// Scans `all`, and fails on locked keys. `span` may extend beyond the range, if the visitor stops within the range.
     #[inline(never)]
     pub(super) fn scan(
         &self,
@@ -318,7 +319,7 @@ pub(super) fn scan_until_break(
     Ok(stopped_at)
 }
 
-/// The part of its span that such a scan has read.
+/// The part of `span` that a scan has read, given the result of `scan_until_break`.
 pub(super) fn scanned(span: Range<&[u8]>, direction: Direction, stopped_at: Option<Vec<u8>>) -> Range<Vec<u8>> {
     match (stopped_at, direction) {
         (None, _) => span.start.to_vec()..span.end.to_vec(),

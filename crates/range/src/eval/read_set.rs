@@ -1,6 +1,6 @@
 //! [`Recorder`]: a view that records the [`ReadSet`] of work on another thread.
 //!
-//! Such work reads frozen data. Its result is valid if nothing in its read set has changed since.
+//! Such work reads an engine snapshot. Its result is valid if nothing in its read set has changed since the snapshot.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -15,16 +15,16 @@ use dstore_transaction::KeySet;
 
 use super::ownership::{scan_until_break, scanned};
 
-/// How exactly reads are recorded. A scan counts up to where it stopped.
+/// The unit in which reads are recorded. A scan is recorded up to the key at which it stopped.
 #[derive(Clone, Copy, Debug)]
 pub enum Granularity {
-    /// Each record, present or absent, including those of this range itself.
+    /// Single engine records, present or absent, including the internal records of the given range.
     Record(RangeId),
-    /// Whole keys, as locks need them. A key is named by its head record, a script or function by its own. Keys expire as of this stamp.
+    /// Whole keys, as locks need them. A key is identified by its head record, a script or function by its only record. Keys expire as of this stamp.
     Key(Stamp),
 }
 
-/// What some work has read.
+/// The keys and spans that an evaluation has read.
 #[derive(Debug)]
 pub struct ReadSet {
     keys: KeySet,
@@ -43,12 +43,12 @@ impl ReadSet {
         self.keys
     }
 
-    /// The earliest deadline of a key that was read as present.
+    /// The earliest expiry time among the live keys that were read.
     pub fn first_deadline_ms(&self) -> Option<u64> {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }
 
-    /// Whether work over the engine alone would read the same through its cache and write buffer.
+    /// Whether reads that bypassed the cache and the write buffer at `frozen_at` would see the same records through them now.
     pub(crate) fn is_current(&self, engine: &Cached<impl Engine>, frozen_at: EngineWrites) -> bool {
         engine.is_current(
             frozen_at,
@@ -57,7 +57,7 @@ impl ReadSet {
         )
     }
 
-    /// The lowest and the highest single key of clients.
+    /// The lowest and the highest user key that was read, ignoring spans.
     pub fn ends(&self) -> Option<(Bytes, Bytes)> {
         let keys = || self.keys.keys().filter(|key| key::is_users(key));
         keys().next().cloned().zip(keys().next_back().cloned())
@@ -83,7 +83,7 @@ impl<'a> Recorder<'a> {
         self.read.into_inner()
     }
 
-    /// The lowest and the highest single key of clients that was read so far.
+    /// The lowest and the highest user key that was read so far, ignoring spans.
     pub fn ends(&self) -> Option<(Bytes, Bytes)> {
         self.read.borrow().ends()
     }
@@ -121,7 +121,7 @@ impl View for Recorder<'_> {
     }
 
     fn read_indexed(&self, span: Range<&[u8]>, changed: &mut dyn FnMut(&[u8])) -> Result<bool, ViewError> {
-        // The records of the index change with each of these keys.
+        // A write to any key in the span may change the index, so the whole span counts as read.
         if let Granularity::Key(_) = self.granularity {
             self.read.borrow_mut().keys.add_span(span.start, span.end);
         }

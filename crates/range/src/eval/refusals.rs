@@ -2,10 +2,10 @@
 
 use dstore_resp::Reply;
 
-/// For a block whose replies do not fit into memory together.
+/// For a MULTI block whose replies together exceed the reply size limit.
 pub(crate) const REPLIES_TOO_LARGE: &str = "the replies of the transaction are too large together";
 
-/// The same for its messages.
+/// For a MULTI block with too many keyspace events and Pub/Sub messages.
 pub(crate) const TOO_MANY_EVENTS: &str = "the transaction has too many keyspace events and messages";
 
 /// For a writing command or transaction that reads more than is allowed.
@@ -18,7 +18,7 @@ pub const FETCHES_TOO_MUCH: &str =
 /// For a script that does not end.
 pub(crate) const RUNS_TOO_LONG: &str = "the script runs too long";
 
-/// For a library that does not end while it is loaded.
+/// For a function library whose code runs too long in FUNCTION LOAD.
 pub(crate) const LOADS_TOO_LONG: &str = "FUNCTION LOAD timeout: the library runs too long";
 
 /// For work whose keys expired during every attempt.

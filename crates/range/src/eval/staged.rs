@@ -5,9 +5,11 @@
 //!                              └─> everything else, with the heads that name these generations ──> the last entry
 //! ```
 //!
-//! So no entry is large because a collection or string is, and the loop never works on more than a portion at a time. Until the last
-//! entry no head names the new generations, so nobody sees their records. If that entry never comes, because leadership is lost or the
-//! write begins again, the sweep removes them: the expiry index names them as orphans until then.
+//! A *generation* is one incarnation of a large value: the sub-records under one key prefix, its *name*. Staging keeps entries small
+//! however large a value is, and the event loop handles one chunk of records (a *portion*) at a time.
+//!
+//! Until the last entry, no head record refers to the new generations, so their records are invisible. The expiry index lists them as
+//! orphans meanwhile. So the expiry sweep removes them if that entry never comes, because leadership is lost or the write restarts.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +24,7 @@ use dstore_wire::NodeLimits;
 use super::overflow::{WorkMemory, adopted_generation, generation_of, portion_bytes_max};
 use super::refusals::changes_too_large;
 
-/// The name of the generation that a record belongs to, if that began at `stamp` or later.
+/// The key prefix of the generation that a record belongs to, if the generation was created at `stamp` or later.
 fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
     generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(name, _)| name)
@@ -31,7 +33,7 @@ fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
 /// The records of new generations that must be staged.
 #[derive(Clone, Default)]
 pub struct NewRecords {
-    /// The names of the generations that have spilled.
+    /// The key prefixes of the generations that have spilled to the scratch file.
     pub spilled: Vec<Bytes>,
     /// The records in memory. They may replace or remove spilled ones.
     pub changes: Changes,
@@ -45,7 +47,7 @@ impl NewRecords {
         records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
     }
 
-    /// Takes them out of the outcome of work that was evaluated at `stamp`, if they have spilled or are more than a portion.
+    /// Moves the records of generations created at `stamp` or later out of `outcome`, if they have spilled or exceed one portion.
     pub(super) fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
@@ -53,7 +55,7 @@ impl NewRecords {
         memory: Option<&WorkMemory>,
     ) -> Result<NewRecords, ViewError> {
         let changes = &mut outcome.changes;
-        // A flush would remove what was staged before it.
+        // FLUSHDB or FLUSHALL in the last entry would delete the records staged before it.
         if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
             if !memory.map_or(Ok(true), |memory| memory.restore(changes, limits.entry_bytes_max))? {
                 *outcome = Outcome::unchanged(changes_too_large());
@@ -73,7 +75,7 @@ impl NewRecords {
         self.spilled.is_empty() && self.changes.is_empty()
     }
 
-    /// Divides them into portions, which must be logged in this order.
+    /// Divides the records into portions, which must be logged in the returned order.
     pub fn into_portions(
         self,
         limits: &NodeLimits,
@@ -98,7 +100,7 @@ impl NewRecords {
     }
 }
 
-/// The names of the generations that these records belong to. None unless all began at `stamp` or later.
+/// The key prefixes of the generations that these records belong to. None unless all were created at `stamp` or later.
 pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
     let mut names: Vec<Bytes> = Vec::new();
     for change in changes {
@@ -110,7 +112,7 @@ pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Byt
     Some(names)
 }
 
-/// The place in a range's expiry index where staged generations are filed. From that date on, the sweep removes them unless their keys are locked.
+/// Lists staged generations in a range's expiry index. From `due_ms` on, the expiry sweep removes them unless their keys are locked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Orphans {
     pub(crate) range: RangeId,
@@ -127,14 +129,14 @@ impl Orphans {
     }
 }
 
-/// What a long write stages.
+/// The records that a long write logs ahead of its last entry.
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) portions: PortionQueue,
     generations: BTreeSet<Bytes>,
-    /// The generations that a head will name. The others stay orphans.
+    /// The generations that a head record will refer to. The others stay orphans.
     adopted: BTreeSet<Bytes>,
-    /// None before the first portion.
+    /// Where the expiry index lists the generations; none before the first portion.
     filed: Option<Orphans>,
 }
 
@@ -164,7 +166,7 @@ impl Staged {
         self.filed.is_some_and(|filed| filed.due_ms <= now_ms)
     }
 
-    /// What must be logged with a portion so that the sweep removes these generations if nothing more comes for `timeout`.
+    /// The expiry index updates to log with a portion, so that the sweep removes the generations if the write stalls for `timeout`.
     pub(crate) fn keep(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
         if self.filed.is_some_and(|filed| filed.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
@@ -176,7 +178,7 @@ impl Staged {
         withdrawn.chain(self.generations.iter().map(|name| next.file(name))).collect()
     }
 
-    /// What must be logged with the heads that name these generations.
+    /// The operations for the last entry that remove the adopted generations from the expiry index.
     pub(crate) fn adoptions(&self) -> impl Iterator<Item = WriteOp> {
         self.generations.intersection(&self.adopted).filter_map(|name| Some(self.filed?.withdraw(name)))
     }

@@ -12,12 +12,12 @@ use super::ownership::Ownership;
 
 /// The engine with an optional overlay on top.
 pub struct OverlayView<'a, E: ?Sized> {
-    /// The range whose key counts are visible; none for a view of all ranges, whose user adds up their counts.
+    /// The range whose key counts are visible; none for a view of all ranges, where the caller adds up the counts.
     pub(crate) range: Option<RangeId>,
     pub(crate) engine: &'a E,
     pub(crate) overlay: Option<&'a Overlay>,
     pub(crate) io: IoMode,
-    /// What commands may read. Without it, all data of the node is visible.
+    /// Restricts reads to the range's own unlocked keys. If none, all data of the node is visible.
     pub(crate) ownership: Option<&'a Ownership>,
 }
 
@@ -87,7 +87,7 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
 }
 
 impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
-    /// A view of frozen data, for a thread that may block.
+    /// A view of an engine snapshot, for a thread that may block.
     pub(crate) fn frozen(range: RangeId, engine: &'a E) -> Self {
         OverlayView { range: Some(range), engine, overlay: None, io: IoMode::Blocking, ownership: None }
     }
@@ -97,7 +97,7 @@ impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
         OverlayView { range: None, engine, overlay: None, io, ownership: None }
     }
 
-    /// The same data, as far as commands of the range may read it.
+    /// A copy of the view whose reads are restricted by `ownership`.
     #[inline]
     pub(crate) fn within(&self, ownership: Option<&'a Ownership>) -> Self {
         OverlayView { ownership, ..*self }

@@ -1,4 +1,4 @@
-//! [`HotKeySampler`]: which keys are used most. For people who look at the web console.
+//! [`HotKeySampler`]: finds the most frequently accessed keys, for the web console.
 //!
 //! Counting every command would cost too much. So one of [`ONE_OF`] commands is counted, chosen at random.
 
@@ -12,7 +12,7 @@ use dstore_wire::overview::KeyFigure;
 pub(super) const ONE_OF: u32 = 16;
 /// The time over which commands are counted.
 const PERIOD: Duration = Duration::from_secs(10);
-/// Keys that are counted at a time. A key with more than this fraction of all commands is always among them.
+/// Maximum number of keys tracked at a time. A key with more than 1/N of the sampled commands is always tracked.
 const COUNTED_MAX: usize = 128;
 /// Keys with longer names are left out.
 const NAME_BYTES_MAX: usize = 256;
@@ -20,10 +20,10 @@ const NAME_BYTES_MAX: usize = 256;
 /// A database and the name of a key.
 pub(crate) type Name = (u8, Bytes);
 
-/// See the [module](self).
+/// Estimates a range's hottest keys from a random sample of its commands, with the Misra-Gries algorithm.
 #[derive(Debug)]
 pub(crate) struct HotKeySampler {
-    /// Commands until the next one that counts.
+    /// Commands until the next sample.
     skip: u32,
     random: u32,
     since: Time,
@@ -39,7 +39,7 @@ impl Default for HotKeySampler {
 }
 
 impl HotKeySampler {
-    /// Whether the next command counts. Called for every command.
+    /// Whether to sample the next command. Called for every command.
     #[inline]
     pub(crate) fn is_next(&mut self) -> bool {
         self.skip -= 1;
@@ -120,7 +120,7 @@ mod tests {
         let top = sampler.busy(at(31)).max_by_key(|(_, count)| *count);
         let ((db, name), per_second) = top.unwrap();
         assert_eq!((*db, &name[..]), (0, &b"busy"[..]));
-        // Too low by the share of a place in the table at most.
+        // Misra-Gries undercounts by at most the number of samples divided by the table size.
         assert!((1_600 - 16 * 8..=1_600).contains(&per_second), "{per_second}");
         assert!(sampler.counts.len() <= COUNTED_MAX);
         assert_eq!(sampler.busy(at(50)).count(), 0, "that was long ago");

@@ -17,10 +17,10 @@ use crate::eval::view::OverlayView;
 use crate::pool::NodePool;
 use crate::replica::leases::{Lease, Leases};
 
-/// The most that one command may read. The loop cannot apply an entry meanwhile.
+/// Maximum bytes that one command may read. The event loop cannot apply an entry during the read.
 const READ_BYTES_MAX: u64 = 128 << 10;
 
-/// The longest request, for the same reason.
+/// Maximum arguments of a command, since the event loop cannot apply an entry during the read.
 const ARGS_MAX: usize = 256;
 
 /// Answers simple reads on an I/O thread.
@@ -30,7 +30,7 @@ pub struct LeaseReader<E> {
     pool: NodePool,
     /// Stays empty: no simple read has a cursor.
     cursors: Cursors,
-    /// Only chooses the commands that the ranges count.
+    /// Only picks the reads to sample. Their ranges do the counting.
     sampler: HotKeySampler,
 }
 
@@ -49,8 +49,8 @@ impl<E: Engine> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
 
-    /// Answers a [simple read](is_simple_read) that arrived before `now`. For some it also names a range: pass these to its
-    /// [`count_read`](crate::Range::count_read).
+    /// Answers a [simple read](is_simple_read) that arrived before `now`; none if the event loop must answer it. For a sampled read,
+    /// also returns its range: pass the command to that range's [`count_read`](crate::Range::count_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
         let first = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
         // The order matters: a lease that was loaded before the pin could describe an earlier state.
@@ -90,7 +90,7 @@ fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, curso
     }
     let mode = Mode::Read { applied: lease.applied };
     let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).one(command, view, mode).ok()?;
-    // The gateway counts errors, and sends messages.
+    // Errors and keyspace events are left to the event loop, where the gateway counts and publishes them.
     (!outcome.needs_time && outcome.messages.is_empty() && !matches!(outcome.reply, Reply::Error(_)))
         .then_some(outcome.reply)
 }

@@ -11,29 +11,29 @@ use dstore_wire::{Batch, Work};
 
 use super::hot_keys::ONE_OF;
 
-/// Rates are means over so many complete seconds.
+/// Rates are averaged over this many complete seconds.
 const SECONDS: usize = 5;
 /// Minimum time between two samples of a kind. So the samples cover two seconds or more.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
-/// The median of so many keys misses the middle by about 3 %.
+/// Samples kept of each kind. The median of this many keys is about 3 % off the true median.
 const SAMPLES_MAX: usize = 256;
 /// Older samples are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
-/// Longer names are shortened.
+/// Longer key names are truncated.
 const NAME_BYTES_MAX: usize = 256;
 
-/// The range's generation and term. Counts from other ones say nothing about its load.
+/// A range's generation and Raft term. Load counts restart when either changes.
 pub(crate) type Period = (u64, u64);
 
 /// The lowest and the highest head key of a request.
 pub(crate) type Ends = (Bytes, Bytes);
 
-/// See the [module](self).
+/// A range's read and write rates, and samples of the requested keys for choosing a split key.
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
     period: Option<Period>,
     since: Time,
-    /// A ring: the second after `since`, its reads and its writes.
+    /// A ring buffer with a slot for each second: the seconds elapsed since `since`, and the sampled reads and writes.
     counts: [(u64, [u64; 2]); SECONDS + 1],
     requests: Samples<Ends>,
     groups: Samples<Ends>,
@@ -52,7 +52,7 @@ impl LoadMeter {
         }
     }
 
-    /// Notes the keys of a pipeline. One that a split parts becomes a transaction.
+    /// Samples the lowest and highest key of a pipeline. A split between them would turn the pipeline into a transaction.
     pub(super) fn note_pipeline(&mut self, now: Time, batch: &Batch) {
         self.pipelines = self.pipelines.wrapping_add(1);
         if self.pipelines.is_multiple_of(ONE_OF) {
@@ -68,7 +68,7 @@ impl LoadMeter {
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
         self.count(now, period, writes, keys.len());
         self.requests.offer(now, || {
-            // They are sorted, so the first would not be typical.
+            // Picks an arbitrary key: the keys are sorted, so the first would bias the sample.
             let any = (part.assumptions.date_ms as usize).checked_rem(keys.len())?;
             key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key))).map(|head| (head.clone(), head))
         });
@@ -100,12 +100,12 @@ impl LoadMeter {
         (rate(0), rate(1))
     }
 
-    /// Recent requests, oldest first.
+    /// The lowest and highest keys of recently sampled requests, oldest first.
     pub(crate) fn requests(&self, now: Time) -> impl Iterator<Item = &Ends> {
         self.requests.recent(now)
     }
 
-    /// Recent scripts and MULTIs with several keys.
+    /// The lowest and highest keys of recently sampled scripts and MULTIs with several keys.
     pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &Ends> {
         self.groups.recent(now)
     }

@@ -10,10 +10,10 @@
 //! Every read-only command or MULTI moves here once it has read as much as the loop allows;
 //! its partial result is dropped.
 //!
-//! The answer reflects the moment when the data was frozen, which is after the request arrived and after this node's
+//! The answer reflects an engine snapshot (*frozen* data), taken after the request arrived and after this node's
 //! leadership was confirmed. Later writes are not visible. Only a few reads run at a time, since each occupies a
 //! thread, holds its reply in memory and keeps old data alive; the others wait. There are several [queues](Queue): a read that does
-//! not finish within [`FIRST_TRY_PORTIONS`] restarts in the last. So a GET of a few megabytes does not wait for a
+//! not finish within [`FIRST_TRY_PORTIONS`] restarts in `Queue::Endless`. So a GET of a few megabytes does not wait for a
 //! scan of the whole database. A read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::collections::VecDeque;
@@ -41,13 +41,13 @@ use crate::scheduler::{Reason, Resume, Scheduler, Task};
 /// Concurrent reads per queue. In total fewer than there are reader threads, so that other reads still get through.
 const RUNNING_MAX: usize = 2;
 
-/// The same for searches. They have a thread for each core, which finds its next job without waiting for the loop.
+/// Concurrent searches. Each core has a search thread, which should find its next job without waiting for the event loop.
 const SEARCHES_RUNNING_MAX: usize = 16;
 
 /// The read limit of a first try, as a multiple of the loop's limit.
 const FIRST_TRY_PORTIONS: u64 = 128;
 
-/// The progress of the batches that wait with [`Reason::LongRead`]. See the [module](self).
+/// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`Reason::LongRead`].
 #[derive(Default)]
 pub(crate) struct LongReads {
     running: Vec<Running>,
@@ -58,10 +58,10 @@ pub(crate) struct LongReads {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Queue {
-    /// First tries.
+    /// First attempts of reads other than searches.
     Reads,
     Searches,
-    /// Second tries, without a limit.
+    /// Second attempts of reads that have exceeded `FIRST_TRY_PORTIONS`.
     Endless,
 }
 
@@ -69,12 +69,12 @@ struct LongRead {
     token: Token,
     origin: Origin,
     batch: Arc<Batch>,
-    /// The memory of its reply.
+    /// The memory reservation for the reply.
     claim: Claim,
     queue: Queue,
-    /// It is dropped at this time, unless its gateway says that it still waits. None for a local client.
+    /// When the read is cancelled, unless its gateway reports that it still waits. None for a local client.
     deadline: Option<Time>,
-    /// If set: read as of this time, once the range has reached it.
+    /// If set, the read waits until the applied stamp reaches this time, and then runs as of this time.
     as_of_ms: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ struct Running {
 }
 
 impl LongReads {
-    /// Whether a search should come here without a try on the loop.
+    /// Whether a search should go straight to another thread, without an attempt on the event loop.
     pub(crate) fn wants_search(&self, search: &Work, executor: &Executor, replica: &Replica<impl Engine>) -> bool {
         let limits = &executor.settings.limits;
         let is_crowded =
@@ -96,9 +96,9 @@ impl LongReads {
         !may_be_locked && self.search_costs.favour_thread(search, is_crowded, limits)
     }
 
-    /// Queues the first piece of a batch for another thread. The applied state is known to be the latest.
+    /// Queues the first item of a batch for another thread. The caller has confirmed that the applied state is the latest.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // A gateway does not ask about a blocking command before its own timeout, and says when its client is gone.
+        // A gateway does not renew a blocking command before the command's timeout, and reports when its client disconnects.
         let blocks = task
             .batch()
             .waiting_command()
@@ -112,7 +112,7 @@ impl LongReads {
         self.queued.push_back(LongRead { token, origin, batch, claim, queue, deadline, as_of_ms: None });
     }
 
-    /// Whether a queued read may start. If so, its claim is granted.
+    /// Whether a queued read may start. If so, its memory reservation is granted.
     fn try_begin(&self, read: &LongRead, applied: Stamp) -> bool {
         let beside = self.running.iter().filter(|running| running.read.queue == read.queue);
         let running_max = if read.queue == Queue::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_MAX };
@@ -149,8 +149,8 @@ impl LongReads {
         }
     }
 
-    /// A job has ended; without an `answer` if it was stopped. True if the read waits until the log has the current time: by the
-    /// clock a key has expired, but not by the log.
+    /// Handles the end of a read's job; `answer` is none if the job was stopped. True if the read must wait until the current time is
+    /// logged, because a key has expired by the clock but not by the log's timestamp.
     pub(crate) fn ended(
         &mut self,
         token: Token,
@@ -166,7 +166,7 @@ impl LongReads {
             self.queued.push_front(read);
             return false;
         }
-        // If it must wait again, others may build a large reply meanwhile.
+        // Releases the reservation, so that other reads can build large replies if this one is queued again.
         read.claim = executor.pool.replies.claim();
         let Some(Answer { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
@@ -210,13 +210,13 @@ impl LongReads {
         self.queued.iter().any(|read| read.claim.waits())
     }
 
-    /// Keeps the reads of some connections until this time.
+    /// Extends the deadlines of the remote reads whose connection `is_awaited`.
     pub(crate) fn renew(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
         let all = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
         all.filter(|read| is_awaited(read.origin)).for_each(|read| read.deadline = read.deadline.and(Some(until)));
     }
 
-    /// Returns a read to its gateway. Its thread stops.
+    /// Cancels a read's job, and returns its batch to the gateway.
     pub(crate) fn cancel(&mut self, token: Token, why: Refused, scheduler: &mut Scheduler) {
         self.running.retain(|running| running.read.token != token);
         self.queued.retain(|read| read.token != token);
@@ -237,7 +237,7 @@ impl LongReads {
         self.queued.retain(|read| stays(read.token, read.deadline));
     }
 
-    /// Leadership is lost: the log may never reach the time that some reads need.
+    /// Cancels the reads that wait for a later log timestamp. After a step-down, the log may never reach it.
     pub(crate) fn cancel_those_needing_time(&mut self, scheduler: &mut Scheduler) {
         for read in self.queued.iter().filter(|read| read.as_of_ms.is_some()) {
             scheduler.cancel(Reason::LongRead, read.token, Refused::NotLeader);

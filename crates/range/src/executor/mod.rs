@@ -1,4 +1,4 @@
-//! [`Executor`]: runs pieces of work on the loop, within the range's settings and the node's budgets. Every replica has one,
+//! [`Executor`]: runs commands on the event loop, within the range's settings and the node's budgets. Every replica has one,
 //! since followers read too.
 //!
 //! ```text
@@ -48,25 +48,25 @@ use crate::replica::Replica;
 /// log and for slow readers.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
 
-/// See the [module](self).
+/// Runs a range's commands on the event loop. Owns the range's settings, cursors and load statistics.
 pub(crate) struct Executor {
     /// Jobs on other threads keep the settings that they began with.
     settings: Arc<Settings>,
-    /// The version of the library that they were read from, if the key space is split.
+    /// The metadata version that `settings` were read from, if the key space is split.
     library_version: u64,
     /// The feature level, on the leader.
     level: u32,
     pool: NodePool,
-    /// How often the library may have changed.
+    /// How often the metadata was reloaded. A new value means that it may have changed.
     library_reads: u64,
     cursors: Cursors,
     hot_keys: HotKeySampler,
     load: LoadMeter,
-    /// When the other replicas next hear which keys were used.
+    /// When key access statistics are next sent to the other replicas.
     tells_uses_at: Time,
-    /// What scripts of the current batch have called.
+    /// The commands that the current batch's scripts have called.
     script_calls: Option<Box<ScriptCalls>>,
-    /// The keyspace events of its reads outside the log.
+    /// The keyspace events of the current batch's reads that bypass the log.
     read_events: Vec<Message>,
     /// Empty between commands; kept to reuse its memory.
     spare: Changes,
@@ -102,7 +102,7 @@ impl Executor {
         Arc::make_mut(&mut self.settings)
     }
 
-    /// Takes in the range's feature level, on the leader.
+    /// Sets the range's feature level, on the leader.
     pub(crate) fn set_level(&mut self, level: u32) {
         self.level = level;
     }
@@ -131,7 +131,7 @@ impl Executor {
         &self.load
     }
 
-    /// Takes samples of the pipelines that arrive, for the choice of a split key. A lane has none: its order is only by key.
+    /// Samples pipelines for the choice of a split key. Skips the extra lanes of `KV.ORDER KEY`, whose commands are only ordered per key.
     #[inline]
     pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
@@ -139,7 +139,7 @@ impl Executor {
         }
     }
 
-    /// Counts the part of a transaction as load, if the step has one.
+    /// Samples the Validate and Prepare steps of transactions for the load statistics.
     pub(crate) fn note_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
             && self.hot_keys.is_next()
@@ -156,7 +156,7 @@ impl Executor {
         }
     }
 
-    /// The same by a size, which is only asked for if there is a limit.
+    /// Derives the databases that must not grow from `size`, which is called only if a size limit is set.
     #[inline]
     pub(crate) fn set_full_by(&mut self, size: impl FnOnce(&NodePool) -> DataSize) {
         let shared = &self.settings.state.shared;
@@ -187,7 +187,7 @@ impl Executor {
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
         self.library_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
-        // Evaluations run with the metadata range's settings. They may run often, and the leaders record the keys of their parts.
+        // Cross-range evaluations use the metadata range's settings. They may be repeated, so the participants' leaders record their keys.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
@@ -198,8 +198,8 @@ impl Executor {
         self.library_version >= version
     }
 
-    /// Reads users and settings from the node's replica of the metadata range, if those in use are older than `version`. False if that is too. Also
-    /// takes in the size of the cluster.
+    /// Reloads users and settings from the node's replica of the metadata range, if the loaded ones are older than `version`. False if
+    /// that replica is older too. Also updates which databases are full.
     pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.library_version < version {
             self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version());
@@ -219,7 +219,7 @@ impl Executor {
         self.library_version
     }
 
-    /// Prepares the lookups of a batch with several commands. For a single one the node has done it.
+    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. For a single command the node has preloaded them.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
         self.script_calls = None;
         self.read_events.clear();
@@ -234,7 +234,7 @@ impl Executor {
         self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
     }
 
-    /// What the scripts of the batch have called.
+    /// Takes the record of the commands that the batch's scripts have called.
     pub(crate) fn take_script_calls(&mut self) -> Option<Box<ScriptCalls>> {
         self.script_calls.take()
     }
@@ -245,7 +245,7 @@ impl Executor {
         (!self.read_events.is_empty()).then(|| std::mem::take(&mut self.read_events))
     }
 
-    /// Calls `run` for a piece of work with its meter, unless there is no room for it; and counts what it has used.
+    /// Calls `run` with a meter for `work`, and charges its reads to the turn's budget. Replies with an OOM error instead if space is lacking.
     #[inline]
     pub(crate) fn metered<E: Engine>(
         &mut self,
@@ -287,7 +287,7 @@ impl Executor {
         self.spare = changes;
     }
 
-    /// Fails if there is no memory for a reply. As long work, it then waits for memory.
+    /// Fails if the memory budget cannot hold `reply`. The command then restarts as a long read or write, which waits for memory.
     #[inline]
     pub(crate) fn admit(&self, reply: &Reply) -> Result<(), ViewError> {
         if self.pool.replies.admits(|| reply.bytes_len()) { Ok(()) } else { Err(ViewError::TooMuch) }
@@ -309,7 +309,7 @@ impl Executor {
         })
     }
 
-    /// The same over the applied state and the committed parts on top of it.
+    /// Like `read`, but also sees the committed transactions in `decided`, and ignores the locks of the aborted ones.
     pub(crate) fn read_decided(
         &mut self,
         now: Now,
@@ -341,7 +341,7 @@ impl Executor {
         let mode = Mode::Read { applied: if planted!(replica, ExpiredByClockAlone) { by_clock() } else { applied } };
         let outcome = match work {
             Work::One(command) => {
-                // A plain GET needs no evaluation. A key is only certainly alive if it is so by the clock and by the log.
+                // Fast path for GET. A key is certainly live only if it has expired neither by the clock nor by the log's timestamp.
                 if let (CommandId::Get, [_, name]) = (command.spec.id, &command.args[..])
                     && !self.settings.state.shared.events.has_misses()
                     && let Some(reply) =
@@ -353,7 +353,7 @@ impl Executor {
             }
             // A block that watches keys runs in log order.
             Work::Block { commands, .. } => self.evaluator(now_ms, meter).block(commands, view, mode)?,
-            // Not the logged versions: a later GET must not see an older state than this one.
+            // Uses the applied versions, not the logged ones: a later GET must not see an older state than WATCH did.
             Work::Watch { db, keys } => {
                 let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
                 return Ok(Tried::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
@@ -365,7 +365,7 @@ impl Executor {
         Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
     }
 
-    /// To be called for all work. Some of it is [sampled](Executor::sample).
+    /// [Samples](Executor::sample) a random fraction of the work. Must be called for all work.
     #[inline(always)]
     pub(crate) fn maybe_sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         if self.hot_keys.is_next() {
@@ -373,7 +373,7 @@ impl Executor {
         }
     }
 
-    /// Counts work as load, and a command on its first key.
+    /// Adds `work` to the load statistics, and the first key of a single command to the hot-key counts.
     #[inline(never)]
     pub(crate) fn sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
         self.load.count_work(now.mono, period_of(replica), work);
@@ -383,12 +383,12 @@ impl Executor {
     }
 }
 
-/// The period that load is counted in now.
+/// The range's current generation and term, under which its load is counted.
 pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
     (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 
-/// The version that the node's replica of the metadata range has applied.
+/// The metadata version that the node's replica of the metadata range has applied.
 fn stored_library_version(replica: &Replica<impl Engine>) -> Result<u64, NodeError> {
     Ok(library_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
 }

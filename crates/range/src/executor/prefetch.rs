@@ -6,16 +6,16 @@
 //!      └──────────────────── handle_read <────────────────────────────┘  what it has read is in the engine's cache now
 //! ```
 //!
-//! A *prefetch* runs the same evaluation over the engine alone and drops the result. It only brings into memory what
+//! A *prefetch* runs the same evaluation directly on the engine, below the write buffer, and drops the result. It only loads the data that
 //! the real evaluation will read, so it need not see the same data. (TigerBeetle separates prefetch from execution in the
 //! same way.) If the data is still missing after several prefetches, because it was evicted again or has changed, the loop reads
 //! it from the disk itself.
 //!
 //! The prefetch of a batch also returns the records that it has looked up. They enter the record cache, so the engine is not asked again.
 //!
-//! A single read is the exception: its prefetch keeps the result. The loop sends it, unless a record that it has seen is newer
-//! above the engine, or the engine was written meanwhile. The read then takes effect at the moment when it was parked. Its records
-//! enter the cache of records only if they are read again.
+//! The prefetch of a single read keeps its result. The loop sends that result, unless the write buffer has a newer version of a record
+//! that was read, or the engine was written meanwhile. The read is then linearized at the time when it was parked. Its records enter
+//! the record cache only if they are read again.
 
 use dstore_cache::EngineWrites;
 use dstore_kv::{Mode, View, ViewError};
@@ -32,10 +32,10 @@ use crate::job::{Prefetched, Read, Token};
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
-/// The prefetches for one kind of work that the range gives itself, such as a sweep. Its owner tries again when none is running.
+/// The prefetch state of one kind of internal work, such as the expiry sweep. The caller retries the work when no prefetch is running.
 #[derive(Debug, Default)]
 pub(crate) struct Prefetches {
-    /// How many there were since the work was last done.
+    /// The number of prefetches since the work last succeeded.
     count: u8,
     running: Option<Token>,
 }
@@ -53,7 +53,7 @@ impl Prefetches {
         spawn(token, data, replica, scheduler, |view| read(view).map(|()| Read::Nothing));
     }
 
-    /// A prefetch has ended; perhaps that of other work.
+    /// Records the end of a prefetch. Ignores the tokens of other work.
     pub(crate) fn ended(&mut self, token: Token) {
         self.running.take_if(|running| *running == token);
     }
@@ -62,12 +62,12 @@ impl Prefetches {
         self.running.is_some()
     }
 
-    /// Whether the work may wait for the disk by now.
+    /// Whether the work may block on the disk. It may after several prefetches.
     pub(crate) fn io(&self) -> IoMode {
         IoMode::after_prefetches(self.count)
     }
 
-    /// The work has found its data in memory.
+    /// Resets the count of prefetches, after the work has found its data.
     pub(crate) fn succeeded(&mut self) {
         self.count = 0;
     }
@@ -102,7 +102,7 @@ pub(crate) fn park(
     spawn(token, data, replica, scheduler, |view| read(view).map(|()| result));
 }
 
-/// Reads what a batch will need.
+/// Returns the prefetch of a batch: a dry run that reads the records that the batch will need.
 pub(crate) fn of_batch<E: Engine>(
     now: Now,
     task: &Task,
@@ -119,7 +119,7 @@ pub(crate) fn of_batch<E: Engine>(
     move |view| {
         remembered.map_or(Ok(None), |origin| view.get(&request_record::key(owner.range, origin)))?;
         let mode = if batch.only_reads() { Mode::Read { applied } } else { Mode::Write { stamp, ordinal: 0 } };
-        // Stops where the loop will stop in its turn.
+        // Stops at the read budget of one turn, as the real execution will.
         let mut read_bytes = 0;
         for item in &batch.items {
             let meter = loop_meter(&settings.limits, &item.work);
@@ -134,7 +134,7 @@ pub(crate) fn of_batch<E: Engine>(
     }
 }
 
-/// Reads what a batch of one read will need, and keeps the answer.
+/// Returns the prefetch of a single read, which keeps its reply.
 fn with_answer<E: Engine>(
     now: Now,
     task: &Task,
@@ -157,7 +157,7 @@ fn with_answer<E: Engine>(
     }
 }
 
-/// Runs a read over a frozen state of the engine alone, on another thread.
+/// Runs `read` on another thread, over an engine snapshot that excludes the write buffer.
 fn spawn(
     token: Token,
     data: Box<dyn Reader + Send + Sync>,
@@ -171,7 +171,7 @@ fn spawn(
     scheduler.spawn(range, token, move || {
         match read(&OverlayView::frozen(range, &*data).within(ownership.as_deref())) {
             Err(ViewError::TooMuch | ViewError::NotHere | ViewError::Locked) => Ok(Read::Nothing),
-            // The engine alone may lack the split that has given this range its counts. The loop will find real damage.
+            // The split that created this range's key counts may still be in the write buffer. The loop will detect real corruption.
             Err(ViewError::Corrupt { .. }) => Ok(Read::Nothing),
             read => Ok(read?),
         }

@@ -6,7 +6,7 @@ use dstore_storage::Engine;
 use dstore_storage::layout::key;
 use dstore_wire::Command;
 
-/// Loads the records that these commands name into the processor's caches: those of their keys, then those of members.
+/// Preloads the records that these commands name into the CPU caches: first the keys' head records, then collection members.
 pub fn preload_for<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterator<Item = &'a Command>) {
     let Some(records) = engine.preloader() else { return };
     let mut members = Vec::new();

@@ -1,4 +1,4 @@
-//! Records which keys a replica's commands use, and tells the other replicas. So each of them could lead, and evict well.
+//! Records key accesses (*uses*) and sends them to the other replicas, so that any new leader has the statistics for LRU and LFU eviction.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use crate::scheduler::Scheduler;
 pub(crate) const TOLD_KEYS_MAX: usize = 1 << 14;
 
 impl Executor {
-    /// Records the keys of a batch when it arrives. It may be evaluated several times.
+    /// Records a batch's key accesses once, on arrival, since the batch may be evaluated several times.
     #[inline]
     pub(crate) fn note_batch(&self, now: Now, batch: &Batch, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
@@ -32,19 +32,19 @@ impl Executor {
         }
     }
 
-    /// Records the keys of a transaction's part, if the action has one.
+    /// Records the keys that a transaction has read, at its Validate or Prepare step.
     pub(crate) fn note_part(&self, now: Now, action: &Action, replica: &Replica<impl Engine>) {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
             Action::Validate(part) => (part, replica.date_ms(now)),
-            // A write has the date of its evaluation. With a later use, the key would seem to have been read since.
+            // A write carries the time of its evaluation. With a later access time, the key would seem to have been read after the write.
             Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms())),
             _ => return,
         };
         part.locks.reads.keys.iter().for_each(|data_key| uses.note(date_ms, data_key));
     }
 
-    /// Tells the other members which keys were used here, if it is time. A lost message only makes eviction a little worse.
+    /// Periodically sends recent key accesses to the other members. A lost message only makes eviction slightly less accurate.
     #[inline]
     pub(crate) fn tell_uses(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
         let Some(uses) = self.settings.state.uses.as_ref().filter(|_| now.mono >= self.tells_uses_at) else { return };
@@ -57,7 +57,7 @@ impl Executor {
         }
     }
 
-    /// Takes in what a replica of any range has told.
+    /// Merges the key access statistics of another node's replica, of any range, into this node's table.
     pub(crate) fn hear_uses(&self, now: Now, told: &Uses, replica: &Replica<impl Engine>) {
         let (Some(uses), now_ms) = (&self.settings.state.uses, replica.date_ms(now)) else { return };
         for ((key, idle_ms), count) in told.keys.iter().zip(&told.idle_ms).zip(&told.counts).take(TOLD_KEYS_MAX) {
@@ -66,7 +66,7 @@ impl Executor {
     }
 }
 
-/// Sends the uses of at most [`TOLD_KEYS_MAX`] keys.
+/// Sends the access times and counts of at most [`TOLD_KEYS_MAX`] keys.
 pub(crate) fn send_uses(
     now_ms: u64,
     known: impl Iterator<Item = (KeyHash, Use)>,

@@ -58,7 +58,7 @@ pub enum EntryError {
         /// The length that its content requires, as far as it could be read.
         expected: usize,
     },
-    /// Its stamps are inconsistent.
+    /// The entry's last stamp is below its first.
     #[error("the entry's last stamp is below its first")]
     Stamps,
 }

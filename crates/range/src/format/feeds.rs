@@ -1,4 +1,4 @@
-//! The records of KV.WATCH when the key space is split. Each range stores the feeds of its own keys, as range-local records.
+//! The change feeds of KV.WATCH when the key space is split. Each range stores the feeds of its own keys, as range-local records.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -16,9 +16,9 @@ pub(crate) fn stored_key(range: RangeId, key: &[u8]) -> Bytes {
     if range == UNSHARDED { Bytes::copy_from_slice(key) } else { local::feed_key(range, key) }
 }
 
-/// Shows the feeds of one range under the keys of [`feed`].
+/// A view that maps the keys of the [`feed`] module to one range's local records.
 pub struct LocalFeeds<'a> {
-    /// The records.
+    /// The underlying data.
     pub view: &'a dyn View,
     /// The range whose feeds are read.
     pub range: RangeId,
@@ -65,7 +65,7 @@ impl View for LocalFeeds<'_> {
     }
 }
 
-/// Moves an operation on a record of [`feed`] into a range.
+/// Rewrites the key of an operation on a [`feed`] record to the range-local key.
 pub(crate) fn localized(range: RangeId, mut op: WriteOp) -> WriteOp {
     if let WriteOp::Put { key, .. } | WriteOp::Delete { key } = &mut op {
         *key = stored_key(range, key);

@@ -1,4 +1,4 @@
-//! The level of a cluster and of each range: which record formats may be written. See `docs/internals/node.md`.
+//! The feature level of a cluster and of each range: which record formats may be written. See `docs/internals/node.md`.
 //!
 //! ```text
 //! level 1    hashes, lists, sets and sorted sets
@@ -39,7 +39,7 @@ const STREAMS: u32 = 2;
 /// The level that adds users.
 const USERS: u32 = 3;
 
-/// The level that adds members of sorted sets that are counted late.
+/// The level that adds deferred counting of sorted set members.
 const LATE_COUNTS: u32 = 4;
 
 /// The level that adds PUBLISH within a block, and fences between the messages of gateway and leader.
@@ -60,10 +60,10 @@ pub const REDIS_8: u32 = 8;
 /// The level that adds quotas for databases, counts of keys with an expiry, HOTKEYS, and users that are limited to databases.
 pub const QUOTAS: u32 = 9;
 
-/// The level that adds homes for contended work across ranges, and reads that travel as commands.
+/// The level that adds routing of contended cross-range work to one range (its *home*), and forwarding of reads as commands.
 pub const HOMES: u32 = 10;
 
-/// The level that adds the ways to go on without a range that has lost its quorum.
+/// The level that lets transactions, metadata changes, splits and merges proceed while another range has lost its quorum.
 pub const ISOLATION: u32 = 11;
 
 /// The level that adds JSON and search.
@@ -102,7 +102,7 @@ pub(crate) fn features(level: u32) -> Features {
     }
 }
 
-/// The level of a range, as far as it is applied.
+/// The feature level in a range's applied state.
 pub(crate) fn applied(range: RangeId, engine: &impl Reader) -> Result<u32, EngineError> {
     Ok(engine.get(&local::level_key(range))?.map_or(0, |stored| decode_level(&stored)))
 }

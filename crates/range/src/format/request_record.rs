@@ -5,7 +5,7 @@
 //! before.
 //!
 //! A leader may answer only a part of a batch. The rest returns as a batch with a higher first number, and the previous
-//! leader may already have executed some of it. So each piece of work has its own number, independent of its batch.
+//! leader may already have executed some of it. So each item (*piece of work*) has its own sequence number, independent of its batch.
 //!
 //! ```text
 //!  0   1   version of this format: 1
@@ -27,7 +27,7 @@ const TOO_LARGE: u32 = u32::MAX;
 /// the work was executed.
 pub(crate) const RECORD_BYTES_MAX: usize = 64 << 10;
 
-/// A result that takes more memory cannot fit, and is not encoded to find that out.
+/// A result that takes more memory than this cannot fit into a record, so it is not even encoded.
 const ENCODED_BYTES_MAX: usize = 16 * RECORD_BYTES_MAX;
 
 /// The key of a connection's record.
@@ -35,7 +35,7 @@ pub(crate) fn key(range: RangeId, of: Origin) -> Bytes {
     local::request_key(range, of.node.0, of.incarnation.0, of.lane.encode())
 }
 
-/// The last executed work of a connection.
+/// The results of a connection's last executed batch, for deduplicating retries.
 #[derive(Debug)]
 pub(crate) struct RequestRecord {
     first: u64,
@@ -43,7 +43,7 @@ pub(crate) struct RequestRecord {
     done: Vec<Option<Bytes>>,
 }
 
-/// What a record says about a piece of work.
+/// Whether a batch item was executed, according to a request record.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Remembered {
     /// Not executed, as far as this record shows.
@@ -91,12 +91,12 @@ impl RequestRecord {
         stored.is_empty().then_some(RequestRecord { first, done })
     }
 
-    /// The number of the first piece of work in a stored record.
+    /// The sequence number of the first item in a stored record.
     pub(crate) fn first_of(stored: &[u8]) -> Option<u64> {
         stored.get(1..)?.first_chunk().copied().map(u64::from_le_bytes)
     }
 
-    /// Looks up the connection's piece of work with this number.
+    /// Looks up the result of the item with this sequence number.
     pub(crate) fn recall(&self, number: u64) -> Remembered {
         let at = number.checked_sub(self.first);
         match at.and_then(|at| self.done.get(usize::try_from(at).ok()?)) {
@@ -106,17 +106,17 @@ impl RequestRecord {
         }
     }
 
-    /// Of two records of one connection, the later one has the greater progress.
+    /// A sort key for the records of one connection: the later record has the greater value.
     pub(crate) fn progress(&self) -> (u64, usize) {
         (self.first, self.done.len())
     }
 
-    /// Whether it has the piece of work with this number.
+    /// Whether the record covers the item with this sequence number.
     pub(crate) fn has(&self, number: u64) -> bool {
         number.checked_sub(self.first).is_some_and(|at| at < self.done.len() as u64)
     }
 
-    /// Whether the record is from a later batch than the one that begins at `first`. That one was answered long ago.
+    /// Whether the record is newer than the batch that begins at `first`. If so, that batch was answered already.
     pub(crate) fn is_later_than(&self, first: u64) -> bool {
         self.first > first
     }

@@ -1,6 +1,6 @@
-//! [`Shape`]: the keys that a range owns, and how far a split or a merge of it is. See `docs/internals/ranges.md`.
+//! [`Shape`]: the keys that a range owns, and the progress of its split or merge. See `docs/internals/ranges.md`.
 //!
-//! An entry that changes the shape has that as its last operation.
+//! An entry that changes the shape writes it in its last operation.
 
 use std::ops::Range;
 
@@ -12,67 +12,67 @@ use prost::Message as _;
 
 use super::spans::{METADATA_RANGE, UNSHARDED, metadata_span};
 
-/// What a range stores about its keys, if the key space is split.
+/// A range's own descriptor: its key span, its generation, and its split or merge phase. Stored only if the key space is split.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Shape {
-    /// The data keys that it owns. The start never changes.
+    /// The data keys that the range owns. The start never changes.
     pub span: Range<Bytes>,
-    /// The number of the last plan that it took part in. Of two shapes that overlap, the later one has the higher generation.
+    /// The number of the range's last split or merge plan. Of two shapes that overlap, the later one has the higher generation.
     pub generation: u64,
-    /// None between splits and merges.
+    /// The current step of a split or merge; none if neither is in progress.
     pub phase: Option<Phase>,
 }
 
 /// A step of a split or a merge.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum Phase {
-    /// It copies records for the child with this id.
+    /// The range prepares a split: it copies records for the child with this id.
     #[prost(uint64, tag = "8")]
     Dividing(u64),
-    /// It has given keys to a child, and deletes their records in its expiry index.
+    /// The range has given keys to a child, and deletes their records from its expiry index.
     #[prost(message, tag = "9")]
     Divided(Divided),
     /// The range was the only one, has split off the metadata range, and moves its feeds.
     #[prost(message, tag = "10")]
     Sharded(()),
-    /// It serves nothing, so that its left neighbour can absorb it.
+    /// The range has stopped serving, so that its left neighbour can absorb it.
     #[prost(message, tag = "11")]
     Sealed(Sealed),
-    /// It has taken the keys of its right neighbour, and moves their records.
+    /// The range has taken over the keys of its right neighbour, and moves that neighbour's internal records.
     #[prost(message, tag = "12")]
     Absorbed(Absorbed),
 }
 
-/// What a child begins with.
+/// The initial state of the child of a split.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Divided {
-    /// Its id.
+    /// The child's range id.
     #[prost(uint64, tag = "1")]
     pub child: u64,
-    /// The end of its span.
+    /// The end of the child's span.
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
-    /// The number of its keys in each database.
+    /// The child's key count in each database.
     #[prost(uint64, repeated, tag = "3")]
     pub keys: Vec<u64>,
-    /// Its size in each database.
+    /// The child's size in each database.
     #[prost(uint64, repeated, tag = "4")]
     pub bytes: Vec<u64>,
-    /// Its record of the keys with an expiry; none if the parent has not counted them.
+    /// The child's encoded counts of keys with an expiry; none if the parent has not counted them.
     #[prost(bytes = "bytes", optional, tag = "5")]
     pub expiring: Option<Bytes>,
 }
 
-/// The state of a sealed range.
+/// The state of a range that has stopped serving for a merge.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Sealed {
-    /// The number of the plan.
+    /// The number of the merge plan.
     #[prost(uint64, tag = "1")]
     pub plan: u64,
-    /// Set once it is *ready*: all its members have the seal. From then on, only the left range decides.
+    /// The sealing entry, set once all members have it in their logs. The range is then *ready*, and only the left range decides the merge.
     #[prost(message, optional, tag = "2")]
     pub seal: Option<Seal>,
-    /// Those members.
+    /// The members that have the sealing entry.
     #[prost(fixed64, repeated, tag = "3")]
     pub members: Vec<u64>,
 }
@@ -80,10 +80,10 @@ pub struct Sealed {
 /// A committed entry at which a range is sealed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Seal {
-    /// Its index.
+    /// The entry's index.
     #[prost(uint64, tag = "1")]
     pub index: u64,
-    /// Its term.
+    /// The entry's term.
     #[prost(uint64, tag = "2")]
     pub term: u64,
 }
@@ -91,10 +91,10 @@ pub struct Seal {
 /// The range that was absorbed.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Absorbed {
-    /// Its id.
+    /// The absorbed range's id.
     #[prost(uint64, tag = "1")]
     pub range: u64,
-    /// A node absorbs its replica once that has applied this entry.
+    /// A node's replica of the absorbed range must apply this entry before the node merges it.
     #[prost(message, required, tag = "2")]
     pub seal: Seal,
 }
@@ -118,18 +118,18 @@ impl From<Seal> for EntryId {
 }
 
 impl Shape {
-    /// The shape of a range that a cluster is founded with.
+    /// The shape of a range that is created at cluster bootstrap.
     pub fn first(span: Range<Bytes>) -> Shape {
         Shape { span, generation: 1, phase: None }
     }
 
-    /// Encodes it.
+    /// Encodes the shape for the engine.
     pub fn encode(&self) -> Bytes {
         let Shape { span: Range { start, end }, generation, phase } = self.clone();
         Stored { start, end, generation, phase }.encode_to_vec().into()
     }
 
-    /// Decodes it; none unless a range may have such a shape.
+    /// Decodes a shape; none if it is malformed, or has an invalid span or range id.
     pub fn decode(stored: &[u8]) -> Option<Shape> {
         let Stored { start, end, generation, phase } = Stored::decode(stored).ok()?;
         let shape = Shape { span: start..end, generation, phase };
@@ -147,7 +147,7 @@ impl Shape {
         (is_sound && is_of_users(&shape.span)).then_some(shape)
     }
 
-    /// The operation that stores it.
+    /// The operation that stores the shape.
     pub(crate) fn put(&self, range: RangeId) -> WriteOp {
         WriteOp::Put { key: local::span_key(range), value: self.encode() }
     }
@@ -161,12 +161,12 @@ impl Shape {
         }
     }
 
-    /// The other range whose expiry index, request records and feeds belong to this one for now.
+    /// The *annex*: the other range of a split or merge, whose expiry index, request records and feeds this range owns temporarily.
     pub fn annex(&self) -> Option<RangeId> {
         if let Some(Phase::Dividing(child)) = self.phase { Some(RangeId(child)) } else { self.inherited() }
     }
 
-    /// The annex, if it has records that the range itself still lacks.
+    /// The annex, if its records are still being moved into this range: after a merge, or after the metadata range was split off.
     pub fn inherited(&self) -> Option<RangeId> {
         match self.phase {
             Some(Phase::Absorbed(Absorbed { range, .. })) => Some(RangeId(range)),
@@ -185,7 +185,7 @@ impl Shape {
         Some((child, Shape { span, generation: self.generation, phase: None }))
     }
 
-    /// Whether it serves nothing.
+    /// Whether the range has stopped serving for a merge.
     #[inline]
     pub fn is_sealed(&self) -> bool {
         matches!(self.phase, Some(Phase::Sealed(_)))

@@ -15,7 +15,7 @@ pub const SYSTEM_RANGE: RangeId = RangeId(0);
 /// The range with scripts, functions, users and settings, if the key space is split. Otherwise the only user range has them.
 pub const METADATA_RANGE: RangeId = RangeId(2);
 
-/// As an annex, or as the range of feeds: the place where a cluster that was never split has its feeds.
+/// A placeholder range id for the global keys under which a cluster that was never split stores its change feeds.
 pub const UNSHARDED: RangeId = SYSTEM_RANGE;
 
 /// The span of the metadata range.
@@ -24,7 +24,7 @@ pub fn metadata_span() -> Range<Bytes> {
 }
 
 /// The key spans of a user range that a backup holds: the data, without the records about replicas, nodes and connections, and without the
-/// changes kept for KV.WATCH and the sections of indexes. After a merge, part of its expiry index is still in its annex.
+/// changes kept for KV.WATCH and the sections of indexes. After a merge, part of the expiry index is still under the absorbed range's id.
 pub fn backup_spans_of(range: RangeId, shape: Option<&Shape>) -> Spans {
     let whole = |tag: u8| Bytes::from(vec![tag])..Bytes::from(vec![tag + 1]);
     let local = |span: Range<Vec<u8>>| Bytes::from(span.start)..Bytes::from(span.end);

@@ -1,4 +1,4 @@
-//! [`StoredSize`]: the size of a range with a span, as `maxmemory` counts it.
+//! [`StoredSize`]: the size of a range as `maxmemory` counts it. Stored only if the key space is split.
 //!
 //! There is one record for each database, so that FLUSHDB takes constant time. The leader writes it in the entry that changes the data.
 
@@ -11,7 +11,7 @@ use dstore_wire::DATABASES;
 /// An upper bound for the bytes that sizes and the counts of keys with an expiry add to an entry.
 pub(crate) const SIZES_BYTES_MAX: usize = DATABASES as usize * (32 + 8) + 32;
 
-/// See the [module](self).
+/// An in-memory copy of a range's size records: the bytes of each database.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredSize(pub(crate) PerDatabase);
 
@@ -24,7 +24,7 @@ impl StoredSize {
         Ok(StoredSize(databases))
     }
 
-    /// Takes in the next operation of the log.
+    /// Updates the copy if `op` changes a size record. Must be called in log order.
     #[inline]
     pub(crate) fn note(&mut self, op: &WriteOp) {
         if let Some(&[db @ ..DATABASES]) = op.key().and_then(|key| local::size_suffix(key)) {

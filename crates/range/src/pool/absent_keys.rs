@@ -1,16 +1,16 @@
 //! [`AbsentKeys`]: versions of absent keys, for WATCH.
 //!
 //! An existing key has a version. An absent key has none, but it may be created and deleted between WATCH and EXEC, and
-//! EXEC must detect that. So a leader counts created and deleted keys, and stores per key hash the count at the last of
-//! these. This count serves as the version of an absent key. A hash collision only makes a transaction fail and retry
-//! needlessly. So does a change of leader, since each leader starts its own count.
+//! EXEC must detect that. So a leader counts creations and deletions, and stores per key hash the count at the latest one. This count
+//! serves as the version of an absent key. A hash collision only makes a transaction fail and retry needlessly. So does a change of
+//! leader, since each leader starts its own count.
 //!
 //! Counting deleted keys alone would not do: keys also disappear when they expire and when a database is emptied.
 //!
-//! Changes are counted when they are logged, but WATCH may see the applied state, which is older. If a key was created or deleted in between,
-//! its version there is the count before that, which no later state has.
+//! Changes are counted when they are logged, but WATCH may see the older applied state. A key with an unapplied creation or deletion
+//! gets the count from before the unapplied entries, which is its version in no later state.
 //!
-//! If the key space is split, keys change their leader too often for that. Then [`Creations`] takes the place of the count.
+//! If the key space is split, keys change their leader too often for a per-leader count, so [`Creations`] is used instead.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,9 +24,9 @@ use dstore_storage::layout::head::Head;
 use super::KeyTable;
 use crate::pool::creations::Creations;
 
-/// Marks these values. Real versions are stamps, which never reach this bit.
+/// The bit that marks the version of an absent key. The versions of existing keys are timestamps, which never reach this bit.
 const ABSENT: u64 = 1 << 63;
-/// The version of an absent key on a node that does not lead. It proves nothing.
+/// The version of an absent key on a node that does not lead. It cannot prove that the key is unchanged.
 pub(crate) const UNKNOWN_VERSION: u64 = ABSENT;
 /// Bits for the count; the bits above hold the term.
 const COUNT_BITS: u32 = 40;
@@ -36,15 +36,15 @@ pub(crate) fn is_absent(version: u64) -> bool {
     version & ABSENT != 0
 }
 
-/// The keys that the leaders on a node have created and deleted.
+/// Counts the key creations and deletions of all leaders on a node.
 #[derive(Debug, Default)]
 pub(crate) struct KeyTurnover {
     count: AtomicU64,
-    /// The count when a key was last created or deleted.
+    /// By key hash: the value of `count` when the key was last created or deleted.
     last: KeyTable,
 }
 
-/// One leader's view of the [`KeyTurnover`]. See the [module](self).
+/// Assigns versions to absent keys for WATCH during one leader's term, from the node's [`KeyTurnover`] or the range's `Creations`.
 #[derive(Debug)]
 pub(crate) struct AbsentKeys {
     turnover: Arc<KeyTurnover>,
@@ -61,7 +61,7 @@ impl AbsentKeys {
         AbsentKeys { base: turnover.count.load(Relaxed), turnover, term, logged: VecDeque::new(), creations: None }
     }
 
-    /// The same for a range with a span.
+    /// Uses `creations` instead of the count. A range has them if the key space is split.
     pub(crate) fn with(self, creations: Option<Arc<Creations>>) -> AbsentKeys {
         AbsentKeys { creations, ..self }
     }
@@ -100,13 +100,13 @@ impl AbsentKeys {
         }
     }
 
-    /// A copy for another thread that reads the applied state. It takes all later changes as not applied.
+    /// A copy for another thread that reads the applied state. The copy treats all later changes as unapplied.
     pub(crate) fn freeze(&self) -> AbsentKeys {
         let logged = self.logged.iter().copied().chain([(Stamp::from_u64(u64::MAX), self.count())]).collect();
         AbsentKeys { turnover: self.turnover.clone(), logged, creations: self.creations.clone(), ..*self }
     }
 
-    /// Whether a key that is absent now has been so ever since it had this version, although it has another now.
+    /// Whether a key that is absent now has certainly stayed absent since WATCH saw `version`. Always false if the key space is not split.
     pub(crate) fn has_stayed(&self, data_key: &[u8], version: u64) -> bool {
         is_absent(version)
             && self.creations.as_ref().is_some_and(|all| all.has_none_behind(data_key, version & !ABSENT))
@@ -127,7 +127,7 @@ impl AbsentKeys {
 mod tests {
     use super::*;
 
-    /// After every entry.
+    /// A stamp above that of every entry.
     fn now() -> Stamp {
         Stamp::from_u64(u64::MAX)
     }

@@ -1,8 +1,8 @@
 //! [`Creations`]: when keys were last created, so that WATCH of an absent key outlives changes of leader, splits and merges.
 //!
-//! If the key space is split, the version of an absent key is the stamp at which it was seen. It is unchanged if it is absent still, and was not
-//! created since. A leader notes the keys that it creates. Other replicas cannot tell these from other writes, and note all. A false alarm only makes a
-//! transaction fail.
+//! If the key space is split, the version of an absent key is the stamp at which WATCH saw it. The key is unchanged if it is still
+//! absent and was not created since. A leader records the keys that it creates. Followers cannot tell creations from other writes, and
+//! record every written key. A false positive only makes a transaction fail.
 
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -10,28 +10,28 @@ use std::sync::atomic::Ordering::Relaxed;
 use dstore_storage::WriteOp;
 use dstore_storage::layout::{Stamp, key};
 
-/// Few enough to copy at a split: they take 64 KiB.
+/// The size of the table: 64 KiB, small enough to copy at a split.
 const SLOTS: usize = 1 << 13;
 
-/// See the [module](self). Only the loop writes it.
+/// An upper bound on each key's last creation time, by key hash. Only the event loop writes the table.
 #[derive(Debug)]
 pub(crate) struct Creations {
-    /// By the hash of a key: it was not created behind this stamp.
+    /// By key hash: no key of the slot was created after this stamp.
     slots: Box<[AtomicU64]>,
 }
 
 impl Creations {
-    /// For a replica that knows nothing of the time up to `applied`.
+    /// Creates a table that assumes that any key may have been created as late as `applied`.
     pub(crate) fn new(applied: Stamp) -> Creations {
         Creations { slots: (0..SLOTS).map(|_| AtomicU64::new(applied.as_u64())).collect() }
     }
 
-    /// Forgets what it knows, and takes what the replica of a parent knows.
+    /// Overwrites the table with the parent range's, after a split.
     pub(crate) fn copy(&self, parent: &Creations) {
         self.slots.iter().zip(&parent.slots).for_each(|(slot, known)| slot.store(known.load(Relaxed), Relaxed));
     }
 
-    /// Adds what the replica of an absorbed range knows.
+    /// Merges in the table of an absorbed range.
     pub(crate) fn join(&self, other: &Creations) {
         self.slots.iter().zip(&other.slots).for_each(|(slot, known)| _ = slot.fetch_max(known.load(Relaxed), Relaxed));
     }
@@ -45,7 +45,7 @@ impl Creations {
         slot.store(slot.load(Relaxed).max(stamp), Relaxed);
     }
 
-    /// Notes the keys that an entry of another leader changes. It has only the deletion of a key that it creates and deletes.
+    /// Records all keys that another leader's entry changes. Deletions count too: a key created and deleted in one entry leaves only a deletion.
     pub(crate) fn note_entry(&self, ops: &[WriteOp], last: Stamp) {
         for op in ops {
             if let Some(key) = op.key()
@@ -57,7 +57,7 @@ impl Creations {
         }
     }
 
-    /// Whether the key was certainly not created behind this stamp.
+    /// Whether the key was certainly not created after `stamp`.
     pub(crate) fn has_none_behind(&self, data_key: &[u8], stamp: u64) -> bool {
         self.slot(data_key).load(Relaxed) <= stamp
     }

@@ -1,18 +1,18 @@
-//! [`ClusterSize`], by which a node tells its ranges the size of all ranges; and the rules for what a size forbids.
+//! [`ClusterSize`]: the total size of all ranges, which a node shares with its replicas; and which writes that size rejects or delays.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_kv::{DatabaseSet, PerDatabase, Policy, Quota, Shared};
 
-/// Writes wait for eviction if the data exceeds its limit by this share of it, and by so many bytes. The writes that are already
-/// admitted come on top, and the sum should stay below an eighth.
+/// Writes wait for eviction once the data exceeds its limit by 1/N of the limit and by `OVER_BYTES_MIN`. Writes that are already
+/// admitted add to the excess, which should stay below an eighth of the limit.
 const OVER_SHARE: u64 = 16;
 const OVER_BYTES_MIN: u64 = 64 << 10;
 
-/// The size of a cluster's databases, and in which of them eviction finds nothing.
+/// The size of a cluster's databases, and which of them have no keys left to evict.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DataSize {
-    /// As `maxmemory` counts it.
+    /// The size of each database, as `maxmemory` counts it.
     pub bytes: PerDatabase,
     /// The databases of the quotas that have no key left to evict.
     pub exhausted: DatabaseSet,
@@ -52,7 +52,7 @@ impl DataSize {
 #[derive(Debug, Default)]
 pub struct ClusterSize(Mutex<Judged>);
 
-/// A size, and what it forbids under the metadata range's settings.
+/// The cluster's size, and the databases whose writes are rejected (`full`) or delayed (`outrun`) under the metadata range's settings.
 #[derive(Clone, Copy, Debug, Default)]
 struct Judged {
     size: DataSize,
@@ -61,7 +61,8 @@ struct Judged {
 }
 
 impl ClusterSize {
-    /// Changes it, or only the settings. True if that changes which writes are admitted: then every range needs a turn.
+    /// Applies `change` to the size, and checks the quotas in `shared` again. True if that changes which writes are admitted: then
+    /// every range needs a turn.
     pub fn update(&self, shared: &Shared, change: impl FnOnce(&mut DataSize)) -> bool {
         let mut judged = self.lock();
         let before = (judged.full, judged.outrun);

@@ -1,6 +1,7 @@
 //! [`NodePool`]: the budgets and tables that all ranges of a node share, so that a range costs little by itself.
 //!
-//! Only the loop writes them, except for the use of keys. They are atomics so that the handle needs no lock and other threads can read.
+//! Only the event loop writes them, except for the key access statistics. They are atomics so that the handle needs no lock and other
+//! threads can read.
 
 pub(crate) mod absent_keys;
 pub(crate) mod creations;
@@ -22,7 +23,7 @@ use self::removals::Removals;
 
 use crate::scratch::{MemoryScratch, Scratch};
 
-/// Work per turn, in portions: a portion is the most that one piece of work may read on the loop.
+/// The read budget of one event loop iteration, in multiples of `portion_bytes_max`, the limit for one read on the loop.
 const PORTIONS_A_TURN: u64 = 4;
 
 /// Slots of a [`KeyTable`]. Enough for few collisions while 100,000 keys are created per second; takes 512 KiB.
@@ -35,7 +36,7 @@ pub struct NodePool {
     pub replies: ReplyBudget,
     /// The size of all ranges, if the key space is split. The node keeps it current.
     pub size: Arc<ClusterSize>,
-    /// When and how often keys were used. The node lets it grow.
+    /// When and how often keys were accessed, for eviction. The node grows the table.
     pub uses: Arc<UseTable>,
     /// The cache for the segments of indexes. The node sets its size.
     pub segments: SegmentCache,
@@ -44,13 +45,14 @@ pub struct NodePool {
     unfinished_library: Arc<Mutex<UnfinishedLibrary>>,
     /// Makes temporary files.
     pub scratch: Arc<dyn Scratch>,
-    /// The work that is left for this turn of the loop.
+    /// The remaining work budget of this event loop iteration.
     pub turn: Arc<TurnBudget>,
     pub(crate) log_cache: Arc<LogCacheBudget>,
     pub(crate) key_turnover: Arc<KeyTurnover>,
 }
 
-/// A change of the library that is committed, although this node's replica of the metadata range has only prepared it.
+/// A committed change of the cluster metadata (the *library*: scripts, functions, users and settings) that is still only prepared in
+/// this node's replica of the metadata range.
 #[derive(Debug, Default)]
 pub(crate) struct UnfinishedLibrary {
     pub(crate) id: Id,
@@ -58,7 +60,7 @@ pub(crate) struct UnfinishedLibrary {
 }
 
 impl UnfinishedLibrary {
-    /// The version after the change. The change counts only while the stored version is lower.
+    /// The metadata version after the change. The change applies only while the stored version is lower.
     pub(crate) fn version(&self) -> u64 {
         self.part.assumptions.stamp
     }
@@ -84,23 +86,23 @@ impl NodePool {
         }
     }
 
-    /// Gives long work a place for the data that exceeds its memory.
+    /// Sets the temporary files to which long commands spill the data that exceeds their memory.
     #[must_use]
     pub fn with_scratch(self, scratch: Arc<dyn Scratch>) -> NodePool {
         NodePool { scratch, ..self }
     }
 
-    /// How many keys the leaders on this node have evicted and swept.
+    /// How many evicted and expired keys the leaders on this node have removed.
     pub fn removals(&self) -> MutexGuard<'_, Removals> {
         self.removals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The highest version of the library that any node has lately told of. No command runs with an older one.
+    /// The highest metadata version that any node has recently reported. No command runs with older metadata.
     pub fn latest_library(&self) -> u64 {
         self.latest_library.load(Relaxed)
     }
 
-    /// Sets that version.
+    /// Sets the highest reported metadata version.
     pub fn set_latest_library(&self, version: u64) {
         self.latest_library.store(version, Relaxed);
     }
@@ -124,7 +126,7 @@ impl NodePool {
 pub struct TurnBudget {
     bytes_max: u64,
     read_bytes: AtomicU64,
-    /// The part of it that was read to wake blocked clients. They have a limit of their own, so that busy turns do not change their order.
+    /// The part of `read_bytes` spent on waking blocked clients. Waking has its own limit, so that busy turns do not reorder these clients.
     waking_bytes: AtomicU64,
 }
 
@@ -168,7 +170,7 @@ impl LogCacheBudget {
         self.shares.clone()
     }
 
-    /// The number of shares, which is that of the node's leaders; at least 1.
+    /// The number of shares: one for each range that this node leads, and at least 1.
     pub(crate) fn shares(&self) -> usize {
         (Arc::strong_count(&self.shares) - 1).max(1)
     }

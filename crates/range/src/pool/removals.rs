@@ -1,4 +1,4 @@
-//! [`Removals`]: how many keys the leaders on a node have evicted and swept.
+//! [`Removals`]: how many evicted and expired keys the leaders on a node have removed.
 
 use dstore_kv::{EvictedKey, PerDatabase};
 use dstore_storage::WriteOp;
@@ -11,7 +11,7 @@ pub struct Removals {
     pub expired: PerDatabase,
     /// Keys evicted because their databases had reached the limit.
     pub evicted: PerDatabase,
-    /// Those of them that had been read within the last minute, after their last write.
+    /// Evicted keys that had been read within the last minute, after their last write.
     pub evicted_in_use: PerDatabase,
 }
 
@@ -24,7 +24,7 @@ impl Removals {
     }
 }
 
-/// The keys that the effects of a sweep remove.
+/// Counts the keys that an expiry sweep deletes, by database.
 pub(crate) fn expired_by(effects: &[WriteOp]) -> PerDatabase {
     let mut expired = PerDatabase::default();
     for op in effects {

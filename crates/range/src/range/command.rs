@@ -23,7 +23,7 @@ use crate::replica::date::Verdict;
 use crate::replica::leases::Leases;
 use crate::shares::Allowance;
 
-/// A command owns its data and has no reply, so it can be queued for another thread. A follower ignores the commands for a leader.
+/// An instruction to a replica. It owns its data and has no reply, so it can be queued for another thread. Followers ignore those marked "Leader".
 #[derive(Clone)]
 pub enum RangeCommand {
     /// Leader: write one of the range's own records.
@@ -34,14 +34,14 @@ pub enum RangeCommand {
     ForgetNode(NodeId),
     /// Leader: raise the range to this feature level of the cluster.
     FollowLevel(u32),
-    /// Leader, once a second: compare the replicas if that is due, store the suspects, and delete outdated request records.
+    /// Leader, once a second: start a consistency check if one is due, store which replicas differ, and delete outdated request records.
     Maintain {
         /// The cluster's feature level.
         level: u32,
     },
     /// Leader: start a comparison of replicas, unless one is running.
     BeginCheck,
-    /// Leader: take in a replica's checksum.
+    /// Leader: record a replica's checksum for the running consistency check.
     NoteSum(NodeId, Sum),
     /// Leader: search a key at which to split. The result appears in the range's report.
     FindCut {
@@ -69,16 +69,16 @@ pub enum RangeCommand {
     HoldBack {
         /// Start no election, because the disk is stalled.
         is_stalled: bool,
-        /// Start elections later than others, because the clock strays.
+        /// Start elections later than other nodes, because this node's clock is skewed.
         strays: bool,
     },
-    /// Give up the lease, because this node may have been paused with its clock.
+    /// Give up the lease, because this node may have been paused while its monotonic clock stood still.
     DropLease,
     /// The connection to a node is lost.
     PeerLost(NodeId),
     /// Another range's log proves that this entry is committed.
     LearnCommit(EntryId),
-    /// The metadata range: this prepared change of the library is committed, so the node may use it before its Finish.
+    /// Metadata range: this prepared metadata change is committed, so the node may use it before its Finish is applied.
     UseLibraryChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
@@ -89,19 +89,19 @@ pub enum RangeCommand {
         /// Whether a backup archives the log, so that more of it is kept.
         is_archived: bool,
     },
-    /// Update the verdict on this node's clock.
+    /// Update the estimate of this node's clock skew against the other voters.
     SetVerdict(Verdict),
     /// Set which writes are refused because disks are full.
     SetGrowth(Option<Growth>),
     /// Set the limits of single commands. The settings of the cluster take precedence.
     SetLimits(Box<Limits>),
-    /// Turn reports of changed keys on or off.
+    /// Turn reports of changed keys on or off, for client tracking.
     ReportChanges(bool),
-    /// The leader tells which connections of this node change keys in an entry.
+    /// Record which of this node's connections have changed which keys in an entry, as reported by the leader. For `NOLOOP` tracking.
     HearWriters(Position, Vec<(Bytes, Origin)>),
-    /// Take in the uses of keys that another node has seen. All ranges of a node share the table of uses, so any range will do.
+    /// Merge another node's key access statistics. All ranges of a node share one table, so any range can handle this command.
     HearUses(Uses),
-    /// From now on, publish the lease here for the I/O threads.
+    /// From now on, publish the lease in this table for the I/O threads.
     PublishLease(Arc<Leases>),
     /// Reset the counters.
     ResetCounts,

@@ -1,4 +1,4 @@
-//! What a node asks of a range and tells it, besides requests and turns: consensus, snapshots, settings, checks and figures.
+//! A range's control interface for its node: consensus, snapshots, settings, consistency checks and statistics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl<E: Engine> Range<E> {
         self.replica.raft().may_belong(node)
     }
 
-    /// The members before and after, if they have changed since the last call.
+    /// The old and the new membership, if it has changed since the last call.
     pub fn take_member_changes(&mut self) -> Option<(Configuration, Configuration)> {
         self.replica.take_member_changes()
     }
@@ -72,9 +72,9 @@ impl<E: Engine> Range<E> {
         self.replica.handle_message(now, message, sync);
     }
 
-    /// After a heartbeat or its answer: the messages to send, if that is all. The range then needs no turn.
+    /// Fast path after a heartbeat or its response: the messages to send, if the range has no other work. The range then needs no turn.
     pub fn messages_if_idle(&mut self) -> Option<impl Iterator<Item = Message>> {
-        // A leader has timers for what waits.
+        // A serving leader counts as idle even with waiting batches, since it has timers for them.
         let is_idle = self.serving().is_some() || (self.leader.is_none() && self.scheduler.is_idle());
         if is_idle { self.replica.raft_mut().messages_if_idle() } else { None }
     }
@@ -140,8 +140,8 @@ impl<E: Engine> Range<E> {
         self.replica.is_being_replaced()
     }
 
-    /// Another replica wants to send the snapshot `id`, which has the spans `sent` and replaces all of `spans`. Its chunks go into the
-    /// returned `Install`, off the loop.
+    /// Begins to receive the snapshot `id`, which contains the spans `sent` and replaces all of `spans`. Its chunks go into the
+    /// returned `Install`, off the event loop.
     ///
     /// # Errors
     ///
@@ -172,7 +172,7 @@ impl<E: Engine> Range<E> {
         self.replica.handle_installed(result)
     }
 
-    /// On the leader: the index up to which no member needs the log, or may still need it.
+    /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
     pub fn unneeded(&self, now: Time, has_room: bool) -> LogIndex {
         self.replica.retention().unneeded(now, &self.raft_status(), has_room)
     }
@@ -221,7 +221,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Deletes the request records of gateways' earlier starts, if this node leads.
+    /// Deletes the request records of gateways' earlier incarnations, if this node leads.
     ///
     /// # Errors
     ///
@@ -245,13 +245,14 @@ impl<E: Engine> Range<E> {
         gateways.forget_node(now, node, proposals, &mut self.replica)
     }
 
-    /// The error reply for a command that must not run for lack of space. Only the node's `library` has the newest `maxmemory`.
+    /// The error reply for a command that must not run for lack of space. `library` is the replica with the metadata, which has the
+    /// newest `maxmemory`.
     pub fn refuses(&self, spec: &CommandSpec, db: u8, library: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
         library.executor.settings().state.refusal(spec, db).or_else(for_disks)
     }
 
-    /// Passes on who has written the entries that were proposed since the last call.
+    /// Reports which clients have written which keys in the entries proposed since the last call, for `NOLOOP` tracking.
     #[inline]
     pub(super) fn tell_writers(&mut self) {
         let (last, Some(leader)) = (self.replica.state().last(), &self.leader) else { return };
@@ -280,7 +281,7 @@ impl<E: Engine> Range<E> {
         self.replica.withdraw_lease();
     }
 
-    /// On the leader: raises the range to the cluster's level and enables its features.
+    /// On the leader: raises the range to the cluster's feature level, and enables that level's features.
     ///
     /// # Errors
     ///
@@ -304,12 +305,12 @@ impl<E: Engine> Range<E> {
         self.leader.as_ref()?.check()
     }
 
-    /// Starts a comparison, if this node leads. Returns the id of the running check.
+    /// Starts a consistency check of the replicas, if this node leads. Returns the id of the running check.
     pub(super) fn begin_check(&mut self, now: Now) -> Option<u64> {
         self.leader.as_mut()?.begin_check(now, &mut self.replica)
     }
 
-    /// Starts a check if one is due, or ends one whose missing replicas will not answer.
+    /// Starts a consistency check if one is due, or ends one that has timed out waiting for checksums.
     ///
     /// # Errors
     ///
@@ -343,7 +344,7 @@ impl<E: Engine> Range<E> {
         Ok(suspects)
     }
 
-    /// On the leader: stores the suspects if they have changed, and if the cluster's level allows it.
+    /// On the leader: stores the set of diverged replicas if it has changed, and if the cluster's feature level allows it.
     ///
     /// # Errors
     ///
@@ -377,14 +378,14 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Takes in a replica's checksum.
+    /// Records a replica's checksum for the running consistency check.
     pub(super) fn note_sum(&mut self, node: NodeId, sum: &Sum) {
         if let Some(check) = self.leader.as_deref_mut().and_then(Leader::running_check) {
             check.note_sum(node, sum, &mut self.replica);
         }
     }
 
-    /// How much longer its recent commits have taken than its fastest.
+    /// The queueing delay of commits: how much longer recent commits have taken than the fastest.
     pub fn queueing(&self) -> std::time::Duration {
         self.replica.commits().queueing()
     }

@@ -1,4 +1,4 @@
-//! What a replica can tell about how current its state is. The node judges by it whether its users may be stale.
+//! How fresh a replica's state is. The node uses this to decide whether its ACL users may be stale.
 
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex};
@@ -7,7 +7,7 @@ use super::Range;
 use crate::replica::contact::Contact;
 
 impl<E: Engine> Range<E> {
-    /// If this node serves: the time until which no other node can lead. It may have passed.
+    /// If this node is the serving leader: the end of its lease, before which no other node can lead. The time may be in the past.
     pub fn leads_until(&self) -> Option<Time> {
         let raft = self.replica.raft();
         let until = self.serving().and_then(|_| raft.lease_until())?;
@@ -15,7 +15,7 @@ impl<E: Engine> Range<E> {
         Some(if is_alone { Time::FAR_FUTURE } else { until })
     }
 
-    /// If this node follows: its present contact with the leader.
+    /// On a follower: the current period of uninterrupted contact with the leader.
     pub fn contact(&self, now: Time) -> Option<Contact> {
         self.replica.contact(now)
     }
@@ -26,9 +26,9 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether a replica of the metadata range has every change of users that this range has taken part in. Such a change is a transaction over all
-    /// ranges, so each of them knows the latest one, unless it is sealed or was down. A change that is only prepared here does not count: its client
-    /// gets no OK before this range has finished it.
+    /// Whether `library`, a replica of the metadata range, has every ACL change that this range has taken part in. Such a change is a
+    /// transaction over all ranges, so each range knows the latest one, unless it is sealed or was down. A change that is only prepared
+    /// here does not count: its client gets no OK before this range has finished it.
     pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
             !own.shape().is_sealed() && library.span().is_some() && library.executor.has_library(own.library_version())

@@ -1,4 +1,4 @@
-//! What a node asks of a range and tells it about sizes and eviction.
+//! A range's sizes and eviction scores, and the backpressure on writes while eviction or indexing lags.
 
 use dstore_kv::PerDatabase;
 use dstore_storage::Engine;
@@ -32,13 +32,13 @@ impl<E: Engine> Range<E> {
         Ok(dstore_kv::expiring_counts(&self.replica.state().view(IoMode::Blocking), self.id())?)
     }
 
-    /// On the leader: how its keys rank, for each quota that is near its limit.
+    /// On the leader: the distribution of the keys' eviction scores, for each quota that is near its limit.
     pub fn scores(&self, now: Now) -> Vec<Scores> {
         let (applied, now_ms) = (&self.replica.state().stored_size().0, self.replica.date_ms(now));
         self.leader.as_ref().map(|leader| leader.eviction().scores(applied, now_ms, &self.executor)).unwrap_or_default()
     }
 
-    /// Whether the first batch that waits for eviction or indexing may go on: that has caught up, or the batch has waited long enough.
+    /// Whether the oldest batch delayed by eviction or indexing may resume: the backlog has cleared, or the batch has waited for `WAIT_MAX`.
     #[inline]
     pub(super) fn may_leave_backlog(&self, now: Now) -> bool {
         let first = self.scheduler.waiting(Reason::Backlog).first_key_value().zip(self.leader.as_ref());

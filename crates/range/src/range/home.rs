@@ -1,4 +1,7 @@
-//! What this node's dispatcher reads of a range, and the guests that the two exchange.
+//! A range's interface for the node's dispatcher, which runs cross-range work.
+//!
+//! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request (a *guest*)
+//! to its node's coordinator, with a *ticket*: the permission to commit it.
 
 use std::sync::Arc;
 
@@ -22,17 +25,17 @@ use crate::scheduler::Task;
 pub struct AppliedView<'a, E> {
     /// The node's data.
     pub engine: &'a Cached<E>,
-    /// The replica's span and its prepared parts.
+    /// The replica's span and its prepared transactions.
     pub ownership: &'a Arc<Ownership>,
     /// The last applied entry.
     pub applied: Applied,
     /// The settings that the replica evaluates commands with.
     pub settings: &'a Arc<Settings>,
-    /// The version of the library that these settings come from.
+    /// The metadata version that `settings` come from.
     pub library_version: u64,
-    /// For the metadata range: the changes of that version, while they are only prepared here.
+    /// For the metadata range: the changes of `library_version`, while they are committed but only prepared on this replica.
     pub unfinished_library: Option<Decided>,
-    /// The replica's date.
+    /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
     /// The bug that the simulator has planted.
     #[cfg(feature = "planted")]
@@ -58,7 +61,7 @@ impl<E: Engine> Range<E> {
         })
     }
 
-    /// Whether clients are blocked on keys of this range; none unless the range serves here and may be a home.
+    /// Whether clients are blocked on keys of this range; none unless this node is its serving leader at feature level `HOMES` or above.
     pub fn has_blocked_clients(&self) -> Option<bool> {
         Some(self.serving_leader().filter(|_| self.executor.has_homes())?.has_blocked_clients())
     }
@@ -68,13 +71,13 @@ impl<E: Engine> Range<E> {
         self.serving_leader()?.waiters(data_key, guest, &self.scheduler)
     }
 
-    /// The prepared parts whose outcome is known: to the leader, if that is here, or as `known` tells.
+    /// The prepared transactions whose outcome is known, from `known` or from the range's leader if it is on this node.
     pub fn decided(&self, known: impl Fn(Id) -> Option<bool>) -> Decided {
         let outcome = |id| known(id).or_else(|| self.leader.as_ref()?.outcome(id, &self.replica));
         self.replica.state().ownership().map(|ownership| Decided::of(ownership, outcome)).unwrap_or_default()
     }
 
-    /// Keeps the ticket of a guest that waits for data. False if it has ended.
+    /// Renews the commit permission of a forwarded request that waits for data. False if the permission has ended.
     pub fn renew_ticket(&mut self, now: Now, guest: &Member) -> bool {
         self.leader.as_mut().is_some_and(|leader| leader.guests_mut().renew_ticket(now.mono, guest))
     }
@@ -84,7 +87,7 @@ impl<E: Engine> Range<E> {
         serving(&mut self.leader, &self.replica).is_some_and(|it| it.hand_over_woken(now, woken, &mut self.scheduler))
     }
 
-    /// Takes such a client back, because its batch has failed.
+    /// Takes back a blocked client that `hand_over_woken` gave to the coordinator, because its cross-range batch has failed.
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! A range's side of the reads on I/O threads: see [`crate::replica::leases`].
+//! Publishes a range's lease for reads on I/O threads, and counts these reads. See [`crate::replica::leases`].
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::error::NodeError;
 use crate::replica::leases::{Leases, Listing};
 
 impl<E: Engine> Range<E> {
-    /// From now on, a range with keys of clients publishes its lease here while it leads.
+    /// Makes the range publish its lease in `leases` whenever it leads. The system range never publishes one.
     pub(super) fn publish_to(&mut self, leases: &Arc<Leases>) {
         *self.replica.listing() = (!self.replica.is_system()).then(|| Listing::new(leases.clone()));
     }

@@ -1,4 +1,4 @@
-//! What the planner asks of a range: its load, and where to split it.
+//! A range's input to the planner: its load, and where to split it.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const SPLIT_KEY_AGE_MAX: Duration = Duration::from_secs(30);
 pub(super) struct SplitKeySearch {
     token: Token,
     generation: u64,
-    /// The job ends when this is dropped.
+    /// Dropping this handle cancels the search job.
     _wanted: Arc<()>,
     found: Option<(Time, Bytes)>,
 }
@@ -52,10 +52,10 @@ impl<E: Engine> Range<E> {
         groups.extend(learned.iter().cloned());
         self.scheduler.spawn(range, token, move || {
             groups.extend(LocalFeeds { view: &OverlayView::frozen(range, &*data), range }.all()?.keys().map(span_of));
-            // Every split key parts such a group, and it would hide the smaller ones.
+            // Ignores groups that cover the whole range: every split key divides them, and they would hide the smaller groups.
             groups.retain(|group| span.start < group.start || group.end < span.end);
             if by_load {
-                // Lack of space may force a split key that was costly before. Load does not.
+                // Only a split by size may divide a span where an earlier split proved costly.
                 let found = Some(split_key::by_requests(&requests, groups, policy));
                 let is_new =
                     |split_key: &Bytes| !learned.iter().any(|span| span.start < *split_key && *split_key < span.end);
@@ -68,12 +68,12 @@ impl<E: Engine> Range<E> {
             Some(SplitKeySearch { token, generation: self.generation(), _wanted: wanted, found: None });
     }
 
-    /// The result of that search, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is no good split key.
+    /// The latest split key found, while it is fresh: a [prefix](key::encode_prefix) strictly inside the span, or empty if there is no good one.
     pub fn split_key(&self, now: Now) -> Option<Bytes> {
         self.current_search(now)?.found.as_ref().map(|(_, split_key)| split_key.clone())
     }
 
-    /// Takes the result of a search, unless it is that of an earlier one.
+    /// Stores the result of a split key search, unless a newer search has started.
     pub(super) fn found_split_key(&mut self, now: Now, token: Token, split_key: Bytes) {
         if let Some(search) = self.split_key_search.as_mut().filter(|search| search.token == token) {
             search.found = Some((now.mono, split_key));
@@ -86,7 +86,7 @@ impl<E: Engine> Range<E> {
     }
 }
 
-/// Reads records until the choice is made: usually a little more than half of them.
+/// Finds the split key that halves the bytes. Usually scans a little more than half of the records.
 fn by_bytes(cursor: &mut dyn Cursor, mut choice: Choice, is_wanted: &Weak<()>) -> Result<Bytes, EngineError> {
     while let Some((data_key, stored)) = cursor.entry().filter(|_| is_wanted.strong_count() > 0) {
         if has_size(data_key)

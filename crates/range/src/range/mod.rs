@@ -1,8 +1,9 @@
 //! [`Range`]: one replicated range on this node. It passes events between its parts.
 //!
-//! This file has the turn of the loop and the changes of leadership, `requests.rs` the way of a batch, `reshape.rs` splits and merges,
-//! `eviction.rs` sizes and scores, `load.rs` what the planner asks, `lease.rs` what I/O threads get, `home.rs` what batches get, `currency.rs` how current the state is, and `control.rs` the
-//! work on consensus, snapshots and checks. The cluster controller sees only `status.rs` and `command.rs`.
+//! This file has the work of each event loop iteration (*turn*) and the changes of leadership. `requests.rs` has the request path,
+//! `reshape.rs` splits and merges, `eviction.rs` sizes and scores, `load.rs` the planner's input, `lease.rs` reads on I/O threads,
+//! `home.rs` the interface for cross-range batches, `currency.rs` the freshness of the state, and `control.rs` consensus, snapshots and
+//! consistency checks. The cluster controller sees only `status.rs` and `command.rs`.
 
 pub(crate) mod command;
 mod control;
@@ -39,7 +40,7 @@ use crate::scheduler::{Reason, Scheduler};
 /// committed entry, and commands may be evaluated over it.
 pub struct Range<E> {
     replica: Replica<E>,
-    /// From the moment when it begins to serve until the step-down.
+    /// The leader's state; set from when the range begins to serve until it steps down.
     leader: Option<Box<Leader>>,
     executor: Executor,
     scheduler: Scheduler,
@@ -48,14 +49,14 @@ pub struct Range<E> {
     split_key_search: Option<load::SplitKeySearch>,
     /// When long work that waits for memory is tried again.
     claims_at: Option<Time>,
-    /// The first comparison of replicas is due an interval after this date.
+    /// The wall-clock time at which the replica was opened. The first consistency check is due one interval later.
     opened_ms: u64,
     #[cfg(feature = "planted")]
     leaked: Option<crate::leader::proposals::Proposals>,
 }
 
 impl<E: Engine> Range<E> {
-    /// Opens a range from disk; a new one starts with its founders. Log entries beyond the data are applied once they
+    /// Opens a range from disk, or bootstraps a new one with its initial members. Unapplied log entries are applied once they
     /// are known to be committed.
     ///
     /// # Errors
@@ -120,13 +121,13 @@ impl<E: Engine> Range<E> {
             .fold(deadline, Time::min)
     }
 
-    /// Begins the end of a turn of the loop with the work that the last turn left.
+    /// Resumes the batches that earlier turns of the event loop have deferred, as far as this turn's budget allows.
     ///
     /// # Errors
     ///
     /// The engine failed: the node must stop.
     pub fn begin_turn(&mut self, now: Now) -> Result<(), NodeError> {
-        // At least one, so that other ranges cannot starve this one.
+        // Resumes at least one batch, so that other ranges cannot starve this one.
         while let Some(waiter) = self.scheduler.pop_if(Reason::NextTurn, |_| true) {
             self.resume(now, waiter, Reason::NextTurn)?;
             if self.executor.pool().turn.is_spent() {
@@ -186,12 +187,12 @@ impl<E: Engine> Range<E> {
             || self.leader.as_ref().is_some_and(|leader| leader.waits_for_turn(&self.replica, &self.executor))
     }
 
-    /// The writes that are not committed yet. None unless this node serves.
+    /// Counts of the writes that are not committed yet; all zero unless this node is the serving leader.
     pub fn uncommitted(&self) -> Uncommitted {
         self.serving_leader().map(|leader| leader.uncommitted(&self.replica, &self.scheduler)).unwrap_or_default()
     }
 
-    /// Carries out the requests of consensus until there are none. True if anything happened that other work may wait for.
+    /// Processes Raft's `Ready` output until there is none. True if leadership has changed, or ReadIndex requests have ended.
     fn pump(&mut self, now: Now) -> Result<bool, NodeError> {
         let (mut has_news, had_leader) = (false, self.leader.is_some());
         self.replica.begin_pump(now);
@@ -199,7 +200,7 @@ impl<E: Engine> Range<E> {
             let Ready { leadership, messages, persist, committed, reads, reads_dropped, snapshots_wanted } = ready;
             has_news |= leadership.is_some() || !reads.is_empty() || !reads_dropped.is_empty();
             if let Some(leadership) = leadership {
-                // Must come before any entry of another leader is applied in the place of the unfinished ones.
+                // Must come before another leader's entries replace this node's uncommitted ones.
                 self.note_leadership(leadership);
             }
             self.replica.send(messages);
@@ -228,7 +229,7 @@ impl<E: Engine> Range<E> {
             }
             snapshots_wanted.into_iter().for_each(|node| self.replica.tell(Event::SnapshotWanted(node)));
         }
-        // The first entry may have waited for a busy engine, and was then applied between turns.
+        // The term's first entry may have waited for a busy engine, and then been applied between turns.
         self.maybe_serve(now.mono)?;
         self.replica.end_pump(now.mono);
         Ok(has_news || self.leader.is_some() != had_leader)
@@ -293,7 +294,7 @@ fn serving<'a>(leader: &'a mut Option<Box<Leader>>, replica: &Replica<impl Engin
     leader.as_deref_mut().filter(|leader| leader.serves(replica))
 }
 
-/// Tells which keys the applied entries have changed, if anybody wants to know.
+/// Reports the keys that applied entries have changed, if client tracking is on.
 #[inline]
 fn tell_applied(replica: &mut Replica<impl Engine>, scheduler: &mut Scheduler) {
     if replica.state_mut().tracking().is_on() {

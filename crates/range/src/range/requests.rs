@@ -1,4 +1,4 @@
-//! The way of a batch through a range, and back into it after a wait.
+//! The request path: how a range executes a batch, and how the batch resumes after a wait.
 //!
 //! ```text
 //!  a batch that only reads ── the lease holds, or a quorum confirms ──> read: the applied state ──> answered
@@ -31,8 +31,9 @@ use crate::leader::steps::not_leader;
 use crate::replica::Replica;
 use crate::scheduler::{Life, ParkedTask, Reason, Resume, Task};
 
-/// If the key space is split, a batch waits so long for locks. Then it runs as a transaction, whose unreplicated locks are granted in order. It cannot
-/// queue here by itself: its evaluation has stopped at the first lock, so its keys are unknown, and a follower has no queue.
+/// If the key space is split, a batch waits at most this long for locks. Then it runs as a transaction, whose unreplicated locks are
+/// granted in order. The batch itself cannot join the lock queue: its evaluation has stopped at the first lock, so its keys are
+/// unknown, and a follower has no queue.
 const LOCK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Range<E> {
@@ -72,7 +73,7 @@ impl<E: Engine> Range<E> {
             Err(why) => self.scheduler.refuse(Task::new(request), why),
             Ok(()) if is_congested => self.scheduler.refuse(Task::new(request), Refused::Busy),
             Ok(()) => {
-                // An earlier copy could be executed after the client has this one's result.
+                // Cancels earlier attempts of the batch, which could otherwise run after the client has this attempt's result.
                 self.leave(origin);
                 self.handle_request(now, request)?;
             }
@@ -101,7 +102,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Later writes get versions above this stamp of another range, if this node leads.
+    /// On the leader: advances the hybrid logical clock to another range's `stamp`, so that later writes get higher versions.
     pub fn pass_stamp(&mut self, now: Now, stamp: u64) {
         if let Some(leader) = serving(&mut self.leader, &self.replica).filter(|_| self.replica.state().span().is_some())
         {
@@ -128,7 +129,7 @@ impl<E: Engine> Range<E> {
             || planted!(self.replica, ReadWithoutLease)
     }
 
-    /// Parks a read until a quorum confirms that instead.
+    /// Parks a read until a quorum confirms that the applied state is the latest (ReadIndex).
     fn ask_quorum(&mut self, now: Now, task: Task, resume: Resume) {
         mark!(ReadWithoutLease);
         let token = self.scheduler.park(now.mono, task, Reason::Quorum, resume);
@@ -264,7 +265,7 @@ impl<E: Engine> Range<E> {
         Ok(())
     }
 
-    /// Notes a wait that is over on the stopwatch of its batch.
+    /// Records a finished wait in the batch's latency breakdown.
     fn note_wait(&self, now: Now, waiter: &ParkedTask, waited: Reason) {
         let raft = self.replica.raft();
         let (cause, node) = match waited {
@@ -300,7 +301,7 @@ impl<E: Engine> Range<E> {
     pub(super) fn resume_writes(&mut self, now: Now) -> Result<(), NodeError> {
         let has_released = self.leader.as_deref_mut().is_some_and(|leader| leader.concurrency_mut().take_released());
         if self.replica.state_mut().take_unlocked() || has_released {
-            // Each once: it may meet the locks of another owner.
+            // Retries each batch only once: it may meet another lock and be parked again.
             for _ in 0..self.scheduler.waiting(Reason::Lock).len() {
                 let Some(waiter) = self.scheduler.pop_if(Reason::Lock, |_| true) else { break };
                 self.resume(now, waiter, Reason::Lock)?;
@@ -346,7 +347,7 @@ impl<E: Engine> Range<E> {
             return self.resume_prefetched(now, waiter, read);
         }
         match read {
-            // Consensus asks for them again at the end of this turn.
+            // Raft asks for these entries again at the end of this turn.
             Read::Entries(from, found) => replica.raft().storage().has_read(from, found).map_err(|error| {
                 mark!(LogDamaged);
                 NodeError::Log(error)
@@ -445,7 +446,7 @@ impl<E: Engine> Range<E> {
     pub(super) fn peer_lost(&mut self, now: Time, peer: NodeId) {
         self.replica.raft_mut().peer_lost(now, peer);
         self.leader.iter_mut().for_each(|leader| leader.peer_lost(peer));
-        // Nobody would get the elements that its blocked clients take. If it lives, it sends them again, with their times of arrival.
+        // Elements popped for the peer's blocked clients would be lost. A live peer resends their requests, with the original arrival times.
         for token in self.scheduler.select(Reason::Key, |origin| origin.node == peer) {
             self.cancel(Reason::Key, token);
         }
@@ -461,8 +462,8 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// Those of a gateway's batches that are long work, or wait behind other work. Their clients wait as long as that takes.
-    /// Writes count only while entries are committed in time.
+    /// The subset of a gateway's `awaited` batches that are long reads or writes, or are queued behind other work. Their clients do not
+    /// time out meanwhile. Batches other than long reads are included only while entries commit within the request timeout.
     pub fn working_on(&self, now: Now, gateway: NodeId, awaited: &Awaited) -> Awaited {
         let timeout = self.executor.settings().limits.request_timeout;
         let commits = self.replica.commits().first_proposed_at().is_none_or(|at| now.mono.since(at) < timeout);
@@ -474,19 +475,20 @@ impl<E: Engine> Range<E> {
         Awaited { connections, ..*awaited }
     }
 
-    /// The batches whose first piece runs on another thread.
+    /// The batches whose first item runs on another thread.
     pub fn long_work(&self) -> impl Iterator<Item = &Batch> {
         self.long_reads.running().chain(self.leader.as_deref().and_then(Leader::long_write))
     }
 
-    /// A gateway on another node still waits for these batches.
+    /// Extends the deadlines of the long reads that a remote gateway still waits for.
     pub fn renew(&mut self, now: Now, gateway: NodeId, awaited: &Awaited) {
         self.long_reads
             .renew(now.mono + self.executor.settings().limits.request_timeout, |origin| awaited.has(gateway, origin));
     }
 }
 
-/// Tries a read again that has met a prepared part: the leader may know its outcome. Other ways than the loop's do not, so it waits if it needs them.
+/// Retries a read that has met the lock of a prepared transaction, using the outcomes that the leader knows. Prefetches and long reads
+/// do not know these outcomes, so a read that needs either returns `Locked` and waits.
 #[cold]
 fn read_decided(
     now: Now,

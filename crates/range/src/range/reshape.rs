@@ -1,4 +1,4 @@
-//! What a node asks of a range when it splits or merges. The leader's steps are in `leader/reshape`.
+//! A range's interface for splits and merges. The leader's steps are in `leader/reshape`.
 
 use dstore_raft::Time;
 use dstore_storage::{Engine, LogIndex};
@@ -12,12 +12,12 @@ use crate::format::shape::Shape;
 use crate::output::Output;
 
 impl<E: Engine> Range<E> {
-    /// The applied shape; none if the key space is not split.
+    /// The applied span, generation and split or merge phase; none if the key space is not split.
     pub fn shape(&self) -> Option<&Shape> {
         self.replica.state().shape()
     }
 
-    /// The generation of that shape, or 0.
+    /// The range's applied generation; 0 if the key space is not split.
     #[inline]
     pub fn generation(&self) -> u64 {
         self.shape().map_or(0, |shape| shape.generation)
@@ -28,7 +28,7 @@ impl<E: Engine> Range<E> {
         self.applied().position.index > LogIndex(0)
     }
 
-    /// On the leader of one of a plan's ranges: takes the next step that depends on the plan or on the other range. True if there was one.
+    /// On the leader: takes the next step of a split or merge that depends on `plan` or on the other range. True if a step was taken.
     /// `left` is the newest known shape of the plan's left range.
     ///
     /// # Errors
@@ -39,13 +39,13 @@ impl<E: Engine> Range<E> {
         leader.follow_plan(plan, left, &mut Context { now, replica, executor, scheduler })
     }
 
-    /// The shape in the next committed entry, if that moves the boundary. It is applied only by [`Range::cross_boundary`].
+    /// The new shape, if the next committed entry moves the range's boundary. Only [`Range::cross_boundary`] applies such an entry.
     #[inline]
     pub fn boundary(&self) -> Option<&Shape> {
         self.replica.state().boundary()
     }
 
-    /// Applies that entry, together with the first records of a child or the removal of an absorbed range. False if the engine is busy.
+    /// Applies the entry that moves the boundary, with the first records of a child or the removal of an absorbed range. False if the engine is busy.
     ///
     /// # Errors
     ///
@@ -58,7 +58,7 @@ impl<E: Engine> Range<E> {
         Ok(self.applied().position.index > before)
     }
 
-    /// A new child takes over what its parent knows in memory. If the parent leads here, so will the child.
+    /// After a split: copies the parent's clock skew estimate and key creation times to this child. The child campaigns if the parent leads here.
     pub fn succeed(&mut self, now: Time, parent: &Range<E>) {
         self.replica.set_verdict(parent.replica.verdict().clone());
         if let Some((own, known)) = self.replica.state().creations().zip(parent.replica.state().creations()) {
@@ -69,14 +69,14 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// The same for a range that has absorbed another.
+    /// After a merge: adds the key creation times of the absorbed range, for WATCH.
     pub fn absorb(&mut self, right: &Range<E>) {
         if let Some((own, known)) = self.replica.state().creations().zip(right.replica.state().creations()) {
             own.join(known);
         }
     }
 
-    /// Ends a replica whose range is gone, or has moved away. Returns what is left for the gateways: results, and the batches that waited here.
+    /// Closes a replica whose range is gone or has moved away. Returns its last outputs: results, and refusals of the waiting batches.
     pub fn close(mut self) -> impl Iterator<Item = Output> {
         if let Some(mut leader) = self.leader.take() {
             leader.proposals_mut().release(&self.replica, &mut self.scheduler);

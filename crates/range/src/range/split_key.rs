@@ -1,7 +1,7 @@
 //! [`Choice`]: where to split a range. It sees the keys in order, each with a weight: its bytes, or its sampled requests.
 //!
-//! A split key never parts keys whose common prefix has a `{tag}`, or that the policy keeps together. Among the others, the best parts no keys that are
-//! used together, then is near the middle, then is short.
+//! A split key never separates keys whose common prefix has a `{tag}`, or that the policy keeps together. The remaining candidates are
+//! ranked: first by not separating keys that are used together, then by closeness to the middle, then by shortness.
 
 use std::ops::Range;
 
@@ -10,20 +10,20 @@ use dstore_wire::placement::Policy;
 
 use crate::format::feeds::span_of;
 
-/// The tag and the database, before the name in a data key.
+/// The offset of the key name in a data key, after the tag byte and the database byte.
 const NAME_AT: usize = 2;
 /// The longest name of a split key.
 const NAME_BYTES_MAX: usize = 1024;
-/// A split key is at most so far from the middle, in thousandths of the weight. So each side gets a tenth.
+/// Maximum distance of a split key from the middle, in thousandths of the total weight. So each side gets at least a tenth.
 const DISTANCE_MAX: u64 = 400;
-/// Within a step of so many thousandths, the shorter split key wins.
+/// Distances are compared in buckets of this many thousandths. Within a bucket, the shorter split key wins.
 const DISTANCE_STEP: u64 = 20;
-/// Fewer sampled requests say too little.
+/// Minimum number of sampled requests for a split by load.
 const SAMPLES_MIN: usize = 32;
-/// A request across a split key costs several times as much. So a split by load helps only if at most one in so many would cross it.
+/// A split by load helps only if at most 1 in N requests would cross it, since a cross-range request costs several times as much.
 const CROSSING_SHARE: usize = 20;
 
-/// Lower is better.
+/// The rank of a candidate split key, compared field by field. Lower is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
     parts_group: bool,
@@ -32,7 +32,7 @@ struct Rank {
     distance: u64,
 }
 
-/// See the [module](self).
+/// Chooses a split key in one pass over weighted keys in ascending order.
 pub(super) struct Choice {
     /// Spans whose keys are used together: ascending and disjoint.
     groups: Vec<Range<Bytes>>,
@@ -67,7 +67,7 @@ impl Choice {
         }
     }
 
-    /// The same choice, without the split keys that a policy forbids.
+    /// Excludes the split keys that `policy` forbids.
     pub(super) fn under(self, policy: Policy) -> Choice {
         Choice { policy, ..self }
     }
@@ -107,15 +107,15 @@ impl Choice {
     }
 }
 
-/// The split key that halves these requests, and that few of them cross. Each is its lowest and its highest head key; the oldest come first. Empty if
-/// there is no such split key.
+/// The split key that halves `requests` and that few of them cross; empty if there is none. Each request is given by its lowest and
+/// highest head key, oldest request first.
 pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>, policy: Policy) -> Bytes {
     let keys = Vec::from_iter(requests.iter().map(|(first, _)| first.clone()));
     let (mut sorted, mut choice) = (keys.clone(), Choice::new(keys.len() as u64, groups).under(policy));
     sorted.sort();
     sorted.iter().for_each(|head| _ = choice.push(head, 1));
     let split_key = choice.finish();
-    // With a rising key, the older requests are on one side and the newer ones on the other.
+    // Older and newer requests must each fall on both sides. With sequential keys they do not, and a split would not spread the load.
     let divides = |keys: &[Bytes]| {
         let left = keys.iter().filter(|head| **head < split_key).count();
         left.min(keys.len() - left) * 6 >= keys.len()
@@ -127,7 +127,7 @@ pub(super) fn by_requests(requests: &[(Bytes, Bytes)], groups: Vec<Range<Bytes>>
 }
 
 /// The span to keep whole for a script or MULTI with these lowest and highest head keys. Scripts also build names from a prefix
-/// such as `bull:mail:`, so it is all of a common prefix that ends with a colon.
+/// such as `bull:mail:`, so the span covers the keys' common prefix up to its last colon, if it has one.
 pub fn group_of((first, last): &(Bytes, Bytes)) -> Range<Bytes> {
     match first[..common_length(first, last)].iter().rposition(|byte| *byte == b':') {
         Some(colon) => span_of(&first.slice(..=colon)),
@@ -139,7 +139,7 @@ fn common_length(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
-/// By the rule of Redis Cluster: something stands between the first `{` and the next `}`.
+/// Whether a name has a Redis Cluster hash tag: at least one byte between the first `{` and the next `}`.
 fn has_tag(name: &[u8]) -> bool {
     name.iter().skip_while(|byte| **byte != b'{').position(|byte| *byte == b'}').is_some_and(|at| at > 1)
 }
@@ -158,7 +158,7 @@ mod tests {
         key::encode_prefix(0, name.as_bytes()).into()
     }
 
-    /// The split key for so many keys of equal size under each prefix.
+    /// The split key for equal-sized keys, given as pairs of a prefix and a key count.
     fn split_key(families: &[(&str, u64)], groups: Vec<Range<Bytes>>) -> Bytes {
         let mut choice = Choice::new(families.iter().map(|(_, count)| count).sum(), groups);
         let mut names = families.iter().flat_map(|(name, count)| (0..*count).map(move |at| format!("{name}{at:03}")));
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn no_split_key_by_load_is_made_that_many_requests_cross() {
-        // Some requests also write one sorted set, which lies behind all sessions.
+        // Some requests also write one sorted set, whose key sorts after all sessions.
         let split_key = |one_in: u64| {
             let request = |at: u64| {
                 let session = head(&format!("session:{:03}", at * 77 % 200));

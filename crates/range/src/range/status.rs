@@ -12,7 +12,7 @@ use crate::replica::RangeCounts;
 use crate::replica::applied::Applied;
 use crate::replica::date::Verdict;
 
-/// A replica at one moment. The larger fields are borrowed, so a status costs no allocation.
+/// A point-in-time status of a replica. The larger fields are borrowed, so a status costs no allocation.
 #[derive(Clone, Copy)]
 pub struct ReplicaStatus<'a> {
     /// The range's id.
@@ -35,9 +35,9 @@ pub struct ReplicaStatus<'a> {
     pub applied: Applied,
     /// The applied shape. The system range, an empty replica and a cluster's only range have none.
     pub shape: Option<&'a Shape>,
-    /// The size of each database as `maxmemory` counts it. Of a cluster's only range, only a leader with a limit knows the sizes.
+    /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub database_bytes: Option<PerDatabase>,
-    /// The version of the library in the applied state; 0 without a shape.
+    /// The metadata version in the applied state; 0 if the key space is not split.
     pub library_version: u64,
     /// The cluster-wide settings, as this replica has them.
     pub shared: &'a Shared,
@@ -53,11 +53,11 @@ pub struct ReplicaStatus<'a> {
     pub is_being_replaced: bool,
     /// Whether consensus has accepted a snapshot that is not installed yet.
     pub is_installing: bool,
-    /// What the other voters' clocks say about this node's clock.
+    /// The estimate of this node's clock skew against the other voters.
     pub verdict: &'a Verdict,
     /// On the leader: the last comparison of replicas.
     pub check: Option<&'a CheckStatus>,
-    /// Whether the checksum of frozen data is being computed.
+    /// Whether a checksum for a consistency check is being computed.
     pub is_summing: bool,
     /// The counters.
     pub counts: RangeCounts,
@@ -116,12 +116,12 @@ impl<E: Engine> Range<E> {
         }
     }
 
-    /// On the leader: the size of the segments of its indexes.
+    /// On the leader: the total size of the range's search index segments.
     pub fn index_bytes(&self) -> u64 {
         self.leader.as_ref().map_or(0, |leader| leader.indexer().bytes())
     }
 
-    /// On the leader: the figures of each section of its indexes.
+    /// On the leader: statistics for each index section (the part of a search index for one key span) in this range.
     pub fn sections(&self) -> impl Iterator<Item = IndexOverview> {
         let sections = self.leader.iter().flat_map(|leader| leader.indexer().status());
         sections.map(|IndexStatus { name, segments, rows, bytes, backlog, is_filling }| IndexOverview {

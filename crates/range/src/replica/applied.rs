@@ -18,7 +18,7 @@ use crate::error::NodeError;
 pub struct Applied {
     /// The last applied entry.
     pub position: Position,
-    /// The last stamp up to it: reads judge expiry by this time.
+    /// The highest timestamp up to that entry. Reads decide expiry by this time.
     pub stamp: Stamp,
 }
 
@@ -31,7 +31,7 @@ impl Applied {
         local::applied_key(range)
     }
 
-    /// Encodes it for the engine.
+    /// Encodes the applied state for the engine.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(APPLIED_BYTES);
         out.put_u8(APPLIED_VERSION);

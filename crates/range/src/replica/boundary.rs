@@ -1,5 +1,5 @@
-//! What a replica writes besides an entry that moves its boundary: the first records of a child, or the removal of the range that it
-//! absorbs. They are in the entry's batch, so the engine never has replicas that overlap.
+//! The extra writes for an entry that moves a range's boundary: the first records of a split's child, or the removal of a merged range.
+//! They share the entry's write batch, so the engine never has replicas that overlap.
 
 use std::ops::Range;
 
@@ -13,7 +13,7 @@ use super::log::position;
 use super::tombstone::Tombstone;
 use crate::format::shape::{Phase, Shape};
 
-/// The operations that go with the entry that gives a range this shape. `stamp` is that entry's last.
+/// The operations to apply atomically with the entry that gives `range` this shape. `stamp` is the entry's last stamp.
 ///
 /// # Errors
 ///
@@ -40,8 +40,8 @@ pub fn ops(range: RangeId, shape: &Shape, stamp: Stamp, data: &dyn Reader) -> Re
     Ok(ops)
 }
 
-/// Replaces a replica's own records by a tombstone, except those that may be another range's annex. `seal` is the entry that it has applied
-/// last, if that is known to be its seal.
+/// The operations that replace a merged replica's internal records by a tombstone. Its expiry index, request records and feeds stay,
+/// since the absorbing range may own them. `seal` is the replica's last applied entry, if that entry is known to have sealed it.
 ///
 /// # Errors
 ///

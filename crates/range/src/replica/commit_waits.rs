@@ -8,16 +8,16 @@ use std::time::Duration;
 use dstore_raft::{LogIndex, NodeId, Time};
 use dstore_wire::waits::{Cause, Stopwatch, Wait};
 
-/// A follower does not tell the duration of a shorter write, nor a participant that of a shorter commit.
+/// Followers do not report log writes shorter than this, and transaction participants do not report shorter commits.
 pub(crate) const TOLD_MIN: Duration = Duration::from_micros(500);
 
-/// The commit of the entries that were proposed in one turn.
+/// The commit timing of the entries that were proposed in one turn of the event loop.
 #[derive(Debug)]
 pub(crate) struct CommitWait {
     last: LogIndex,
     proposed_at: Time,
     committed_at: Time,
-    /// The member that has completed the majority, and the time of its write.
+    /// The member that has completed the majority, and the duration of its log write.
     node: NodeId,
     sync: Duration,
     /// Whether the engine did not accept the entries at once.
@@ -25,7 +25,7 @@ pub(crate) struct CommitWait {
 }
 
 impl CommitWait {
-    /// Notes the wait for a batch that is answered now.
+    /// Adds this commit's waits to the latency breakdown of a batch that is answered now.
     pub(crate) fn note(&self, now: Time, stopwatch: &Stopwatch) {
         let sync = Wait::new(Cause::Sync, Some(self.node), self.sync);
         stopwatch.note_answer(self.proposed_at..self.committed_at, Some(self.node), &[sync]);
@@ -35,7 +35,7 @@ impl CommitWait {
     }
 }
 
-/// See the [module](self). Both queues have only entries that are not applied, or were applied in this turn.
+/// The commit timings of a leader's entries. Both queues have only entries that are not applied, or were applied in this turn.
 #[derive(Debug, Default)]
 pub(crate) struct CommitWaits {
     /// The last entry of each turn, with the time of the turn.
@@ -44,12 +44,12 @@ pub(crate) struct CommitWaits {
 }
 
 impl CommitWaits {
-    /// This node leads, and has proposed the entries up to `last`.
+    /// Records that this leader has proposed the entries up to `last`.
     pub(super) fn note_proposed(&mut self, now: Time, last: LogIndex) {
         self.proposed.push_back((last, now));
     }
 
-    /// A member has written to its log, which took `sync`. Since then the entries up to `commit` are committed.
+    /// Attributes the newly committed entries up to `commit` to the log write of `node`, which took `sync`.
     pub(super) fn note_written(&mut self, now: Time, commit: LogIndex, node: NodeId, sync: Duration) {
         while let Some((last, proposed_at)) = self.proposed.pop_front_if(|(last, _)| *last <= commit) {
             self.committed.push_back(CommitWait {
@@ -63,7 +63,7 @@ impl CommitWaits {
         }
     }
 
-    /// The results up to `applied` were sent.
+    /// Drops the timings up to `applied`, whose results were sent. Marks the remaining committed entries as delayed by the engine.
     pub(crate) fn note_released(&mut self, applied: LogIndex) {
         while self.committed.pop_front_if(|wait| wait.last <= applied).is_some() {}
         for wait in self.committed.iter_mut().rev().take_while(|wait| !wait.is_deferred) {
@@ -71,18 +71,18 @@ impl CommitWaits {
         }
     }
 
-    /// This node does not lead.
+    /// Drops all timings, because this node does not lead.
     pub(super) fn clear(&mut self) {
         self.proposed.clear();
         self.committed.clear();
     }
 
-    /// The commit of an entry.
+    /// The commit timing of the entry at `index`.
     pub(crate) fn of_entry(&self, index: LogIndex) -> Option<&CommitWait> {
         self.committed.get(self.committed.partition_point(|wait| wait.last < index))
     }
 
-    /// What an answer has waited for that needed the first entry from `since` on. `here` is this node.
+    /// The latency breakdown of an answer that waited for the first entry proposed at or after `since`. `here` is this node.
     pub(crate) fn explain(&self, since: Time, now: Time, here: NodeId) -> Vec<Wait> {
         if now.since(since) < TOLD_MIN {
             return Vec::new();

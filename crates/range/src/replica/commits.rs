@@ -8,22 +8,23 @@ use dstore_storage::PowerHistogram;
 
 use super::commit_waits::CommitWaits;
 
-/// The smoothed time of a commit follows each sample by one part in so many.
+/// Each sample has a weight of 1/N in the moving average of the queueing delay.
 const SMOOTHING: u32 = 8;
 
-/// The same for the least time, upwards: the followers may be further away now.
+/// The minimum commit latency drifts up by 1/N of each sample, since the followers may be further away now.
 const LEAST_SMOOTHING: u32 = 4096;
 
-/// The writes that a leader has not committed yet. From these its node decides when to seal. A *writer* is a batch or a vote that waits for an entry.
+/// Counts of a leader's uncommitted writes, from which the node decides when to close and propose (*seal*) the open entries. A *writer*
+/// is a batch or a transaction vote that waits for an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Uncommitted {
-    /// Open entries; a range has at most one.
+    /// Entries that still collect writes; a range has at most one.
     pub open_entries: usize,
-    /// Those of them that only end transactions, while no client waits for that.
+    /// Open entries that only finish transactions, and that no client waits for.
     pub patient_entries: usize,
-    /// Their bytes.
+    /// Bytes of the open entries.
     pub open_bytes: usize,
-    /// Their writers.
+    /// Writers that wait for the open entries.
     pub open_writers: usize,
     /// Entries that are proposed and not committed.
     pub sealed_entries: usize,
@@ -42,14 +43,14 @@ impl std::ops::AddAssign for Uncommitted {
     }
 }
 
-/// See the [module](self). The entries of one turn of the loop are proposed together and count once.
+/// Measures a leader's commit latency. The entries of one turn of the event loop are proposed together and count as one sample.
 #[derive(Debug, Default)]
 pub(crate) struct Commits {
     /// The last entry of each turn that is not committed yet, with the time of the turn. Consensus bounds their number.
     waiting: VecDeque<(LogIndex, Time)>,
     /// The last entry that was proposed.
     last: LogIndex,
-    /// The least time from proposal to commit, and the smoothed time above it.
+    /// The minimum commit latency, and the moving average of the latency above that minimum.
     least: Option<Duration>,
     queueing: Duration,
     /// Microseconds from proposal to commit.
@@ -58,7 +59,7 @@ pub(crate) struct Commits {
 }
 
 impl Commits {
-    /// This node leads, and its log ends at `last`.
+    /// Records the proposal time of the leader's new entries up to `last`.
     pub(crate) fn note_proposed(&mut self, now: Time, last: LogIndex) {
         if last > self.last {
             self.waiting.push_back((last, now));
@@ -67,7 +68,7 @@ impl Commits {
         }
     }
 
-    /// Everything up to `commit` is committed.
+    /// Records the latency of the entries up to `commit`, which are committed now.
     pub(crate) fn note_committed(&mut self, now: Time, commit: LogIndex) {
         while let Some((_, since)) = self.waiting.pop_front_if(|(last, _)| *last <= commit) {
             let took = now.since(since);
@@ -78,7 +79,7 @@ impl Commits {
         }
     }
 
-    /// How long recent entries have waited for busy nodes or disks. Distance does not count.
+    /// How long recent entries have waited for busy nodes or disks. Excludes the constant network latency.
     pub(crate) fn queueing(&self) -> Duration {
         self.queueing
     }
@@ -88,7 +89,7 @@ impl Commits {
         self.waiting.front().map(|(_, since)| *since)
     }
 
-    /// This node leads no more: the next leader decides about its entries.
+    /// Drops the pending measurements after a step-down: the next leader decides whether their entries commit.
     pub(crate) fn forget(&mut self) {
         self.waiting.clear();
         self.waits.clear();

@@ -5,15 +5,15 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_storage::Term;
 
-/// A time in which a follower has heard from the leader of one term, with no silence as long as an election timeout.
+/// A period in which a follower has heard from the leader of one term, with no gap as long as an election timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contact {
     term: Term,
-    /// When its first message came.
+    /// When the period's first message arrived.
     pub since: Time,
-    /// When its last message came.
+    /// When the latest message arrived.
     pub heard_at: Time,
-    /// When it ends, unless another message comes.
+    /// When the period ends, unless another message arrives.
     pub until: Time,
 }
 

@@ -23,7 +23,7 @@ use crate::eval::ownership::Ownership;
 use crate::replica::date::Verdict;
 use crate::replica::pause::PauseDetector;
 
-/// The applied state of a range, as far as it is not in the cache, and until when it is the latest.
+/// A leader's lease as I/O threads see it: its end, and the parts of the applied state that reads need besides the cached records.
 #[derive(Debug)]
 pub(crate) struct Lease {
     pub(crate) range: RangeId,
@@ -45,7 +45,7 @@ type Slot = Arc<ArcSwapOption<Lease>>;
 pub struct Leases(ArcSwap<BTreeMap<Bytes, Slot>>);
 
 impl Leases {
-    /// Calls `read` with the only lease that may cover a data key. Its ownership says whether it does.
+    /// Calls `read` with the only lease that may cover `data_key`. The caller must check the key against the lease's `ownership`.
     #[inline]
     pub(crate) fn with<T>(&self, data_key: &[u8], read: impl FnOnce(&Lease) -> Option<T>) -> Option<T> {
         let slots = self.0.load();
@@ -65,7 +65,7 @@ impl Leases {
 pub(crate) struct Listing {
     leases: Arc<Leases>,
     slot: Slot,
-    /// None before the first lease.
+    /// The range's key in `Leases`, the start of its span; none while the range is not listed.
     start: Option<Bytes>,
     is_published: bool,
 }
@@ -94,7 +94,7 @@ impl Listing {
         }
     }
 
-    /// The range no longer leads, or has another span.
+    /// Removes the range from `Leases`, because it no longer leads or its span has changed.
     pub(crate) fn unlist(&mut self) {
         self.withdraw();
         if self.start.take().is_some() {

@@ -14,7 +14,7 @@ use dstore_wire::{kind_number, kind_of};
 
 use crate::error::NodeError;
 
-/// Finished reads to keep until consensus asks again: it may no longer need them.
+/// Maximum number of finished reads kept until Raft asks again. Raft may never ask for some of them.
 const READ_MAX: usize = 4;
 
 /// Checks that the log of a range has all entries after `applied`.
@@ -27,7 +27,7 @@ pub fn check_log_continues(log: &dyn Log, range: RangeId, applied: storage::Posi
     if let Some(begin) = begin.filter(|begin| begin.index > applied.index) {
         return Err(NodeError::LogGap { range, begin, applied });
     }
-    // The founding state was never in a log.
+    // The bootstrap state was never in a log.
     let founded = applied == position(raft::Restored::bootstrap(raft::Configuration::default()).applied);
     // A node that joins has no data yet.
     let fresh = founded || applied == storage::Position::default();
@@ -42,7 +42,7 @@ pub(crate) struct RangeLog {
     elsewhere: Option<RefCell<Elsewhere>>,
 }
 
-/// Reads on other threads.
+/// The log reads for other threads: requested, in progress and finished.
 #[derive(Default)]
 struct Elsewhere {
     wanted: Vec<Wanted>,
@@ -86,7 +86,7 @@ impl RangeLog {
         move || log.entries(range, from, to.next(), bytes_max)
     }
 
-    /// Takes in the result of a read.
+    /// Keeps the result of a log read until Raft asks for the entries again.
     ///
     /// # Errors
     ///
@@ -203,7 +203,7 @@ fn translated(
     found: Result<Vec<storage::Entry>, LogError>,
 ) -> Result<Result<Vec<raft::Entry>, raft::ReadLogError>, LogError> {
     match found {
-        // An entry of an unknown kind ends the readable part.
+        // An entry of an unknown kind makes the whole read fail with `NotHeld`.
         Ok(entries) => {
             Ok(entries.into_iter().map(|entry| from_stored(entry).ok_or(raft::ReadLogError::NotHeld)).collect())
         }

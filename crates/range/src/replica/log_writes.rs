@@ -17,9 +17,9 @@ pub(crate) type AfterWrite = (Option<u64>, Vec<Message>);
 pub(crate) struct LogWrites {
     last_ticket: u64,
     waiting: VecDeque<Write>,
-    /// Their total payload.
+    /// The total payload bytes of `waiting`.
     bytes: usize,
-    /// The held-back writes, while writes are held back.
+    /// The writes that are delayed until a snapshot is installed; none while no snapshot is being installed.
     held: Option<Vec<(u64, Vec<LogOp>)>>,
 }
 
@@ -27,10 +27,10 @@ pub(crate) struct LogWrites {
 #[derive(Debug)]
 pub(crate) struct Write {
     ticket: u64,
-    /// Its submission time.
+    /// When the write was submitted.
     pub(crate) since: Time,
     bytes: usize,
-    /// Its number in the Raft group; `None` if nothing waits for it.
+    /// The number to pass to `Raft::persisted`; `None` if Raft does not wait for the write.
     pub(crate) number: Option<u64>,
     pub(crate) messages: Vec<Message>,
 }
@@ -69,7 +69,7 @@ impl LogWrites {
         outputs.extend(held.map(|(ticket, ops)| Output::Write { ticket, ops }));
     }
 
-    /// The next write that is durable, now that everything up to `ticket` is.
+    /// Removes the oldest write if it is durable, given that all writes up to `ticket` are.
     pub(crate) fn pop(&mut self, ticket: u64) -> Option<Write> {
         let write = self.waiting.pop_front_if(|write| write.ticket <= ticket)?;
         self.bytes -= write.bytes;

@@ -2,7 +2,7 @@
 
 use dstore_raft::Configuration;
 
-/// See the [module](self).
+/// A range's committed membership, and its changes that are not reported yet.
 #[derive(Debug)]
 pub(crate) struct MemberChanges {
     current: Configuration,
@@ -15,7 +15,7 @@ impl MemberChanges {
         MemberChanges { current, unreported: None }
     }
 
-    /// Takes in committed members. A change that `is_old` is not reported: it is replayed at a start, or came with a snapshot.
+    /// Records a committed membership. A change that `is_old` is not reported: it is replayed at startup, or came with a snapshot.
     pub(super) fn note(&mut self, after: Configuration, is_old: bool) {
         let before = std::mem::replace(&mut self.current, after.clone());
         if !is_old && !before.is_empty() {
@@ -23,7 +23,7 @@ impl MemberChanges {
         }
     }
 
-    /// The members before and after, if they have changed since the last call.
+    /// The old and the new membership, if it has changed since the last call.
     pub(super) fn take(&mut self) -> Option<(Configuration, Configuration)> {
         self.unreported.take()
     }

@@ -68,7 +68,7 @@ use crate::output::{Event, Output};
 pub struct RangeCounts {
     /// Entries proposed.
     pub entries: u64,
-    /// Bytes of their payloads.
+    /// Payload bytes of the proposed entries.
     pub entry_bytes: u64,
     /// Batches, sweeps and evictions that had to wait for data to be read into memory.
     pub prefetches: u64,
@@ -80,7 +80,7 @@ pub struct RangeCounts {
     pub sections_rebuilt: u64,
 }
 
-/// See the [module](self).
+/// One member of a range's Raft group: its consensus state, its log writes and its state machine.
 pub(crate) struct Replica<E> {
     raft: Raft<RangeLog>,
     state: StateMachine<E>,
@@ -89,22 +89,22 @@ pub(crate) struct Replica<E> {
     writes: LogWrites,
     retention: Retention,
     installation: Installation,
-    /// Its [tombstone](tombstone), while it has one.
+    /// The entry in the [tombstone](tombstone) from this node's earlier removal from the range, until a snapshot replaces it.
     departed: Option<dstore_raft::EntryId>,
     members: MemberChanges,
     commits: Commits,
     lease_reads: bool,
     pauses: PauseDetector,
-    /// The latest contact with a leader, and the silence that ends it.
+    /// The latest period of contact with a leader. A silence of `election_timeout` ends it.
     contact: Option<Contact>,
     election_timeout: Duration,
-    /// Set if the node has I/O threads.
+    /// Where the lease is published; set if the node has I/O threads.
     listing: Option<Listing>,
-    /// What the other voters' clocks show.
+    /// The estimate of this node's clock skew against the other voters.
     verdict: Verdict,
     /// The first entry of the latest term, once it is committed.
     opening: Option<Position>,
-    /// The check whose checksum is being computed, and its entry.
+    /// The id and the log position of the consistency check whose checksum is being computed.
     summing: Option<(u64, Position)>,
     counts: RangeCounts,
     outputs: VecDeque<Output>,
@@ -189,7 +189,7 @@ impl<E: Engine> Replica<E> {
         &self.commits
     }
 
-    /// The results of all applied entries were sent.
+    /// Drops the commit timings of the applied entries, after their results were sent.
     pub(crate) fn note_released(&mut self) {
         self.commits.waits.note_released(self.state.applied().position.index);
     }
@@ -217,7 +217,7 @@ impl<E: Engine> Replica<E> {
         self.members.take()
     }
 
-    /// The current date: this node's clock, or the other voters' if it strays from them.
+    /// The wall-clock time: by this node's clock, or by the other voters' clocks if this one is skewed.
     pub(crate) fn date_ms(&self, now: Now) -> u64 {
         if planted!(self, TrustOwnClock) { now.wall_ms() } else { self.verdict.date_ms(now, self.state.last_stamp()) }
     }
@@ -247,7 +247,7 @@ impl<E: Engine> Replica<E> {
             && self.raft.holds_lease(now.mono)
     }
 
-    /// This node may have been paused with its clock: reads need a quorum until the lease is renewed.
+    /// Gives up the lease, because the monotonic clock may have stood still in a pause. Reads need a quorum until the lease is renewed.
     pub(crate) fn drop_lease(&mut self) {
         if !planted!(self, KeepLeaseAfterPause) {
             self.raft.drop_lease();
@@ -280,9 +280,9 @@ impl<E: Engine> Replica<E> {
         self.listing.iter_mut().for_each(Listing::withdraw);
     }
 
-    /// Must come before each use of the lease.
+    /// Drops the lease if the wall clock has stepped, which may indicate a pause. Must be called before each use of the lease.
     fn watch_clock(&mut self, now: Now) {
-        // With read-index the date may drift freely. It would then end every lease at once, and the node could never confirm its users.
+        // With ReadIndex the wall clock may drift freely. Drift would end every lease at once, and the node could never confirm its ACL users.
         if self.pauses.look(now) && self.lease_reads {
             self.drop_lease();
         }
@@ -304,7 +304,7 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// The contact with the leader, if it lasts.
+    /// The current period of contact with the leader; none if it has ended.
     pub(crate) fn contact(&self, now: Time) -> Option<Contact> {
         self.contact.filter(|contact| contact.lasts(now, self.raft.term()))
     }
@@ -345,7 +345,7 @@ impl<E: Engine> Replica<E> {
         Some(index)
     }
 
-    /// Must come before the output of consensus is taken in a turn.
+    /// Updates the commit timings and checks for a pause. Must be called before Raft's `Ready` output is processed.
     pub(crate) fn begin_pump(&mut self, now: Now) {
         if self.raft.role() == Role::Leader {
             self.commits.note_committed(now.mono, self.raft.commit());
@@ -356,7 +356,7 @@ impl<E: Engine> Replica<E> {
         self.watch_clock(now);
     }
 
-    /// Must come after it. Requests the log entries that consensus needs: for followers that lag behind, or to apply after a start.
+    /// Must be called after Raft's `Ready` output is processed. Starts the log reads that Raft needs for lagging followers, or for replay at startup.
     pub(crate) fn end_pump(&mut self, now: Time) {
         for wanted in self.raft.storage().take_wanted() {
             let reading = Reading::of_entries(self.id(), wanted.from, self.raft.storage().reader(wanted));
@@ -401,7 +401,7 @@ impl<E: Engine> Replica<E> {
         }
     }
 
-    /// Takes a committed entry. The leader that proposed it has it already.
+    /// Marks an entry as committed in the state machine. Appends it first, unless this node has proposed it.
     pub(crate) fn commit(&mut self, entry: dstore_raft::Entry) -> Result<(), NodeError> {
         let at = position(entry.id());
         if at.index > self.state.last() {
@@ -437,20 +437,20 @@ impl<E: Engine> Replica<E> {
         Ok(())
     }
 
-    /// The data on disk includes everything up to `persisted`.
+    /// Truncates the log after an engine flush, which has made the data durable up to `persisted`.
     pub(crate) fn handle_flushed(&mut self, now: Time, persisted: LogIndex, is_archived: bool) {
         self.retention.set_archived(is_archived);
         self.retention.note_flushed(persisted);
         self.trim_log(now);
     }
 
-    /// The leader reports that no member needs the log up to `index`. True if the log is cut.
+    /// Records the leader's report that no member needs the log up to `index`. True if the log is truncated.
     pub(crate) fn note_unneeded(&mut self, now: Time, index: LogIndex) -> bool {
         self.retention.note_unneeded(index);
         self.trim_log(now)
     }
 
-    /// Cuts the part of the log that is no longer needed. False if there is none.
+    /// Truncates the prefix of the log that is no longer needed. False if there is none.
     fn trim_log(&mut self, now: Time) -> bool {
         let durable = self.raft.durable_index();
         let persisted = if planted!(self, CutAheadOfData) { durable } else { self.retention.persisted() };
@@ -467,12 +467,12 @@ impl<E: Engine> Replica<E> {
         is_due
     }
 
-    /// Whether the checksum of frozen data is being computed.
+    /// Whether a checksum for a consistency check is being computed.
     pub(crate) fn is_summing(&self) -> bool {
         self.summing.is_some()
     }
 
-    /// Requests the checksum of the data that was frozen at the latest check, once the previous checksum has finished.
+    /// Starts the checksum of the latest consistency check's engine snapshot, once the previous checksum has finished.
     fn begin_checksum(&mut self) {
         if self.summing.is_none()
             && let Some((check, position, checksum)) = self.state.take_frozen()

@@ -1,18 +1,18 @@
-//! [`PauseDetector`]: notices from the date that the monotonic clock has stood still.
+//! [`PauseDetector`]: infers from a step of the wall clock that the monotonic clock may have stood still.
 //!
-//! A hypervisor may stop all clocks of a paused guest. When it resumes, a leader's lease seems to hold although another node leads.
-//! A guest agent or NTP then sets the date, and nothing sets the monotonic clock. So a step of the date may mean a pause. A false
-//! alarm costs one round of heartbeats.
+//! A hypervisor may stop all clocks of a paused VM. When the VM resumes, a leader's lease seems to hold although another node leads. A
+//! guest agent or NTP then corrects the wall clock, but nothing corrects the monotonic clock. So a step of the wall clock may mean a
+//! pause. A false alarm costs one round of heartbeats.
 
 use dstore_wire::Now;
 
 /// The two clocks are read one after the other, so they may differ by this much without a step.
 const STEP_US_MIN: u64 = 1000;
 
-/// See the [module](self).
+/// Detects steps of the wall clock relative to the monotonic clock.
 #[derive(Clone, Debug)]
 pub(crate) struct PauseDetector {
-    /// The date minus the monotonic clock, at the last look.
+    /// The wall clock minus the monotonic clock, at the last check.
     offset_us: i64,
 }
 
@@ -21,7 +21,7 @@ impl PauseDetector {
         PauseDetector { offset_us: now.wall_us.wrapping_sub(now.mono.as_nanos() / 1000).cast_signed() }
     }
 
-    /// Whether the date was set since the last look.
+    /// Whether the wall clock has stepped since the last check.
     pub(crate) fn look(&mut self, now: Now) -> bool {
         let before = std::mem::replace(self, PauseDetector::new(now));
         self.offset_us.abs_diff(before.offset_us) > STEP_US_MIN

@@ -1,9 +1,8 @@
 //! How much of a range's log is kept.
 //!
-//! The log is needed by this disk, until the resulting data is durable; by a restart, which replays what is not; and by
-//! members that lack entries. Regular flushes bound the first two. For the third, the leader tells all members which
-//! entries no member needs any more. It waits longer for a slow member than for an absent one, but not forever: a
-//! member that returns later gets a snapshot, see `snapshot.rs`.
+//! A replica needs an entry until the applied data is durable, because a restart replays it. Regular engine flushes bound that need.
+//! Lagging members need entries too, so the leader tells all members which entries no member needs any more. It waits longer for a slow
+//! member than for an absent one, but not forever: a member that returns later gets a snapshot, see `snapshot.rs`.
 //!
 //! Retention is counted in flushes. The driver flushes whenever the log has grown by a certain size, or when disk space
 //! is low. A flush counts for every range, even one without new entries: all ranges share the log's files, and only the
@@ -15,7 +14,7 @@ use std::time::Duration;
 use dstore_raft::{ProgressState, Status, Time};
 use dstore_storage::LogIndex;
 
-/// Flushes to keep on a node that has no leader.
+/// The log of at most this many flushes is kept, even if no leader releases it.
 pub const FLUSHES_MAX: usize = 52;
 
 /// A member that was silent for this long counts as away.
@@ -24,17 +23,17 @@ const AWAY_AFTER: Duration = Duration::from_secs(10);
 /// For an absent member the log of this many flushes is kept. Enough for a restart.
 const FLUSHES_FOR_AWAY: usize = 2;
 
-/// The same for a member that answers.
+/// For a lagging member that still responds, the log of this many flushes is kept.
 const FLUSHES_FOR_SLOW: usize = 10;
 
-/// The same for a member that receives a snapshot, if disk space is ample. Without the entries after the snapshot it
-/// would need another one, and so on under a steady write load.
+/// For a member that receives a snapshot, the log of this many flushes is kept if disk space is ample. Without the entries after the
+/// snapshot, the member would need one snapshot after another under a steady write load.
 const FLUSHES_FOR_SNAPSHOT: usize = 50;
 
-/// The same while a backup archives the logs of several ranges: it reads them only up to its latest point.
+/// While a backup archives the logs of several ranges, the log of this many flushes is kept: the backup reads only up to its latest point.
 const FLUSHES_FOR_BACKUP: usize = 3;
 
-/// What is known about who needs the log.
+/// Decides how far a range's log may be truncated.
 #[derive(Debug, Default)]
 pub(crate) struct Retention {
     /// A leader has reported that no member needs entries up to here.
@@ -57,7 +56,7 @@ impl Retention {
         self.is_archived = is_archived;
     }
 
-    /// On the leader: the index up to which no member needs the log, or may still need it.
+    /// On the leader: the index up to which the log may be truncated. Every member has these entries, or lags too far to be waited for.
     pub(crate) fn unneeded(&self, now: Time, status: &Status, has_room: bool) -> LogIndex {
         let needed_from = status.peers.iter().map(|peer| {
             let (has, flushes) = match peer.state {

@@ -1,4 +1,4 @@
-//! What a replica reads and repairs when it is opened.
+//! Opens a replica: loads or bootstraps its applied state and members, and aligns its log with the data after a crash.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,9 +22,9 @@ pub struct RangeParts<'a, E> {
     pub range: RangeId,
     /// This node's id.
     pub me: NodeId,
-    /// The first members; empty if the range gets its state from its leader.
+    /// The initial members for bootstrap; empty if the replica gets its state from the leader.
     pub founders: &'a [NodeId],
-    /// The data keys that the range begins with, if it has founders and the key space is split.
+    /// The initial key span, if the range is bootstrapped here and the key space is split.
     pub span: Option<Range<Bytes>>,
     /// The storage engine.
     pub engine: Cached<E>,
@@ -38,7 +38,7 @@ pub struct RangeParts<'a, E> {
     pub seed: u64,
 }
 
-/// The applied state of the data and the members at that point.
+/// Loads the applied state and its membership. Bootstraps an empty replica if `founders` are given.
 pub(super) fn restore<E: Engine>(
     engine: &E,
     range: RangeId,
@@ -82,7 +82,7 @@ pub(super) fn config(limits: &dstore_wire::NodeLimits, log: &dyn Log) -> Config 
 }
 
 /// After a crash the data may be ahead of the log: a majority had committed entries that this disk had not synced. The
-/// log then restarts behind the data.
+/// log is then reset to continue from the applied position.
 pub(super) fn join_log_to_data(log: &dyn Log, range: RangeId, applied: Position) -> Result<(), NodeError> {
     check_log_continues(log, range, applied)?;
     let begin = log.status(range).map(|status| status.begin);

@@ -1,10 +1,10 @@
-//! [`StateMachine`]: the data of a range, and the entries on their way into it.
+//! [`StateMachine`]: applies a range's committed entries to the engine.
 //!
 //! The leader adds an entry when it proposes it; a follower decodes it once it is committed. Committed entries go to the engine several
 //! at a time, in one batch with their position.
 //!
 //! Invariants: `applied <= committed <= last`. `logged` holds the entries from `applied + 1` to `last`, in order without gaps.
-//! Stamps increase along the log. An entry with a new shape is applied alone; if it moves the boundary, only when the node says so.
+//! Stamps increase along the log. An entry with a new `Shape` is applied alone; if it moves the range's boundary, only after `open_boundary`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -34,23 +34,23 @@ use crate::pool::creations::Creations;
 /// Maximum operations applied together. Bounds the time per turn of the loop.
 const APPLY_OPS_MAX: usize = 2_000;
 
-/// The data of a range, frozen at the entry of the check with this number.
+/// A consistency check's id, its log position, and the pending checksum of the engine snapshot at that position.
 pub(crate) type Frozen = (u64, Position, Checksum);
 
-/// See the [module](self).
+/// A range's applied state, and the log entries that are not applied yet.
 pub(crate) struct StateMachine<E> {
     owner: Owner,
-    /// None if the key space is not split. Jobs share it with the data that they have frozen.
+    /// The applied span and locks; none if the key space is not split. Jobs keep the version that matches their engine snapshot.
     ownership: Option<Arc<Ownership>>,
-    /// Whether it has changed since the reads that wait for locks were last tried.
+    /// Whether `ownership` has changed since the reads that wait for locks were last tried.
     has_new_ownership: bool,
-    /// Zero if the key space is not split.
+    /// The applied size of each database; zero if the key space is not split.
     stored_size: StoredSize,
-    /// None if the key space is not split.
+    /// Key creation times for WATCH; none if the key space is not split.
     creations: Option<Arc<Creations>>,
     /// Set while this node's leader prepares a split.
     division: Option<Box<Division>>,
-    /// The shape in the next entry, while that waits for the node; and whether it may be applied now.
+    /// The new shape, while the next entry moves the boundary and waits for the node to set `is_boundary_open`.
     boundary: Option<Box<Shape>>,
     is_boundary_open: bool,
     engine: Cached<E>,
@@ -64,7 +64,7 @@ pub(crate) struct StateMachine<E> {
     last_stamp: Stamp,
     /// Entries up to here were logged before this start and are replayed.
     replays_until: LogIndex,
-    /// The data at the latest check. A new leader may begin a check at any time; nobody waits for earlier ones then.
+    /// The engine snapshot of the latest consistency check. A new leader may begin a check at any time, which supersedes earlier ones.
     frozen: Option<Frozen>,
     tracking: Tracking,
     /// Whether the cluster's settings may have changed since they were last read.
@@ -87,16 +87,16 @@ struct Run {
     bytes: usize,
     removes_ranges: bool,
     changes_settings: bool,
-    /// The applied state after them.
+    /// The applied state after these entries.
     applied: Applied,
-    /// Set if the last of them is the entry of this check.
+    /// The id of the consistency check that the last entry starts, if any.
     check: Option<u64>,
-    /// Set if it is one entry, which stores this shape.
+    /// The new shape, if the run is a single entry that stores one.
     shape: Option<Box<Shape>>,
 }
 
 impl<E: Engine> StateMachine<E> {
-    /// `engine` is at `applied`.
+    /// Creates the state machine over an `engine` whose data is at `applied`.
     pub(super) fn new(
         range: RangeId,
         engine: Cached<E>,
@@ -127,7 +127,7 @@ impl<E: Engine> StateMachine<E> {
         Ok(state)
     }
 
-    /// Reads what a range with a span keeps in memory, if it has one.
+    /// Loads the range's span, locks and sizes from the engine, if the key space is split.
     fn read_ownership(&mut self) -> Result<(), NodeError> {
         let Some(ownership) = Ownership::read(self.range(), &self.engine)? else { return Ok(()) };
         self.stored_size = StoredSize::read(self.range(), &OverlayView::frozen(self.range(), &self.engine))?;
@@ -137,7 +137,7 @@ impl<E: Engine> StateMachine<E> {
         Ok(())
     }
 
-    /// A snapshot has replaced the data, which is now at `applied`.
+    /// Resets the state machine after a snapshot has replaced the data, which is now at `applied`.
     pub(super) fn restart(&mut self, applied: Applied) -> Result<(), NodeError> {
         let tracking = std::mem::take(&mut self.tracking);
         *self = StateMachine { tracking, ..Self::new(self.range(), self.engine.clone(), applied, LogIndex::ZERO)? };
@@ -184,13 +184,13 @@ impl<E: Engine> StateMachine<E> {
         self.division = None;
     }
 
-    /// The shape in the next committed entry, if that moves the boundary.
+    /// The new shape, if the next committed entry moves the range's boundary.
     #[inline]
     pub(crate) fn boundary(&self) -> Option<&Shape> {
         self.boundary.as_deref()
     }
 
-    /// Sets whether one such entry may be applied.
+    /// Sets whether one entry that moves the boundary may be applied.
     pub(crate) fn open_boundary(&mut self, is_open: bool) {
         self.is_boundary_open = is_open;
     }
@@ -204,7 +204,7 @@ impl<E: Engine> StateMachine<E> {
         self.has_new_ownership
     }
 
-    /// The same, for the caller that resumes the waiting reads.
+    /// Returns and clears `has_unlocked`. The caller must resume the waiting reads.
     pub(crate) fn take_unlocked(&mut self) -> bool {
         std::mem::take(&mut self.has_new_ownership)
     }
@@ -268,7 +268,7 @@ impl<E: Engine> StateMachine<E> {
         self.logged.push_back(Logged { position, ops, last_stamp, bytes });
     }
 
-    /// The same for an entry that another leader has proposed.
+    /// Decodes and appends an entry that another leader has proposed.
     pub(super) fn append_encoded(&mut self, position: Position, payload: &Bytes) -> Result<(), NodeError> {
         let entry = Entry::decode(payload).map_err(|error| NodeError::Entry { position, error })?;
         if entry.stamp <= self.last_stamp {
@@ -278,13 +278,13 @@ impl<E: Engine> StateMachine<E> {
         Ok(())
     }
 
-    /// The same for an entry that consensus has created, which may name new members.
+    /// Appends an entry that Raft itself has created: a no-op, or a configuration with new `members`.
     pub(super) fn append_own(&mut self, position: Position, members: Option<Bytes>) {
         let op = members.map(|value| WriteOp::Put { key: local::members_key(self.range()), value });
         self.append(position, Vec::from_iter(op), self.last_stamp, 0);
     }
 
-    /// An appended entry is committed.
+    /// Advances the commit index to an appended entry.
     pub(super) fn commit(&mut self, position: Position) {
         let at = position.index.0 - self.applied.position.index.0 - 1;
         let logged = usize::try_from(at).ok().and_then(|at| self.logged.get(at));
@@ -292,7 +292,7 @@ impl<E: Engine> StateMachine<E> {
         self.committed = position.index;
     }
 
-    /// Leadership is lost. If another leader commits these entries, they come back through the log.
+    /// Drops the uncommitted entries after a step-down. If another leader commits them, they come back through the log.
     pub(crate) fn drop_uncommitted(&mut self) {
         if self.last() > self.committed {
             mark!(StepDownDropsEntries);
@@ -351,7 +351,7 @@ impl<E: Engine> StateMachine<E> {
         Ok(())
     }
 
-    /// The entry with this shape is applied.
+    /// Adopts the shape of the entry that was just applied.
     fn take_shape(&mut self, shape: Shape) -> Result<(), NodeError> {
         self.boundary = None;
         let Some(ownership) = &mut self.ownership else { return self.read_ownership() };
@@ -398,7 +398,7 @@ impl<E: Engine> StateMachine<E> {
         run
     }
 
-    /// Applies a run completely, with some operations `besides`; or returns an error and applies nothing.
+    /// Applies the entries of `run` and the extra operations `besides` atomically. On an error, nothing is applied.
     fn apply_run(
         &mut self,
         run: &Run,
@@ -439,7 +439,7 @@ impl<E: Engine> StateMachine<E> {
 }
 
 impl Logged {
-    /// The check that this entry belongs to, if any.
+    /// The id of the consistency check that this entry starts, if any.
     fn check(&self, range: RangeId) -> Option<u64> {
         let [WriteOp::Put { key, value }] = &self.ops[..] else { return None };
         let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);

@@ -1,7 +1,7 @@
 //! [`Tombstone`]: what is left of a replica that was removed.
 //!
-//! A node may get a range again that has moved away, under the same id. It has forgotten its votes and its log by then. So until a
-//! snapshot replaces the tombstone, it takes no part in elections, and ignores everything from before its removal.
+//! A range that has moved away may return to a node under the same id. The node has forgotten its votes and its log by then. So until a
+//! snapshot replaces the tombstone, the replica does not vote, and ignores messages from before its removal.
 
 use bytes::Bytes;
 use dstore_raft::{Body, EntryId, Message};
@@ -11,9 +11,9 @@ use dstore_storage::{EngineError, LogIndex, RangeId, Reader, Term, WriteOp};
 /// Why a replica was removed. The length of the record tells the variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tombstone {
-    /// Another range has its keys. With the entry that it has applied last, if that is known to be its seal.
+    /// The range was merged into another. Holds the replica's last applied index, if that entry is known to have sealed the range.
     Absorbed(Option<LogIndex>),
-    /// Its range is on other nodes. This entry is committed, and its members lack this node.
+    /// The range has moved to other nodes. Holds a committed entry at which this node is not a member.
     Departed(EntryId),
 }
 
@@ -27,7 +27,7 @@ impl Tombstone {
         Ok(data.get(&local::retired_key(range))?.as_deref().map(Tombstone::decode))
     }
 
-    /// Decodes its record.
+    /// Decodes a stored tombstone.
     pub fn decode(stored: &[u8]) -> Tombstone {
         match stored.as_chunks() {
             (&[term, index], []) => {
@@ -37,7 +37,7 @@ impl Tombstone {
         }
     }
 
-    /// The operation that stores it.
+    /// The operation that stores the tombstone.
     pub fn put(self, range: RangeId) -> WriteOp {
         let value = match self {
             Tombstone::Absorbed(seal) => seal.map(|seal| local::encode_count(seal.0)).unwrap_or_default(),
@@ -66,7 +66,7 @@ pub(super) fn ignores(departed: EntryId, message: &Message) -> bool {
     message.term < departed.term
         || match &message.body {
             Body::PreVote { .. } | Body::Vote { .. } => true,
-            // By term first: a recovered range may use an index again.
+            // Compares by term first: a recovered range may reuse an index.
             Body::Snapshot(meta) => meta.last <= departed,
             _ => false,
         }

@@ -1,7 +1,8 @@
-//! [`Tracking`]: the keys that applied entries change, for clients that cache keys; and who changes them, for those that do not
-//! want to be told of their own changes (`CLIENT TRACKING ... NOLOOP`).
+//! [`Tracking`]: collects the keys that applied entries change, to invalidate client-side caches. Also records each key's writer,
+//! because clients with `CLIENT TRACKING ... NOLOOP` get no invalidations for their own writes.
 //!
-//! Entries do not name their writers. The leader tells them to their nodes; if that is lost or late, a client hears of its own change.
+//! Entries do not name their writers, so the leader reports them to the writers' nodes. If a report is lost or late, a client gets an
+//! invalidation for its own write.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use crate::format::transaction_record;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Author {
     Client(Origin),
-    /// A transaction that names its clients afterwards, key by key.
+    /// A cross-range batch. Its clients are filled in later, key by key.
     Batch(dstore_transaction::messages::Id),
 }
 
@@ -34,18 +35,18 @@ impl Author {
 /// Maximum number of entries whose writers a follower keeps.
 const HEARD_MAX: usize = 64;
 
-/// See the [module](self).
+/// Collects a range's changed keys and their writers, for CLIENT TRACKING.
 #[derive(Debug, Default)]
 pub(crate) struct Tracking {
-    /// What was applied since the last call of [`Tracking::take`], if the node wants to know.
+    /// The changes applied since the last call of [`Tracking::take`]; none while tracking is off.
     changes: Option<AppliedChanges>,
-    /// Whether this node led at that call, and the last entry that it may have committed as a leader but had not applied then.
+    /// Whether this node led at the last `take`, and the last entry that it may have committed as leader but had not applied by then.
     led: (bool, Option<LogIndex>),
     /// Who has changed a key in an entry that is not applied yet; none if there are several, or it is unknown.
     writers: BTreeMap<(LogIndex, Bytes), Option<Author>>,
-    /// The writers up to this entry were passed on.
+    /// The last entry whose writers `poll_writers` has returned.
     told: LogIndex,
-    /// The writers that leaders have told.
+    /// The writers that leaders have reported, by entry and key.
     heard: BTreeMap<(LogIndex, Term), BTreeMap<Bytes, Origin>>,
 }
 
@@ -55,18 +56,18 @@ impl Tracking {
         *self = Tracking { changes: wanted.then(|| self.changes.take().unwrap_or_default()), ..Tracking::default() };
     }
 
-    /// The entries that are not applied yet are dropped, or will come from another leader.
+    /// Forgets the writers of unapplied entries after a step-down. These entries are dropped, or will come from another leader.
     pub(crate) fn forget_writers(&mut self) {
         self.writers.clear();
         self.told = LogIndex::ZERO;
     }
 
-    /// Whether anybody wants to know.
+    /// Whether changed keys are being collected.
     pub(crate) fn is_on(&self) -> bool {
         self.changes.is_some()
     }
 
-    /// A connection, or the range itself, writes a record in this entry.
+    /// Records who writes the key of `op` in entry `index`. `writer` is none for the range's own writes.
     pub(crate) fn note(&mut self, op: &WriteOp, index: LogIndex, writer: &Option<Author>) {
         if self.changes.is_some()
             && let Some(key) = op.key().filter(|key| key::is_head(key) == Ok(true))
@@ -77,7 +78,7 @@ impl Tracking {
         }
     }
 
-    /// Names another writer for a key in an entry, if it has only had this one.
+    /// Attributes a key's change in an entry to `writer`, if its recorded writer is `known`.
     pub(crate) fn replace_writer(&mut self, change: (LogIndex, Bytes), known: Option<Author>, writer: Origin) {
         self.writers
             .get_mut(&change)
@@ -86,7 +87,7 @@ impl Tracking {
             .for_each(|it| *it = Some(Author::Client(writer)));
     }
 
-    /// The next entry up to `last` whose writers were not passed on yet, with these.
+    /// The next entry up to `last` whose writers are not reported yet, with its keys and their writers.
     pub(crate) fn poll_writers(&mut self, last: LogIndex) -> Option<(LogIndex, Vec<(Bytes, Origin)>)> {
         let untold = self.writers.range((self.told.next(), Bytes::new())..);
         self.told = untold.clone().next().map(|((index, _), _)| *index).filter(|index| *index <= last)?;
@@ -94,7 +95,7 @@ impl Tracking {
         Some((self.told, of_entry.filter_map(|((_, key), writer)| Some((key.clone(), (*writer)?.client()?))).collect()))
     }
 
-    /// A leader tells the writers of an entry.
+    /// Stores the writers of an entry, as reported by the leader.
     pub(crate) fn hear_writers(&mut self, entry: Position, writers: BTreeMap<Bytes, Origin>) {
         self.heard.insert((entry.index, entry.term), writers);
         if self.heard.len() > HEARD_MAX {
@@ -102,7 +103,7 @@ impl Tracking {
         }
     }
 
-    /// The user keys that an entry changes, and who has changed them. `ownership` is that before the entry.
+    /// The user keys that an entry changes, and their writers. `ownership` is the state before the entry.
     pub(crate) fn of(
         &self,
         Position { index, term }: Position,
@@ -134,7 +135,7 @@ impl Tracking {
         entry
     }
 
-    /// Everything up to this entry is applied.
+    /// Drops the writers of the entries up to `index`, which are applied.
     pub(crate) fn applied(&mut self, index: LogIndex) {
         self.heard.retain(|(entry, _), _| *entry > index);
         if !self.writers.is_empty() {
@@ -142,12 +143,12 @@ impl Tracking {
         }
     }
 
-    /// The replica skips entries.
+    /// Records that the replica skips entries, so that the collected changes are incomplete.
     pub(crate) fn add_gap(&mut self) {
         self.changes.iter_mut().for_each(|changes| changes.has_gap = true);
     }
 
-    /// An entry that is applied has changed these keys.
+    /// Collects the changed keys of an applied entry.
     pub(crate) fn add(&mut self, entry: AppliedEntry) {
         let is_news = entry.touched != Touched::default() || !entry.finished.is_empty();
         if let Some(changes) = self.changes.as_mut().filter(|_| is_news) {
@@ -155,7 +156,7 @@ impl Tracking {
         }
     }
 
-    /// What was applied since the last call, if anything. `unapplied` is the last committed entry, if that is not applied yet.
+    /// Takes the changes applied since the last call, if any. `unapplied` is the commit index, if it is ahead of `applied`.
     pub(crate) fn take(
         &mut self,
         leads: bool,
@@ -168,7 +169,7 @@ impl Tracking {
         (changes.has_gap || !changes.entries.is_empty()).then(|| AppliedChanges { are_led, ..std::mem::take(changes) })
     }
 
-    /// The replica ends. Entries that it has committed as a leader and not applied would be in no stream.
+    /// Closes the tracking. Records a gap if the replica has committed entries as leader but not applied them: no node would report their keys.
     pub(crate) fn end(&mut self, has_unapplied: bool) {
         if has_unapplied && self.led != (false, None) {
             self.add_gap();
@@ -176,7 +177,7 @@ impl Tracking {
     }
 }
 
-/// If this record ends the Finish of a committed part, takes that part's changes out of those before the record.
+/// If `record` marks a transaction as committed, moves that transaction's changes out of `before`, the entry's changes so far.
 fn take_part(
     key: &[u8],
     record: &Bytes,

@@ -15,16 +15,16 @@ use crate::format::shape::Shape;
 use crate::format::spans::{METADATA_RANGE, SYSTEM_RANGE, spans_of};
 use crate::format::{entry, transaction_record};
 
-/// No clock shows the year 2248. A later stamp would leave no room for further stamps.
+/// The highest valid stamp, in the year 2248. No sane clock reaches it, and it leaves room for further stamps.
 pub const STAMP_MAX: u64 = u64::MAX / 2;
 
 /// Validates the entries for one range.
 #[derive(Debug)]
 pub(crate) struct Validator {
     range: RangeId,
-    /// All keys that it may ever own: entries arrive before the splits and merges ahead of them are applied.
+    /// All keys that the range may ever own: an entry can arrive before earlier splits and merges are applied.
     spans: Spans,
-    /// Records that no entry writes: the applied state, the members; and the shape, except as its last operation.
+    /// The keys that entries must not write: the applied state, the members, and the shape. Only an entry's last operation may write the shape.
     reserved: [Bytes; 3],
     /// The last accepted entry, and the highest stamp up to it.
     known: Option<(EntryId, Stamp)>,
@@ -35,19 +35,19 @@ pub(crate) struct Validator {
 /// Why an entry is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Rejection {
-    /// Its payload cannot be decoded, or has a later version.
+    /// The payload cannot be decoded, or has a later format version.
     #[error(transparent)]
     Entry(#[from] EntryError),
-    /// It changes a key outside the range, or one that entries may not change.
+    /// An operation changes a key outside the range, or a reserved key.
     #[error("operation {0} of the entry changes a key that it may not")]
     Key(u32),
-    /// It stores a record that this version cannot read.
+    /// An operation stores a record that this build cannot read.
     #[error("operation {0} of the entry stores a record that this binary cannot read")]
     Record(u32),
-    /// Its stamp is not above that of the previous entry.
+    /// The entry's stamp is not above that of the previous entry.
     #[error("the entry's stamp is not above its predecessor's")]
     StampOrder,
-    /// Its stamp leaves no room for later stamps.
+    /// The entry's last stamp exceeds `STAMP_MAX`.
     #[error("the entry's time is too far in the future")]
     StampFar,
 }
@@ -137,12 +137,12 @@ impl Validator {
     }
 }
 
-/// Asks a snapshot's install to keep the records that are checked against its opening.
+/// Makes `install` keep the snapshot's applied state, members and shape, for `is_as_said`.
 pub(crate) fn watch(install: &mut Install, range: RangeId) {
     install.watch(vec![local::applied_key(range), local::members_key(range), local::span_key(range)]);
 }
 
-/// Whether a snapshot's data has the position, members and shape that its opening states.
+/// Whether a snapshot's data has the position, members and shape that its sender announced.
 pub(crate) fn is_as_said(install: &Install, range: RangeId, said: &SnapshotMeta, shape: Option<&Shape>) -> bool {
     let applied = Applied::decode(install.watched(&local::applied_key(range)).map(|stored| &stored[..])).ok();
     let members = install.watched(&local::members_key(range)).and_then(|stored| Configuration::decode(stored).ok());

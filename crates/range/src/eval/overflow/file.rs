@@ -16,16 +16,16 @@ use crate::scratch::{BlockAddress, ScratchBlocks};
 /// The memory of a block's handle and first key in an index.
 const INDEX_ENTRY_BYTES: usize = 160;
 
-/// See the [module](self). Clones share the file.
+/// The temporary file to which one evaluation spills blocks of records. Clones share the file.
 #[derive(Clone)]
 pub(super) struct BlockFile(Arc<Mutex<State>>);
 
 struct State {
     pool: NodePool,
     file: ScratchBlocks,
-    /// The memory of its user's buffer and of the index.
+    /// The memory used by the caller's buffer and by the block index.
     memory_bytes: usize,
-    /// Counts that memory from the first write on.
+    /// Charges `memory_bytes` to the reply memory budget, from the first write on.
     charge: Option<Charge>,
 }
 
@@ -75,7 +75,7 @@ impl BlockFile {
 }
 
 impl State {
-    /// None if this write or an earlier one has failed.
+    /// Writes a block to the file. None if this write or an earlier one has failed.
     fn append(&mut self, stored: &[u8]) -> Option<BlockAddress> {
         if self.file.has_failed() {
             return None;

@@ -5,7 +5,7 @@
 //!                                                                                   └──────> later commands of the same work
 //! ```
 //!
-//! So a new value takes a buffer and an index, however large it is. Only jobs use it, never the loop.
+//! So a new value needs only a buffer and a block index in memory, however large it is. Only jobs spill, never the event loop.
 
 mod file;
 mod run;
@@ -27,13 +27,13 @@ use self::file::{BlockFile, BlockPlace};
 use self::run::{Extent, SortedRun};
 use crate::pool::NodePool;
 
-/// A lookup of a spilled record decodes one block, and a merge holds one of each run.
+/// Maximum size of a block. A lookup of a spilled record decodes one block, and a merge holds one block of each run.
 const BLOCK_MAX: Extent = Extent { records: 128, bytes: 32 << 10 };
 
-/// Maximum bytes of a portion, unless it is a single record. It is in memory several times on its way to the replicas.
+/// Maximum bytes of a *portion*, the staged records of one log entry, unless it is a single record. Replication keeps several copies in memory.
 const PORTION_BYTES_MAX: usize = 4 << 20;
 
-/// The same for a portion of spilled records.
+/// Maximum bytes of a portion of spilled records.
 const SPILLED_PORTION_BYTES_MAX: usize = 1 << 20;
 
 /// The memory of long work. Large new values go to a scratch file when they exceed it.
@@ -45,31 +45,31 @@ pub struct WorkMemory {
     portion_max: Extent,
     /// The memory of the finished values that have not spilled.
     kept_bytes: Cell<usize>,
-    /// By number, which is unique within one piece of work.
+    /// The spilled values by their generation number, which is unique within one evaluation.
     generations: RefCell<BTreeMap<u64, SpilledGeneration>>,
 }
 
 struct SpilledGeneration {
     name: Bytes,
-    /// The oldest first; at least one. A scan has a clone, because its visitor may spill.
+    /// The sorted runs, oldest first; at least one. A scan holds a clone, because its visitor may spill.
     runs: Rc<Vec<SortedRun>>,
 }
 
-/// The name and the number of the generation that a sub-record belongs to.
+/// The key prefix (*name*) and the number of the generation that a sub-record belongs to.
 pub(super) fn generation_of(data_key: &[u8]) -> Option<(&[u8], u64)> {
     let head = key::head(data_key).ok()?;
     let (generation, rest) = Generation::decode(&data_key[head.len()..])?;
     Some((&data_key[..data_key.len() - rest.len()], generation.number))
 }
 
-/// The name of the generation that a changed head refers to, if that began at `stamp` or later.
+/// The key prefix of the generation that a changed head record refers to, if the generation was created at `stamp` or later.
 pub(crate) fn adopted_generation(change: &Change, stamp: Stamp) -> Option<Bytes> {
     let Change::Key { key, record: Some(record), .. } = change else { return None };
     let generation = Head::decode(record).ok()?.sub_records()?;
     (generation.number >= stamp.as_u64()).then(|| generation.prefix(key).into())
 }
 
-/// The bytes of a portion under these limits.
+/// Maximum bytes of staged records in one log entry, under these limits.
 pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
     PORTION_BYTES_MAX.min(limits.entry_bytes_max / 2)
 }
@@ -91,7 +91,7 @@ impl WorkMemory {
         }
     }
 
-    /// The names of the spilled generations that the heads among these changes refer to. The others were replaced or given up.
+    /// The key prefixes of the spilled generations that head records in `changes` refer to. Other generations were replaced or abandoned.
     pub(super) fn named_by(&self, changes: &Changes) -> Vec<Bytes> {
         changes
             .iter()
@@ -132,7 +132,7 @@ impl WorkMemory {
         Ok(portions)
     }
 
-    /// Makes portions of records that have not spilled. Those that exceed the buffer wait in the file too.
+    /// Stages portions of records that have not spilled. Once their total exceeds the buffer, the rest go to the scratch file too.
     pub(super) fn put_aside(&self, portions: impl Iterator<Item = Changes>) -> impl Iterator<Item = StagedPortion> {
         let mut bytes = 0;
         portions.map(move |changes| {

@@ -10,11 +10,11 @@ use dstore_transaction::messages::WireChange;
 
 use super::file::{BlockFile, BlockPlace};
 
-/// The first key of a block is kept with so many more bytes than are needed to tell it from the last key of the block before. A merge
-/// then reads the block only when it is nearly due.
+/// The index keeps a prefix of each block's first key, this many bytes longer than needed to separate it from the previous block. With
+/// this tighter bound, a merge loads a block only shortly before it needs the records.
 const START_EXTRA_BYTES: usize = 8;
 
-/// An amount of records, or a limit for it.
+/// A number of records and their bytes, as a size or as a limit.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Extent {
     pub(super) records: usize,
@@ -35,13 +35,13 @@ impl Extent {
 
 #[derive(Clone)]
 pub(super) struct RunBlock {
-    /// At most its first key, and above all keys of earlier blocks.
+    /// A separator key: at most the block's first key, and above all keys of earlier blocks.
     start: Bytes,
     pub(super) extent: Extent,
     pub(super) place: BlockPlace,
 }
 
-/// See the [module](self).
+/// A run of an external sort: blocks of records in key order, with their index in memory.
 #[derive(Clone, Default)]
 pub(super) struct SortedRun {
     blocks: Vec<RunBlock>,
@@ -80,7 +80,7 @@ impl SortedRun {
         }
     }
 
-    /// Writes the records of several runs as one. Of records with the same key, that of the latest run counts.
+    /// Merges several runs into one. For duplicate keys, the latest run wins.
     pub(super) fn merge(runs: &[SortedRun], block_max: Extent, file: &BlockFile) -> Result<SortedRun, ViewError> {
         let (mut merge, mut merged, mut result) = (Merge::new(runs), SortedRun::default(), Ok(()));
         let records = std::iter::from_fn(|| merge.pop(file).map_err(|error| result = Err(error)).ok()?);
@@ -114,9 +114,9 @@ impl SortedRun {
 
 /// Reads several runs in the order of their keys, with at most one block of each in memory.
 struct Merge<'a> {
-    /// The latest run first.
+    /// One cursor for each run, the latest run first.
     cursors: Vec<RunCursor<'a>>,
-    /// A lower bound for the next key of each cursor that has one, and the cursor's place.
+    /// For each cursor with records left: a lower bound on its next key, and its index in `cursors`.
     next: BinaryHeap<Reverse<(Bytes, usize)>>,
     last: Bytes,
 }
