@@ -3,7 +3,8 @@
 //! The node fills it from descriptors, from the leaders' reports and from its own replicas. Each of these may lag, so the highest
 //! generation wins. An outdated entry only costs time: a node refuses keys that its range lacks, and a range that it does not lead.
 //!
-//! A range loses its keys only when a later range has its first key. That *heir* has its request records, so batches may be resent there.
+//! A range leaves the table only when a range of a later generation owns its first key. That successor, its *heir*, inherits the records that
+//! deduplicate requests, so requests may be resent there.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,7 +40,8 @@ pub(crate) struct ReadState {
     pub(crate) applied: Option<Stamp>,
     /// The highest stamp that a leader has reported as applied.
     pub(crate) heard: u64,
-    /// A transaction has waited in vain for this stamp. No transaction takes locks that need the replica until the stamp is applied.
+    /// A transaction gave up waiting for the local replica to apply this stamp. Until it is applied, no transaction that needs the replica takes
+    /// locks.
     pub(crate) missed: u64,
 }
 
@@ -47,7 +49,7 @@ pub(crate) struct ReadState {
 struct Entry {
     /// The highest known generation; 0 before the first split.
     generation: u64,
-    /// The keys of the highest known generation, while the range is among the owners.
+    /// The range's span in its highest known generation; none unless the range is in `RangeCache::owners`.
     span: Option<Range<Bytes>>,
     route: Route,
     /// None while the range can take part in no transaction.
@@ -62,9 +64,9 @@ pub struct RangeCache {
     owners: Vec<RangeId>,
     /// The first data key of each owner, ascending from the empty key.
     starts: Vec<Bytes>,
-    /// The ranges that have come, changed or gone.
+    /// The ranges that were added, resized or removed since the last `take_changed`.
     changed: Vec<RangeId>,
-    /// The ranges that have gone, each with its first key.
+    /// The ranges that were removed or replaced since the last `take_heirs`, each with its first key.
     absorbed: Vec<(RangeId, Bytes)>,
     pub(crate) indexes: IndexCache,
 }
@@ -82,7 +84,7 @@ impl RangeCache {
         }
     }
 
-    /// Takes in that a range had these keys in this generation. An empty end stands for all later keys.
+    /// Records a range's span in `generation`, unless the cache has newer information. An empty `end` means no upper bound.
     pub fn learn(&mut self, range: RangeId, (start, end): (&Bytes, &Bytes), generation: u64) {
         // The descriptor of a range that was never split has a generation, but its replicas have none.
         let is_unsplit = start.is_empty() && end.is_empty();
@@ -114,25 +116,25 @@ impl RangeCache {
         entry.route.is_served_here = false;
     }
 
-    /// The ranges that have come, changed or gone since the last call, if any. Their routes must be set again.
+    /// The ranges that were added, resized or removed since the last call, if any. The caller must set their routes again.
     #[inline]
     pub fn take_changed(&mut self) -> Option<Vec<RangeId>> {
         (!self.changed.is_empty()).then(|| std::mem::take(&mut self.changed))
     }
 
-    /// The ranges that have gone since the last call, each with its heir.
+    /// Maps each range that was removed since the last call to the range that now owns its first key.
     pub(crate) fn take_heirs(&mut self) -> BTreeMap<RangeId, RangeId> {
         let absorbed = std::mem::take(&mut self.absorbed).into_iter();
         absorbed.map(|(range, start)| (range, self.range_at(&start))).filter(|(range, heir)| range != heir).collect()
     }
 
-    /// Returns the previous route.
+    /// Sets the route to a range. Returns the previous route.
     pub(crate) fn set_route(&mut self, range: RangeId, route: Route) -> Route {
         let entry = self.entries.get_or_default(range);
         if let Some(state) = &mut entry.state
             && entry.route.leader != route.leader
         {
-            // The missed entry may be lost with its leader.
+            // The log entry with the awaited stamp may have been lost with the old leader.
             state.missed = 0;
         }
         std::mem::replace(&mut entry.route, route)
@@ -142,7 +144,7 @@ impl RangeCache {
         self.entries.get_or_default(range).state.get_or_insert_default()
     }
 
-    /// The node has neither a replica nor a span of a range. True if transactions could use the range until now.
+    /// Drops the state of a range of which the node has neither a replica nor a span. True if transactions could use the range until now.
     pub(crate) fn forget(&mut self, range: RangeId) -> bool {
         let had_state = self.entries.get_mut(range).and_then(|entry| entry.state.take()).is_some();
         if !self.owners.contains(&range) {
@@ -157,7 +159,7 @@ impl RangeCache {
         &self.owners
     }
 
-    /// The ranges that own keys, each behind its first data key.
+    /// The first data key and the id of each range that owns keys, in key order.
     pub fn starts(&self) -> impl Iterator<Item = (&Bytes, &RangeId)> {
         self.starts.iter().zip(&self.owners)
     }
@@ -184,12 +186,12 @@ impl RangeCache {
         self.entries.get(range).and_then(|entry| entry.span.as_ref()).map_or(&[], |span| &span.end)
     }
 
-    /// The place among [`RangeCache::ids`] of the range that gets the requests for a data key.
+    /// The position in [`RangeCache::ids`] of the range that gets the requests for a data key.
     pub(crate) fn place_at(&self, data_key: &[u8]) -> usize {
         self.starts.partition_point(|start| start[..] <= *data_key) - 1
     }
 
-    /// The place of the range that had all documents of an index at its last search, if that range has a leader.
+    /// The position in `ids` of the range that covers all cached spans of a search index, if there is such a range and it has a leader.
     pub(crate) fn place_of_index(&self, name: &[u8]) -> Option<usize> {
         let spans = self.indexes.spans(name)?.spans();
         let at = self.place_at(spans.iter().map(|span| &span.start).min()?);
@@ -249,7 +251,7 @@ impl RangeCache {
             || !spans.clone().filter(|span| !span.is_empty()).all(|span| is_continued(&span.end))
     }
 
-    /// The stamp of this node's replica. None for a remote range, whose leader lets fetches wait instead.
+    /// The stamp that this node's replica has applied. None for a remote range, whose leader delays a fetch until it has the required stamp.
     pub(crate) fn applied(&self, range: RangeId) -> Option<u64> {
         self.state(range).map_or(Some(0), |state| state.applied.map(Stamp::as_u64))
     }

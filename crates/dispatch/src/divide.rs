@@ -6,10 +6,10 @@ use dstore_wire::{Command, Item, Work};
 
 use dstore_transaction::messages::read::Read;
 
-/// How the replies to the shares of a command become one.
+/// How the per-range replies of a command are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Merge {
-    /// There is only one share.
+    /// All keys are in one range, whose reply is used unchanged.
     Whole,
     /// Each reply has an element for each key: MGET.
     ByKey,
@@ -17,10 +17,10 @@ pub(crate) enum Merge {
     Sum,
 }
 
-/// A command's share for one range.
+/// A *share*: a command reduced to its keys in one range.
 #[derive(Debug)]
 pub(crate) struct Share {
-    /// The place of the range, as `locate` has told it.
+    /// The range's position, as returned by `locate`.
     pub(crate) range: usize,
     pub(crate) read: Read,
 }
@@ -30,7 +30,7 @@ pub(crate) struct Share {
 pub(crate) struct Divided {
     pub(crate) merge: Merge,
     pub(crate) shares: Vec<Share>,
-    /// For [`Merge::ByKey`]: the share of each key.
+    /// For [`Merge::ByKey`]: each key's position in `shares`, in argument order.
     pub(crate) order: Vec<usize>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn divide(item: &Item, locate: impl Fn(&[u8]) -> Option<usize>) -> Op
     Some(Divided { merge, shares, order })
 }
 
-/// How the shares of a command merge, if it divides by its keys. Then it has no other arguments.
+/// How a command's per-range replies merge. None unless the command table allows dividing it and all its arguments are keys.
 fn merge_of(command: &Command) -> Option<Merge> {
     let tip = |prefix| command.spec.tips.iter().find_map(|tip| tip.strip_prefix(prefix));
     let has_only_keys = command.keys().count() + 1 == command.args.len();
@@ -75,7 +75,7 @@ fn merge_of(command: &Command) -> Option<Merge> {
     }
 }
 
-/// Merges the encoded pieces of all shares. None if they are not what the command should return.
+/// Merges the RESP-encoded reply fragments of all ranges. None if they do not have the shape that the command should return.
 pub(crate) fn merge(merge: Merge, order: &[usize], shares: &[&[Bytes]]) -> Option<Reply> {
     match merge {
         Merge::Whole => shares.first()?.first().cloned().map(Reply::Encoded),

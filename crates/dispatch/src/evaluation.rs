@@ -16,54 +16,54 @@ use dstore_wire::{Batch, Charge, Done, Outgoing, Work};
 /// Asks the node for an evaluation.
 #[derive(Clone, Debug)]
 pub(crate) struct EvaluationRequest {
-    /// The transaction.
+    /// The transaction that gets the result.
     pub(crate) name: TransactionName,
-    /// The one piece of work of a client that runs alone; or the work of the first member.
+    /// The work of an unbatched request, or of a batch's first member.
     pub(crate) batch: Arc<Batch>,
-    /// Set for a batch.
+    /// The members, if a batch is evaluated.
     pub(crate) members: Option<Arc<Members>>,
-    /// Set for a guest that runs alone: its home, and itself.
+    /// For a forwarded request that runs alone: its home range, and the request.
     pub(crate) guest: Option<(RangeId, Member)>,
     /// Whether a batch of this work alone has exceeded the limits of a short evaluation.
     pub(crate) is_long: bool,
-    /// The leaders' date, if they have told it; else this node's is used.
+    /// The leaders' wall-clock time, if they have granted locks. Otherwise this node's clock is used.
     pub(crate) date_ms: Option<u64>,
-    /// What leaders refuse for lack of space.
+    /// The quota state that leaders have reported when they refused earlier attempts for lack of space.
     pub(crate) quota_state: QuotaState,
     /// The evaluation reads these ranges at these stamps or later.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
     pub(crate) moment: Option<MomentUse>,
 }
 
-/// One frozen state of some keys in all their ranges, which searches share. Its data is kept as long as it exists.
+/// A shared snapshot (*moment*): one consistent state of some keys in all their ranges, for searches. Its data is kept until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Moment {
     pub(crate) number: u64,
     pub(crate) keys: KeySet,
 }
 
-/// What an evaluation does with a moment.
+/// How an evaluation uses a shared snapshot.
 #[derive(Clone, Debug)]
 pub(crate) enum MomentUse {
-    /// It runs no work. It freezes the data, and counts as a read of the moment's keys.
+    /// The evaluation runs no commands. It takes the snapshot, and counts as a read of the snapshot's keys.
     Freezes(Arc<Moment>),
-    /// It runs its work over that data.
+    /// The evaluation runs its commands over the snapshot.
     Reads(Arc<Moment>),
 }
 
-/// What the evaluation of a batch needs.
+/// The requests of a batch, with the coordinator's state that their evaluation needs.
 #[derive(Debug)]
 pub(crate) struct Members {
     /// The members, in the order of their arrival.
     pub(crate) all: Vec<Member>,
-    /// The range in whose line the members have waited.
+    /// The home range in whose queue the members have waited, if any.
     pub(crate) home: Option<RangeId>,
-    /// Whether each of this node's transactions is committed, for those that are decided and may not be finished everywhere.
+    /// The outcome (true for commit) of each transaction of this node that is decided, but may not be finished everywhere.
     pub(crate) outcomes: BTreeMap<Id, bool>,
 }
 
 impl EvaluationRequest {
-    /// The work of all its clients.
+    /// The work of each client that this evaluation serves.
     pub(crate) fn batches(&self) -> impl Iterator<Item = &Batch> {
         let others = self.members.iter().flat_map(|members| &members.all[1..]);
         std::iter::once(&*self.batch).chain(others.map(|member| &*member.request.batch))
@@ -75,7 +75,7 @@ pub(crate) fn asks_for_point(batch: &Batch) -> bool {
     matches!(&batch.items[0].work, Work::One(command) if command.spec.id == CommandId::KvBackup)
 }
 
-/// The version behind FROM, if the work is a `KV.WATCH` that only follows a feed.
+/// The FROM version, if the work is a standalone `KV.WATCH ... FROM`.
 pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
     match work {
         Work::One(command) if command.spec.id == CommandId::KvWatch => dstore_kv::feed_cursor(&command.args),
@@ -83,12 +83,12 @@ pub(crate) fn feed_cursor(work: &Work) -> Option<u64> {
     }
 }
 
-/// What became of an [`EvaluationRequest`].
+/// The result or the progress of an [`EvaluationRequest`].
 #[derive(Debug)]
 pub(crate) enum Evaluated {
     /// The work is long, and has begun on frozen data, which includes the ranges of [`EvaluationRequest::at_least`]. Its result follows.
     Frozen(Assumptions),
-    /// The result.
+    /// The evaluation is complete.
     Done(Box<Evaluation>),
     /// The work exceeds a limit. This is its error.
     Refused(Done),
@@ -105,77 +105,77 @@ pub(crate) enum Evaluated {
 pub(crate) enum Regroup {
     /// The members read or write too much together.
     TooMany,
-    /// The members at these places cannot run in a batch. The others need a new evaluation.
+    /// The members at these positions cannot run in a batch. The others need a new evaluation.
     Leaving(Vec<usize>),
     /// The ranges of the batch or its blocked clients have changed. All members need a new evaluation.
     Outdated,
-    /// Only so many members can run now. They need a new evaluation.
+    /// Only the first N members can share this batch. They need a new evaluation.
     Fewer(usize),
 }
 
 /// Results and changes that no leader has seen yet.
 #[derive(Debug, Default)]
 pub(crate) struct Evaluation {
-    /// The result of a client that runs alone. That of a WATCH is not known yet.
+    /// The result of an unbatched request. For a WATCH, it is filled in after validation.
     pub(crate) done: Vec<Done>,
     /// For a batch: the results of its first members, at least one; then those of `woken`.
     pub(crate) results: Vec<MemberResult>,
-    /// The blocked clients of its home that a batch has served.
+    /// The blocked clients that a batch has served at its home range.
     pub(crate) woken: Vec<Waiter>,
-    /// The share of each range that the evaluation has read or changed; at least one.
+    /// The locks and changes for each range that the evaluation has read or changed; at least one.
     pub(crate) parts: BTreeMap<RangeId, (Locks, Part)>,
-    /// The lowest and the highest key of clients that the evaluation has read; for a batch, that its first member has.
+    /// The lowest and the highest user key that the evaluation has read. In a batch, only the first member counts.
     pub(crate) ends: Option<(Bytes, Bytes)>,
     /// The ranges in which the evaluation has read a key that a prepared transaction writes.
     pub(crate) locked_ranges: Vec<RangeId>,
     /// For a batch: the keys that it has read and that a prepared transaction writes.
     pub(crate) locked_keys: Vec<Bytes>,
-    /// The scripts, functions and indexes that it has read.
+    /// The scripts, functions and indexes that the evaluation has read.
     pub(crate) used_code: KeySet,
-    /// Whether the evaluation [is a point](asks_for_point). The node's data is as evaluated until the node goes on.
+    /// Whether the evaluation is a [backup point](asks_for_point). The node's data stays as evaluated until the node handles further input.
     pub(crate) is_point: bool,
     /// The messages to publish once the evaluation is committed.
     pub(crate) messages: Vec<Outgoing>,
-    /// What the evaluation's scripts have called.
+    /// The commands that the evaluation's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
     /// Counts the memory of a large evaluation.
     pub(crate) charge: Option<Charge>,
-    /// Set if the evaluation only follows a feed. Then it has no parts.
+    /// Set for a standalone `KV.WATCH ... FROM`, whose evaluation has no parts.
     pub(crate) feed: Option<FeedRead>,
     /// Whether the evaluation flushes databases that are empty. No range tells clients to drop their caches then.
     pub(crate) flushes_nothing: bool,
-    /// Set if the evaluation creates more than its parts should carry.
+    /// New values that are too large for a Prepare, and must be logged before it.
     pub(crate) staged: Option<StagedRecords>,
     /// The spans that the evaluation has read through indexes. Empty below feature level 13.
     pub(crate) searched: KeySet,
 }
 
-/// What a member of a batch gets once that is committed.
+/// The result of a batch member, to be sent once the batch is confirmed.
 #[derive(Debug, Default)]
 pub(crate) struct MemberResult {
     /// The result of each item.
     pub(crate) done: Vec<Done>,
-    /// What the member's scripts have called.
+    /// The commands that the member's scripts have called.
     pub(crate) script_calls: Option<Box<ScriptCalls>>,
-    /// Whether the member is a blocking command that has found nothing. Then its result is the one after a timeout.
+    /// Whether the member is a blocking command that found no data. `done` then holds its timeout reply.
     pub(crate) blocks: bool,
 }
 
 /// The records of the large collections and strings that an evaluation creates.
 #[derive(Debug, Default)]
 pub(crate) struct StagedRecords {
-    /// One portion for each log entry, range by range. None if the evaluation was made without locks.
+    /// One portion for each log entry, range by range. Empty if the evaluation was made without locks.
     pub(crate) portions: PortionQueue,
     /// Counts the evaluation among the node's long evaluations until it is dropped. This bounds their memory.
     pub(crate) slot: Arc<()>,
 }
 
-/// What a `KV.WATCH ... FROM` has read.
+/// The range states that a `KV.WATCH ... FROM` has read, and how complete they are.
 #[derive(Debug)]
 pub(crate) struct FeedRead {
-    /// The data prefix.
+    /// The watched prefix, encoded as a data key.
     pub(crate) prefix: Bytes,
-    /// The version behind FROM.
+    /// The FROM version.
     pub(crate) cursor: u64,
     /// The ranges of the prefix, with their applied states.
     pub(crate) ranges: BTreeMap<RangeId, State>,
@@ -192,7 +192,7 @@ impl Evaluation {
         }
     }
 
-    /// Whether the evaluation only reads, and needs no later time than this stamp. A fetch may have raised its own.
+    /// Whether the evaluation only reads, and needs no logged time later than `stamp`. A fetch may have raised the evaluation's own stamp.
     pub(crate) fn is_read_at(&self, stamp: u64) -> bool {
         !self.writes()
             && self.parts.values().all(|(_, part)| !part.assumptions.needs_time || part.assumptions.stamp <= stamp)

@@ -1,4 +1,5 @@
-//! [`IndexCache`]: what this node's last searches have shown about their indexes. An outdated entry only costs time.
+//! [`IndexCache`]: a search names no keys, so it is routed by the spans that the last search of its index has read. An outdated entry only costs
+//! time.
 
 use std::collections::BTreeMap;
 
@@ -7,12 +8,12 @@ use dstore_resp::CommandId;
 use dstore_transaction::KeySet;
 use dstore_wire::Command;
 
-/// The cache is emptied when it has taken in so many bytes.
+/// The cache is cleared once this many bytes have been inserted.
 const BYTES_MAX: usize = 4 << 20;
-/// The memory of an entry or a span, besides its bytes.
+/// The memory overhead of an entry or a span, besides its name or keys.
 const ITEM_BYTES: usize = 96;
 
-/// After each conflict, so many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
+/// After each conflict, this many searches of the index skip their optimistic attempt. So constant writes waste one evaluation in nine.
 const SKIPS: u32 = 8;
 const SKIPS_MAX: u32 = 1024;
 
@@ -22,15 +23,15 @@ struct KnownIndex {
     skips: u32,
 }
 
-/// See the [module](self).
+/// The key spans and recent conflicts of the indexes that this node has searched.
 #[derive(Debug, Default)]
 pub(crate) struct IndexCache {
-    /// By name or alias.
+    /// The indexes, by name or alias.
     all: BTreeMap<Bytes, KnownIndex>,
     bytes: usize,
 }
 
-/// The index whose documents a command only reads.
+/// The index name or alias, if the command is a read-only search.
 pub(crate) fn searched_index(command: &Command) -> Option<&Bytes> {
     use CommandId::{FtAggregate, FtHybrid, FtInfo, FtProfile, FtSearch, FtSpellCheck, FtTagVals};
     let searches =
@@ -44,7 +45,7 @@ impl IndexCache {
         self.all.get(name).map(|known| &known.spans)
     }
 
-    /// A search of this index has read these spans; none if the index is gone.
+    /// Stores the spans that a search of this index has read. Empty `spans` remove the entry, as after the index was dropped.
     pub(crate) fn learn(&mut self, name: &[u8], spans: &KeySet) {
         if spans.is_empty() {
             self.all.remove(name);
@@ -58,7 +59,7 @@ impl IndexCache {
         }
     }
 
-    /// An optimistic search has ended.
+    /// Records the outcome of an optimistic search: a conflict adds `SKIPS`, and a success clears them.
     pub(crate) fn note_attempt(&mut self, name: &[u8], met_conflict: bool) {
         if let Some(known) = self.all.get_mut(name) {
             known.skips = if met_conflict { SKIPS_MAX.min(known.skips + SKIPS) } else { 0 };

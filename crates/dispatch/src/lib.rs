@@ -1,4 +1,4 @@
-//! Everything between a session and the ranges, sans-IO.
+//! Routes the commands of sessions to their ranges, and coordinates the transactions across ranges. Sans-IO.
 //!
 //! ```text
 //!  a session's work ──> send ──> one range has all its keys ───────────────────────> that range's leader
@@ -18,8 +18,12 @@
 //! | `divide` | divides a read among ranges by the command table, and merges the replies |
 //! | `cache` | [`RangeCache`]: the span, generation and leader of each range |
 //! | `indexes` | the spans of the indexes that were searched lately |
+//!
+//! A *stamp* is a hybrid logical clock value. A *lane* is an ordered stream of one connection's requests. A *part* is a transaction's reads and
+//! changes in one range, and a *step* is a coordinator's message to a leader. A *home* is the range whose leader batches the requests that contend
+//! for a key.
 
-/// Records that a marked place was reached. Expands to nothing without the feature `marks`.
+/// Records that a coverage point (a *mark*) was reached. Expands to nothing without the feature `marks`.
 macro_rules! mark {
     ($name:ident) => {
         #[cfg(feature = "marks")]

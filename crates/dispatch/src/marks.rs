@@ -1,4 +1,4 @@
-//! The marked places of this crate; see [`dstore_raft::marks`].
+//! The coverage points of this crate; see [`dstore_raft::marks`]. In their texts, a *draft* is an evaluation and a *hold* is an unreplicated lock.
 
 dstore_raft::list_marks! {
     BatchToldUncertain => "a batch's time is up, and nobody knows whether it was executed",

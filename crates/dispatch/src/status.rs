@@ -1,9 +1,9 @@
-//! What operators see of the transactions that a node coordinates.
+//! Counters and status of the transactions that a node coordinates, for operators.
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 
-/// Counters since the start.
+/// Transaction counters since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TransactionCounts {
     /// Requests whose transaction has changed something.
@@ -14,7 +14,7 @@ pub struct TransactionCounts {
     pub conflicts: u64,
     /// Transactions that this node has taken over, as the leader of one of their parts.
     pub recoveries: u64,
-    /// Requests that this node has taken as their home.
+    /// Requests that were forwarded to this node's coordinator, because the node leads their home range.
     pub guests: u64,
 }
 

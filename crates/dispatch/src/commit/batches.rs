@@ -1,4 +1,7 @@
-//! [`Batches`]: decides which requests run together as one transaction, and where they go when that fails.
+//! [`Batches`]: decides which requests run together as one transaction (a *batch*), and where they are retried when a batch fails.
+//!
+//! Requests that contend for a key are forwarded to the leader of one range, their *home*. These forwarded requests (*guests*) wait in the home's
+//! queue (its *line*).
 //!
 //! ```text
 //!  own clients ──> gathered in a turn ──> batch ── a conflict ──> the home of the key, through the gateway
@@ -6,9 +9,9 @@
 //!                                           └───── anything else ─> apart: alone, or back to the gateway
 //! ```
 //!
-//! Gathered requests wait for nothing, and any number of their batches are in flight. A [`Line`] has one.
+//! Local requests are gathered during one event loop turn, and any number of their batches may be in flight. A [`Line`] runs one batch at a time.
 //!
-//! One conflict fails a whole batch. When that wastes too much, the node's own writes wait in the line [`LineId::Reserving`].
+//! One conflict fails a whole batch. When too many members fail without a conflict of their own, local writes queue in [`LineId::Reserving`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -26,28 +29,28 @@ use super::outbox::{Outbox, Output};
 use super::scatter::Scatter;
 use crate::evaluation::Regroup;
 
-/// A batch takes no further member beyond these limits. Its evaluation may end earlier.
+/// A batch takes no further request once it has this many members or argument bytes. Its evaluation may stop at fewer.
 const MEMBERS_MAX: usize = 256;
 const BYTES_MAX: usize = 256 << 10;
 
-/// Conflicts shrink batches no further. Smaller ones cost more than they save; work with so many conflicts gets a home instead.
+/// Conflicts do not shrink batches below this size. Smaller batches cost more than they save; heavily contended work is forwarded to a home instead.
 const MEMBERS_MIN: usize = 8;
 
-/// A line refuses further guests.
+/// The capacity of a home range's queue. Further requests are refused as busy.
 const WAITING_MAX: usize = 16_384;
 
-/// A member that was in so many refused batches runs alone. Then it locks all its keys, so it cannot starve.
+/// After this many refused batches, a request runs alone. It can then lock all its keys, so it cannot starve.
 const REFUSALS_MAX: u32 = 5;
 
-/// A member whose key is taken goes home from so many conflicts on.
+/// After this many lock conflicts, a request that cannot reserve a key is forwarded to the key's home range.
 const TAKEN_MAX: u32 = 3;
 
-/// Requests of one turn share a batch only if they are of the same kind. Reads need no log entry, and only clients that cache keys wait
-/// for the Finish.
+/// Requests of one turn share a batch only if they are of the same kind: reads need no log entry, and only writes with CLIENT TRACKING wait for
+/// Finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
     Reads,
-    /// Reads that cannot travel as commands.
+    /// Reads that the coordinator must evaluate, because `Scatter` has declined to send them to the leaders.
     EvaluatedReads,
     Writes,
     TrackedWrites,
@@ -63,22 +66,22 @@ impl Kind {
     }
 }
 
-/// See the [module](self).
+/// The requests that wait to be batched, and the conflict statistics that size and route their batches.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
     gathered: BTreeMap<Kind, VecDeque<Seat>>,
-    /// By how many members the batches of gathered requests are smaller than they could be. A large batch meets more conflicts.
+    /// Subtracted from `MEMBERS_MAX` to limit the batches of `gathered`. A large batch meets more conflicts.
     shrinkage: usize,
     conflicts: Conflicts,
     lines: BTreeMap<LineId, Line>,
-    /// The lines that may be ready for their next batch.
+    /// The queues that may be ready for their next batch.
     due: BTreeSet<LineId>,
-    /// The lines that will be ready at some time, even if no request comes.
+    /// The queues that delay their next batch to collect more requests, each with the end of its delay.
     resting: BTreeMap<LineId, Time>,
-    /// Members that go on alone.
+    /// Requests that have left their batch, and will each run as a separate transaction.
     alone: VecDeque<Seat>,
     count: u64,
-    /// Whether all nodes know homes.
+    /// Whether all nodes support forwarding to home ranges (feature level 10).
     pub(super) has_homes: bool,
 }
 
@@ -97,8 +100,8 @@ impl Batches {
         self.gathered.entry(kind).or_default().push_back(seat);
     }
 
-    /// Adds a guest to the line of its home, unless it belongs to a lower one. Under locks, two homes would take turns without any conflict, so
-    /// the guest's node would never learn of the lower home.
+    /// Queues a forwarded request at its home range, or redirects it if it names a contended key of a range with a lower id. Under locks, two homes
+    /// would take turns without any conflict, so the client's node would never learn of the lower home.
     pub(super) fn admit(&mut self, now: Time, home: RangeId, seat: Seat, outbox: &mut Outbox<'_>) {
         match self.line(LineId::Home(home)).lower_home(now, home, &seat, outbox) {
             Some(cause) => self.send_home(now, seat, cause, outbox),
@@ -106,7 +109,7 @@ impl Batches {
         }
     }
 
-    /// Adds a request to the line of a range.
+    /// Appends a request to a queue, or refuses it as busy if the queue is full.
     pub(super) fn line_up(&mut self, id: LineId, seat: Seat, outbox: &mut Outbox<'_>) {
         match self.line(id) {
             line if line.waiting.len() < WAITING_MAX => line.waiting.push_back(seat),
@@ -127,12 +130,12 @@ impl Batches {
         }
     }
 
-    /// The requests that wait in lines.
+    /// The queued requests, each with the home range of its queue, if any.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
         self.lines.iter().flat_map(|(id, line)| line.waiting.iter().map(|seat| (id.home(), seat)))
     }
 
-    /// Takes gathered reads that should travel as commands, as many as one batch has.
+    /// Takes up to one batch of gathered reads for a scatter-gather to the leaders. Unsuitable reads are queued for evaluation.
     pub(super) fn scatter(&mut self, now: Time, outbox: &mut Outbox<'_>) -> Option<(TransactionName, Scatter)> {
         let reads = self.gathered.get_mut(&Kind::Reads).filter(|reads| !reads.is_empty())?;
         if !self.has_homes || outbox.ranges.states().all(|(_, replica)| replica.applied.is_some()) {
@@ -146,7 +149,7 @@ impl Batches {
         Some((self.next_name(), scatter))
     }
 
-    /// A name for a transaction that has no lane of this node.
+    /// A new name for a transaction that does not belong to one local connection.
     pub(super) fn next_name(&mut self) -> TransactionName {
         self.count += 1;
         TransactionName::Numbered(self.count)
@@ -198,7 +201,7 @@ impl Batches {
         None
     }
 
-    /// When the next line has rested long enough.
+    /// The earliest time at which a queue's batching delay ends.
     pub(super) fn deadline(&self) -> Time {
         self.resting.values().copied().min().unwrap_or(Time::FAR_FUTURE)
     }
@@ -207,19 +210,19 @@ impl Batches {
         self.due.extend(self.resting.extract_if(.., |_, until| *until <= now).map(|(id, _)| id));
     }
 
-    /// Drops the lines that have nothing to do.
+    /// Drops the idle queues.
     pub(super) fn tidy(&mut self, now: Time) {
         self.lines.retain(|_, line| !line.is_unused(now));
     }
 
-    /// A batch takes long. The requests behind it may need other ranges, so they stop waiting for it.
+    /// Lets a queue start its next batch, because this one has ended or is slow. The queued requests may not need the range that delays it.
     pub(super) fn pass(&mut self, name: TransactionName, batch: &BatchClient) {
         if let Some(id) = batch.line {
             self.line(id).running.take_if(|running| *running == name);
         }
     }
 
-    /// The attempt of a batch has ended. Its members without an outcome go on.
+    /// Handles the end of a batch's attempt: each unanswered member is retried, forwarded or run alone.
     pub(super) fn handle_ended(
         &mut self,
         now: Time,
@@ -246,7 +249,7 @@ impl Batches {
         batch.postponed.retain(|seat| !seat.has_left);
         self.handle_taken(now, &mut batch, outbox);
         if seats.extract_if(.., |seat| seat.has_left).count() > 0 {
-            // The members that have left may have caused the failure, and its places count them.
+            // The removed members may have caused the failure, and the member positions in it are no longer valid.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
@@ -283,7 +286,7 @@ impl Batches {
         self.conflicts.note_batch(batch.size, spared, met.iter().map(|(_, key)| key));
     }
 
-    /// The members whose keys were taken join the next batch. If that is no rare accident, they go home.
+    /// Keeps the members that could not reserve a key for the next batch, or forwards them to the key's home range if conflicts are frequent.
     fn handle_taken(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
         let taken = batch.postponed.iter().filter(|seat| seat.taken.is_some()).count();
         let is_accident = self.conflicts.is_accident(taken, batch.size);
@@ -296,7 +299,7 @@ impl Batches {
         }
     }
 
-    /// Halves the batches after a failure, and lets them grow slowly.
+    /// Adapts the batch size limit: half the batch's size after a failure, one more after a success.
     fn resize(&mut self, batch: &BatchClient) {
         let half = batch.seats.len().div_ceil(2);
         if let Some(Line { shrinkage, .. }) = batch.line.map(|id| self.line(id)) {
@@ -323,7 +326,7 @@ impl Batches {
         }
     }
 
-    /// Members go first in the next batch.
+    /// Requeues members for another batch: at the front of their queue, or among the gathered requests if they had none.
     fn retry(&mut self, line: Option<LineId>, seats: Vec<Seat>) {
         match line {
             Some(id) => seats.into_iter().rev().for_each(|seat| self.line(id).waiting.push_front(seat)),
@@ -331,7 +334,7 @@ impl Batches {
         }
     }
 
-    /// A member goes on without a batch. Guests and pipelines need their gateway for that.
+    /// Lets a member run as its own transaction. Forwarded requests and pipelines are returned to their gateway instead.
     fn set_apart(&mut self, seat: Seat, outbox: &mut Outbox<'_>) {
         mark!(MemberLeaves);
         if seat.member.ticket.is_none() && seat.member.request.batch.items.len() == 1 {
@@ -341,7 +344,7 @@ impl Batches {
         }
     }
 
-    /// Sends the members away that have caused a refusal. Returns the others.
+    /// Forwards, refuses or unbatches the members that caused a leader's refusal. Returns the members to batch again.
     fn handle_refusal(
         &mut self,
         now: Time,
@@ -359,7 +362,7 @@ impl Batches {
         for (mut seat, cause) in seats.into_iter().zip(causes) {
             seat.refusals += 1;
             let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
-            // Where two homes meet, the one in the lower range takes the work of both.
+            // When two home ranges keep conflicting, the one with the lower id takes the contended requests.
             let is_better =
                 |(range, _): &(RangeId, Bytes)| batch.line.is_none_or(|own| LineId::Home(*range) < own && is_repeated);
             match (&why, cause) {
@@ -386,7 +389,7 @@ impl Batches {
         staying
     }
 
-    /// Tells a line what its next batch must lock. True if it meets conflicts again and again.
+    /// Updates the keys that a queue's next batch locks. True if the conflict is a repeated one, or the refusal had another reason.
     fn note_refusal(
         &mut self,
         now: Time,
@@ -407,7 +410,7 @@ impl Batches {
         keys.iter().fold(was_last, |is_repeated, key| line.note_conflict(now, key, outbox) | is_repeated)
     }
 
-    /// A member goes to the line for the range of a contended key: at that range's leader if it may, else here.
+    /// Moves a member to the queue of a contended key's range: at that range's leader if the request can be forwarded, else on this node.
     fn send_home(&mut self, now: Time, seat: Seat, (range, key): (RangeId, Bytes), outbox: &mut Outbox<'_>) {
         let request = &seat.member.request;
         if seat.member.ticket.is_some() || (self.has_homes && request.way == Way::Direct) {
@@ -438,8 +441,8 @@ fn take_batch(waiting: &mut VecDeque<Seat>, members_max: usize) -> Vec<Seat> {
     seats
 }
 
-/// For each member, the one of these keys that it uses, with its range; of several, that in the lowest range. A key that no member names
-/// counts for all that may use unnamed keys.
+/// For each member, the conflicting key that it names, with the key's range; of several, the one with the lowest range id. A key that no member names
+/// is attributed to all members that may use undeclared keys.
 fn causes(seats: &[Seat], keys: &[Bytes], outbox: &Outbox<'_>) -> Vec<Option<(RangeId, Bytes)>> {
     let located = keys.iter().filter_map(|key| Some((&key[..], (outbox.ranges.owner_of(key)?, key.clone()))));
     let located: BTreeMap<&[u8], (RangeId, Bytes)> = located.collect();

@@ -1,8 +1,8 @@
-//! [`BlockedGuests`]: the clients that wait at this node, as their home, for keys of several ranges.
+//! [`BlockedGuests`]: blocking commands on keys of several ranges, which were forwarded to this node (*guests*) because it leads their home range.
 //!
-//! Each guest is a transaction with a place among the blocked clients of every such range. So a leader can offer it a key, like any client that waits
-//! at a coordinator. But that takes several commits, so the leaders send writes of these keys here. The batch that fills a key then serves the client
-//! too, and *borrows* its transaction until it knows its own outcome.
+//! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders can wake it. But that takes
+//! several commits, so the leaders redirect writes of these keys here. The batch that pushes to a key then serves the blocked client too. It
+//! *borrows* the client's transaction, which gets no input until the batch's outcome is known.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -19,20 +19,20 @@ use super::clients::{ActiveTransaction, BatchClient};
 use super::line::LineId;
 use crate::cache::RangeCache;
 
-/// A blocking command behind so many waiting clients will get no element soon.
+/// With this many clients blocked on each of its keys, a new blocking command will get no element soon.
 const LONG_QUEUE: usize = 8;
 
-/// A blocking command behind a long queue waits so long for other requests that could share its batch.
+/// How long a blocking command behind a long queue waits for other requests that could share its batch.
 const PATIENCE: Duration = Duration::from_millis(20);
 
-/// See the [module](self).
+/// The transactions of forwarded blocking commands, indexed by key and by connection.
 #[derive(Debug, Default)]
 pub(super) struct BlockedGuests {
-    /// For each home and data key: when each guest arrived, and the name of its transaction.
+    /// For each home range and data key: the arrival time and the transaction of each blocked command.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
     /// The name of the latest transaction of each lane.
     by_lane: BTreeMap<(NodeId, LaneId), TransactionName>,
-    /// The borrowed transactions with their names, by the batch that has served them.
+    /// The transactions that are suspended while a batch commits their pops, keyed by that batch.
     borrowed: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
 }
 
@@ -71,35 +71,35 @@ impl BlockedGuests {
         if awaited_keys(command).iter().map(waiting).min() >= Some(LONG_QUEUE) { PATIENCE } else { Duration::ZERO }
     }
 
-    /// The transaction of a lane of any node.
+    /// The transaction of the blocking command that was forwarded for this node and lane.
     pub(super) fn name_of(&self, node: NodeId, lane: LaneId) -> Option<TransactionName> {
         self.by_lane.get(&(node, lane)).copied()
     }
 }
 
 impl Coordinator {
-    /// Whether guests of this home wait here.
+    /// Whether any command that was forwarded to this home range is blocked here.
     pub(crate) fn has_blocked_guests(&self, home: RangeId) -> bool {
         self.blocked.by_key.contains_key(&home)
     }
 
-    /// The guests that wait for a data key, if there are any.
+    /// The forwarded commands that are blocked on a data key, if there are any.
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
-        // A guest may be taking an element that a leader has offered it. If it kept the batches from serving the guests behind it,
-        // their elements would have to be offered too, and so on.
+        // Skip a client that is taking an element offered by a leader. If it kept batches from serving the clients behind it,
+        // the leader would have to offer their elements too, and so on.
         let is_in_line =
             |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_taking);
         let line = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_in_line);
         Some(Waiters::of(line.map(|name| self.waiter(home, name))))
     }
 
-    /// The guest of this home whose transaction has this name, if it waits and a batch may serve it.
+    /// The blocked client of transaction `name`, if it was forwarded to `home` and a batch may serve it now.
     pub(crate) fn waiter(&self, home: RangeId, name: TransactionName) -> Option<Waiter> {
         let (own, member) = self.transactions.get(&name).filter(|it| it.may_be_served())?.guest()?;
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 
-    /// Ends the wait of each guest whose ticket is not valid any more.
+    /// Ends the wait of each forwarded command whose ticket (the leader's permission to commit it) is no longer valid.
     pub(crate) fn check_tickets(
         &mut self,
         now: Time,
@@ -112,7 +112,7 @@ impl Coordinator {
         }
     }
 
-    /// Ends the wait of one lane's guest, whose ticket has just ended.
+    /// Ends the wait of the command that `origin` has forwarded, because its commit ticket has just become invalid.
     #[inline]
     pub(crate) fn dismiss(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         let is_its = |name: &TransactionName| {
@@ -126,7 +126,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes the transactions that the evaluation of a batch has served out of service. The caller has seen that they wait.
+    /// Suspends the transactions of the blocked clients that a batch has served. The caller has checked that they still wait.
     pub(super) fn borrow(&mut self, batch: TransactionName, woken: &[Waiter]) {
         for name in woken.iter().filter_map(|woken| woken.transaction) {
             if let Some(transaction) = self.transactions.remove(&name) {
@@ -137,7 +137,7 @@ impl Coordinator {
         }
     }
 
-    /// A batch has ended. The guests that it has borrowed end with it, or wait again; those that have found nothing in it begin to wait.
+    /// After a batch, ends or resumes the transactions that it had suspended. Its blocking commands that found no data begin to wait.
     pub(super) fn settle_blocked(
         &mut self,
         now: Time,

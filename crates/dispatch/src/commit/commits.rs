@@ -1,4 +1,4 @@
-//! [`Commits`]: atomic commit, from Prepare to Forget. It goes on when the client has its answer, or is gone.
+//! [`Commits`]: the atomic commit protocol, from Prepare to Forget. A commit runs to its end even after the client is answered or gone.
 //!
 //! ```text
 //!  Voting ── all say Yes to the coordinator ──────────────────────────┬─> Finishing(commit) ──> Forgetting
@@ -25,7 +25,7 @@ use prost::Message as _;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::Evaluation;
 
-/// Recovery gives a large transaction time to reach its ranges at this rate.
+/// The assumed transfer rate. The timeout before recovery grows by the time that a transaction's parts need at this rate.
 const BYTES_PER_MS: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,14 +47,14 @@ struct Commit {
     sent_at: Time,
     /// When the transaction began, or a pending participant last answered.
     advanced_at: Time,
-    /// Whether the coordinator can no longer take a forgotten part for a refused one.
+    /// Whether the parts' records may be deleted: the original coordinator can no longer mistake a missing record for a No vote.
     may_forget: bool,
     /// Whether the client is answered only when all parts are finished: see [`Part::is_awaited`](dstore_transaction::messages::Part::is_awaited).
     is_awaited: bool,
     is_batch: bool,
     /// Set if this node may revoke the transaction: the time in which a healthy range votes.
     vote_time: Option<Duration>,
-    /// Whether another node may revoke the transaction.
+    /// Whether all parts must log a confirmation before the commit, because the original coordinator may still revoke the transaction.
     must_confirm: bool,
     /// A range whose leader has said that it cannot vote now.
     stalled: Option<RangeId>,
@@ -117,13 +117,13 @@ impl Commit {
     }
 }
 
-/// See the [module](self).
+/// The commits that this node coordinates or recovers, with their locks.
 #[derive(Debug, Default)]
 pub(super) struct Commits {
     all: BTreeMap<Id, Commit>,
-    /// The locks of the transactions that are not finished.
+    /// The locks of this node's unfinished transactions. They predict conflicts before a Prepare is sent.
     locked: LockBag,
-    /// Whether each transaction is committed, from its last vote until all parts are finished.
+    /// The outcome (true for commit) of each transaction, from its decision until all parts are finished.
     finishing: BTreeMap<Id, bool>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
@@ -152,7 +152,7 @@ impl Commits {
         Some(self.pending(id).first()?.range)
     }
 
-    /// Whether each transaction is committed, for those whose parts are being finished.
+    /// The outcome (true for commit) of each transaction that is decided but not finished.
     pub(super) fn outcomes(&self) -> BTreeMap<Id, bool> {
         self.finishing.clone()
     }
@@ -172,7 +172,7 @@ impl Commits {
         locks.reads.keys().filter(|key| self.locked.forbids(key, locks)).cloned()
     }
 
-    /// Sends the parts of an evaluation, which has one for each participant. Takes its changes and messages.
+    /// Sends a Prepare to each participant. The evaluation has one part for each; its parts and Pub/Sub messages are moved out.
     pub(super) fn prepare(
         &mut self,
         now: Time,
@@ -199,7 +199,7 @@ impl Commits {
         id
     }
 
-    /// Takes over a transaction of which a range has a record.
+    /// Begins the recovery of a transaction whose record in a range is overdue.
     pub(super) fn recover(
         &mut self,
         now: Time,
@@ -218,7 +218,7 @@ impl Commits {
         self.all.entry(id).or_insert(commit).enter(now, id, phase, outbox);
     }
 
-    /// Takes an answer. If it completes the vote, returns the transaction and the outcome.
+    /// Handles a participant's answer. Returns the transaction's name and outcome once its client can be told.
     pub(super) fn handle_answer(
         &mut self,
         now: Time,

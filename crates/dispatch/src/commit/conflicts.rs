@@ -1,25 +1,25 @@
-//! [`Conflicts`]: how often this node's own writes have lately met conflicts. That decides how they run.
+//! [`Conflicts`]: tracks the recent conflict rate of local writes, to decide whether they run optimistically, reserve their keys, or are forwarded.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use bytes::Bytes;
 
-/// Batches reserve their keys while more than one member in so many would fail for another's sake. Chance explains some excess.
+/// Batches reserve their keys while more than one member in N would fail for another member's conflict. `WASTED_EXCESS` tolerates random bursts.
 const WASTED_ONE_IN: usize = 4;
 const WASTED_EXCESS: usize = 12;
 
-/// The writes go to one home if more than one in so many meets a conflict, each on another key.
+/// Ranges are *crowded* if more than one write in N conflicts, each on a different key. All their writes then go to one home range.
 const CROWDED_ONE_IN: usize = 10;
 const CROWDED_EXCESS: usize = 7;
 
-/// A key among those of so many conflicts is hot, and gets a home by itself.
+/// The number of conflicting keys remembered. A key that recurs is hot and gets its own home range, so it does not count as crowding.
 const RECENT_KEYS: usize = 16;
 
-/// See the [module](self).
+/// Leaky-bucket counters of the conflicts of this node's write batches.
 #[derive(Debug, Default)]
 pub(super) struct Conflicts {
-    /// Each counter grows while its share is exceeded, and shrinks otherwise.
+    /// Each counter grows while its rate (`WASTED_ONE_IN`, `CROWDED_ONE_IN`) is exceeded, and shrinks otherwise.
     waste: usize,
     crowding: usize,
     /// The hashes of the keys of the last conflicts.
@@ -27,7 +27,7 @@ pub(super) struct Conflicts {
 }
 
 impl Conflicts {
-    /// A batch of so many members has ended. `spared` had no part in its conflict, which these keys have caused.
+    /// Counts an ended batch. `keys` caused its conflicts; `spared` is the number of members of a conflicting batch that had no conflict themselves.
     pub(super) fn note_batch<'a>(&mut self, members: usize, spared: usize, keys: impl Iterator<Item = &'a Bytes>) {
         for hash in keys.map(|key| BuildHasherDefault::<DefaultHasher>::default().hash_one(key)) {
             if !self.recent.contains(&hash) {
@@ -37,12 +37,12 @@ impl Conflicts {
             }
         }
         self.crowding = self.crowding.saturating_sub(members).min(2 * CROWDED_EXCESS * CROWDED_ONE_IN);
-        // Several large batches in a row may be lucky.
+        // The cap is high, because several large batches in a row may avoid conflicts by chance.
         self.waste =
             (self.waste + spared * WASTED_ONE_IN).saturating_sub(members).min(10 * WASTED_EXCESS * WASTED_ONE_IN);
     }
 
-    /// Whether so many members of a batch have met a conflict by chance, so that they need no home.
+    /// Whether `count` conflicts in a batch of `members` can be chance, so that retrying here is better than forwarding.
     pub(super) fn is_accident(&self, count: usize, members: usize) -> bool {
         !self.are_crowded() && count <= members.div_ceil(2)
     }
@@ -60,7 +60,7 @@ impl Conflicts {
 mod tests {
     use super::*;
 
-    /// The verdicts after ten batches of 32, each with so many conflicts.
+    /// Returns `(need_reservations, are_crowded)` after ten batches of 32 members, each with `count` conflicts.
     fn after(count: usize, key: fn(usize) -> usize) -> (bool, bool) {
         let mut conflicts = Conflicts::default();
         for batch in 0..10 {

@@ -1,4 +1,4 @@
-//! [`Context`]: what all transactions of a node use.
+//! [`Context`]: the timeouts, outputs and commit state that all transactions of a coordinator share.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -9,13 +9,13 @@ use dstore_wire::{Batch, Work};
 
 use super::outbox::Outbox;
 
-/// Further pairs of ranges count only in the sum.
+/// The most pairs of ranges that are counted separately. Further pairs count only in the total.
 const PAIRS_MAX: usize = 256;
 
-/// Longer keys are shortened.
+/// Reported keys are truncated to this length.
 const KEY_BYTES_MAX: usize = 66;
 
-/// See the [module](self).
+/// The number of commands across ranges, in total and for each pair of ranges.
 #[derive(Debug, Default)]
 pub(super) struct Crossings {
     commands: u64,
@@ -23,7 +23,7 @@ pub(super) struct Crossings {
 }
 
 impl Crossings {
-    /// Counts requests that have run together. One of them has these lowest and highest head keys, and stands for all.
+    /// Counts requests that have run together. `first` and `last` are the lowest and highest key of one request, which is the sample for all.
     /// `keys`: the number of keys in their parts, if they had any.
     pub(super) fn note<'a>(
         &mut self,
@@ -37,7 +37,7 @@ impl Crossings {
         else {
             return;
         };
-        // MULTI and EXEC count as commands elsewhere.
+        // Add two for MULTI and EXEC, as the other command counters do.
         let count = |work: &Work| if let Work::Block { commands, .. } = work { commands.len() as u64 + 2 } else { 1 };
         let commands = all.flat_map(|batch| &batch.items).map(|item| count(&item.work)).sum();
         let (first, last, load) = (prefix(first), prefix(last), u64::max(commands, keys as u64));
@@ -48,7 +48,7 @@ impl Crossings {
         }
     }
 
-    /// What was counted since the last call.
+    /// Returns the counts since the last call, and resets them.
     pub(super) fn take(&mut self) -> Traffic {
         let Crossings { commands, by_ranges } = std::mem::take(self);
         Traffic { crossing: commands, crossings: by_ranges.into_values().collect(), ..Traffic::default() }

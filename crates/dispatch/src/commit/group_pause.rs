@@ -1,35 +1,35 @@
-//! [`GroupPause`]: the group commit of a line with few clients.
+//! [`GroupPause`]: the group commit delay of a request queue with few clients.
 //!
-//! Clients that were just answered mostly write again at once. Without a pause, a few of them take turns: each has a batch of its own, and waits
-//! for another's too. So the next batch waits briefly until all are back. A single client never waits.
+//! Clients that were just answered mostly write again at once. Without a pause, a few clients alternate: each has a batch of its own, and also waits
+//! for another client's batch. So the next batch waits briefly for all their next requests. A single client never waits.
 
 use std::time::Duration;
 
 use dstore_raft::Time;
 
-/// More clients fill their batches without a pause.
+/// With more clients than this, batches fill without a pause.
 pub(super) const CLIENTS_MAX: usize = 8;
 
 /// The pause is at most this long, and at most as long as the last batch took.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
 
-/// Each pause in vain doubles the number of batches without one, up to this.
+/// Each pause that ends without the expected writers doubles the number of batches that skip the pause, up to this limit.
 const BACKOFF_BATCHES_MAX: u32 = 32;
 
-/// See the [module](self).
+/// Decides whether a queue's next batch waits for more writers, and for how long.
 #[derive(Debug, Default)]
 pub(super) struct GroupPause {
-    /// When the last batch began, and its writers.
+    /// The start time of the last batch, and its number of writers.
     last: (Time, usize),
     /// The number of writers that the next batch waits for, and until when.
     expected: Option<(usize, Time)>,
-    /// The batches without a pause after the next pause in vain, and those that are left after the last one.
+    /// How many batches will skip the pause after the next unsuccessful one. `skipped` counts down the current skips.
     backoff: u32,
     skipped: u32,
 }
 
 impl GroupPause {
-    /// A batch begins with so many writers.
+    /// Records the start of a batch, and backs off if fewer writers came than expected.
     pub(super) fn note_begun(&mut self, now: Time, writers: usize) {
         match self.expected.take() {
             Some((expected, _)) if writers < expected => {
@@ -42,7 +42,7 @@ impl GroupPause {
         self.last = (now, writers);
     }
 
-    /// The last batch has answered its clients, while so many other writers wait.
+    /// Plans the next pause after a batch has answered its clients. `waiting` is the number of writers already queued.
     pub(super) fn note_answered(&mut self, now: Time, waiting: usize) {
         let (began, answered) = self.last;
         let pauses = self.skipped == 0 && (2..=CLIENTS_MAX).contains(&(answered + waiting));

@@ -1,4 +1,5 @@
-//! [`Line`]: the requests that contend for the keys of one range. They run in batches, one behind the other, so they never conflict.
+//! [`Line`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they do not conflict with each other.
+//! Only a batch that has exceeded its time is not waited for.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -15,12 +16,12 @@ use super::group_pause::{CLIENTS_MAX, GroupPause};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 
-/// Names a line.
+/// Identifies a request queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum LineId {
-    /// The line for the contended keys of a range.
+    /// The queue for the contended keys of a range, which is called the requests' *home*.
     Home(RangeId),
-    /// The line for this node's own writes while they meet many conflicts. Its batches reserve their keys in all ranges.
+    /// The queue for this node's own writes while they meet many conflicts. Its batches reserve (try-lock) their keys in all ranges.
     Reserving,
 }
 
@@ -30,16 +31,16 @@ impl LineId {
     }
 }
 
-/// A key of another range that has caused two conflicts within this time is locked by all batches, for as long again.
+/// If a key causes two conflicts within this time, all batches of the queue lock it until this time after the last conflict.
 const CONTENDED_FOR: Duration = Duration::from_secs(1);
 
-/// Further keys are not remembered.
+/// The most contended keys that a queue remembers.
 const CONTENDED_MAX: usize = 64;
 
-/// After so many batches that needed no other range, plain writes stop joining. They are cheaper in their range.
+/// After this many single-range batches in a row, the leader stops forwarding plain writes to the queue. They are cheaper in their range.
 const SINGLE_BATCHES_MAX: u32 = 4;
 
-/// See the [module](self).
+/// A queue (*line*) of contending requests, with the conflict history that decides which keys its next batch locks.
 #[derive(Debug, Default)]
 pub(super) struct Line {
     pub(super) waiting: VecDeque<Seat>,
@@ -47,7 +48,7 @@ pub(super) struct Line {
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
     pub(super) has_conflicted: bool,
-    /// By how many members the line's batches are smaller than they could be. On a saturated node, a large batch is too slow and falls apart.
+    /// Subtracted from the maximum batch size. On a saturated node, a large batch times out and its members run alone.
     pub(super) shrinkage: usize,
     /// The next batch locks these keys too.
     wanted: BTreeMap<RangeId, Locks>,
@@ -61,20 +62,20 @@ pub(super) struct Line {
 }
 
 impl Line {
-    /// Whether the line has nothing to do and nothing to remember.
+    /// Expires old conflicts. True if the queue then has no requests, no running batch and no contended keys.
     pub(super) fn is_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
         self.waiting.is_empty() && self.running.is_none() && self.contended.is_empty()
     }
 
-    /// The time until which all the line's requests wait for others to join them, if they do.
+    /// The time until which the next batch is delayed to collect more requests; none if there is no delay.
     pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
         let first = self.waiting.front()?;
         let of_blocking = self.waiting.iter().all(|seat| now < seat.rests_until).then_some(first.rests_until);
         of_blocking.or_else(|| self.group_pause.pause(now, writers(&self.waiting)))
     }
 
-    /// The batch with this name begins.
+    /// Marks a batch as running, and records its members' time in the queue.
     pub(super) fn begin(&mut self, now: Time, name: TransactionName, seats: &[Seat]) {
         self.running = Some(name);
         for seat in seats {
@@ -83,19 +84,19 @@ impl Line {
         self.group_pause.note_begun(now, writers(seats));
     }
 
-    /// A batch has answered its members.
+    /// Records that a batch has succeeded, and plans the group commit delay.
     pub(super) fn note_success(&mut self, now: Time) {
         self.has_conflicted = false;
         self.group_pause.note_answered(now, writers(&self.waiting));
     }
 
-    /// An evaluation had parts in these ranges.
+    /// Records the ranges in which the last batch had parts.
     pub(super) fn note_ranges(&mut self, ranges: Vec<RangeId>) {
         self.single_batches = if ranges.len() == 1 { self.single_batches.saturating_add(1) } else { 0 };
         self.ranges = ranges;
     }
 
-    /// A key has caused a conflict, so the next batch locks it. True if that has happened shortly before too.
+    /// Records a conflict on a key, so that the next batch locks it. True if the key had another conflict within `CONTENDED_FOR`.
     pub(super) fn note_conflict(&mut self, now: Time, data_key: &Bytes, outbox: &Outbox<'_>) -> bool {
         want_key(&mut self.wanted, data_key, outbox);
         let is_repeated = self.contended.get(data_key).is_some_and(|(until, _)| now < *until);
@@ -106,7 +107,7 @@ impl Line {
         is_repeated
     }
 
-    /// A key that a guest names and that keeps causing conflicts, with its range, if that is lower than this home.
+    /// A repeatedly contended key of the request, with its range, if that range has a lower id than `home`.
     pub(super) fn lower_home(
         &self,
         now: Time,
@@ -135,8 +136,8 @@ impl Line {
         locks.iter().for_each(|(range, locks)| self.wanted.entry(*range).or_default().join(locks));
     }
 
-    /// What a batch of these members needs before its evaluation. It locks their keys in the line's own range, which is mostly led here. Otherwise a
-    /// plain write of a hot key would always come between its evaluation and its Prepare.
+    /// The locks and stamps that a batch needs before its evaluation. It locks its members' keys in the home range, which is usually led here.
+    /// Otherwise a plain write of a hot key would always come between the evaluation and the Prepare.
     pub(super) fn locks(&mut self, now: Time, id: LineId, seats: &[Seat], outbox: &Outbox<'_>) -> BatchLocks {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
@@ -167,7 +168,7 @@ impl Line {
     }
 }
 
-/// The number of these requests that do not block, as far as it matters to [`GroupPause`].
+/// Counts the non-blocking requests, up to one more than the client limit of [`GroupPause`].
 fn writers<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> usize {
     seats.into_iter().filter(|seat| seat.member.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
 }

@@ -1,9 +1,9 @@
-//! [`Locking`]: the unreplicated locks and waits that one transaction has at leaders, and those that its next attempt needs.
+//! [`Locking`]: the unreplicated locks and waits that one transaction has at leaders, and the locks that its next attempt needs.
 //!
-//! Locks are taken in the order of their ranges, so nobody waits in a circle. That costs a round trip for each range. Once it has taken until the first
-//! renewal, a transaction *asks ahead* for all remaining locks. It gives those back while it is queued for an earlier one.
+//! Locks are taken in the order of range ids, which prevents deadlock but costs a round trip for each range. A transaction that still lacks locks at
+//! its first renewal *asks ahead*: it requests all remaining locks at once. While it is queued in one range, it releases its locks in later ones.
 //!
-//! A transaction that waits long for one range *stands back*: it gives up its other locks, and begins again when its turn there has come.
+//! A transaction that waits long for one range *stands back*: it releases its other locks, and begins again when that range grants the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,19 +15,19 @@ use dstore_transaction::{KeySet, Locks};
 use super::outbox::Outbox;
 use crate::evaluation::Evaluation;
 
-/// A transaction that has failed on new keys so many times locks all keys.
+/// A transaction whose lock set has grown this many times locks all keys.
 const GROWTHS_MAX: u32 = 4;
 
-/// So many locks must fit into the timeout of a request. Each may take a round trip, so further ones extend it.
+/// This many lock grants must fit into the request timeout. Each may take a round trip, so further grants extend the timeout.
 const USUAL_GRANTS: usize = 2;
 
-/// A transaction stands back at once so many times. Then it bears twice as many stalls each time, so that it cannot starve.
+/// For this many retreats, a transaction releases its other locks at the first stall. Then the stalls that it tolerates double, so it cannot starve.
 const QUICK_RETREATS: u32 = 4;
 
-/// A leader that has not answered at so many renewals counts as stalled.
+/// A leader that has not answered for this many renewals counts as stalled.
 const SILENT_RENEWALS: u32 = 3;
 
-/// What a transaction that takes locks waits for.
+/// The reason why a transaction is still in its locking phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Awaits {
     /// The range has no known leader.
@@ -44,48 +44,48 @@ pub(super) struct Locking {
     /// The keys of all evaluations that have failed.
     wanted: BTreeMap<RangeId, Locks>,
     growths: u32,
-    /// How often the transaction was found waiting for this node's replicas.
+    /// The number of intervals that the transaction has waited for this node's replicas.
     lags: u32,
-    /// The range that the transaction last waited for.
+    /// The range whose local replica the transaction last waited for.
     lagging: Option<RangeId>,
     /// The most locks that an attempt was granted.
     grants_max: usize,
-    /// Names the locks in `asked`.
+    /// Identifies the lock requests in `asked`.
     id: Id,
     asked: BTreeMap<RangeId, (Participant, Option<(Grant, Time)>)>,
-    /// Whether the transaction has taken so long that it asks ahead.
+    /// Whether locks were still missing at a renewal, so that the transaction requests all remaining ones at once.
     is_slow: bool,
-    /// Whether it asks all ranges at once from the start, because many writers wait for it.
+    /// Whether the transaction asks all ranges at once from the start, because its locks block many writers.
     is_parallel: bool,
     /// The last range in which the transaction was queued while it had all earlier locks.
     queued_in: Option<RangeId>,
-    /// The range that the transaction waits for while it stands back.
+    /// The stalled range for which the transaction has released all its other locks.
     stands_behind: Option<RangeId>,
-    /// How often the transaction has stood back.
+    /// How often the transaction has released its other locks because a range stalled.
     retreats: u32,
-    /// The renewals since the last grant, and the signs that the next one will take long.
+    /// The number of renewals since the last grant. `stalls` counts the signs that the next grant will take long.
     renewals: u32,
     stalls: u32,
     /// The asked ranges that were congested, and are asked again.
     busy: BTreeSet<RangeId>,
-    /// This range has offered a key for the next evaluation.
+    /// The range that has woken this blocked client with a lock for the next evaluation.
     offered: Option<RangeId>,
-    /// The turn that a woken client keeps at a leader. It outlasts the attempts.
+    /// The leader at which a woken client keeps its priority over other blocked clients. It lasts across attempts.
     turn: Option<(Participant, Id)>,
-    /// Set for a batch.
+    /// The lock options, if the transaction is a batch.
     batch: Option<BatchLocks>,
 }
 
-/// What a batch needs before its evaluation.
+/// The locks and applied stamps that a batch needs before its evaluation.
 #[derive(Debug, Default)]
 pub(super) struct BatchLocks {
     /// The keys to lock.
     pub(super) wanted: BTreeMap<RangeId, Locks>,
-    /// This range should send the writes of the wanted keys to the next batch.
+    /// The range whose leader should forward plain writes of the locked keys to the next batch.
     pub(super) inviting: Option<RangeId>,
     /// Whether the batch takes only the keys that are free. It waits in no queue then, so it asks all ranges at once.
     pub(super) is_reservation: bool,
-    /// This node's replicas must reach these stamps: there the batch before it is prepared.
+    /// The stamps that this node's replicas must apply first, so that they include the previous batch's Prepare.
     pub(super) after: BTreeMap<RangeId, u64>,
 }
 
@@ -98,7 +98,7 @@ impl Locking {
         Locking { wanted: std::mem::take(&mut batch.wanted), batch: Some(batch), ..Locking::new(name) }
     }
 
-    /// Whether the transaction has a lock in a range.
+    /// Whether the transaction has requested a lock or a wait in a range, granted or not.
     pub(super) fn has(&self, range: RangeId) -> bool {
         self.asked.contains_key(&range)
     }
@@ -128,7 +128,7 @@ impl Locking {
         self.batch.as_ref().is_some_and(|batch| batch.is_reservation)
     }
 
-    /// The number of the locks; 0 if there are none.
+    /// The number in the id of the current lock requests; 0 if there are none.
     pub(super) fn number(&self) -> u64 {
         if self.asked.is_empty() { 0 } else { self.id.number }
     }
@@ -146,11 +146,11 @@ impl Locking {
         self.wanted.contains_key(&range) || self.asked.contains_key(&range)
     }
 
-    /// Moves wanted keys to the ranges that have them after splits and merges. Otherwise an evaluation that takes longer than the time between two of
-    /// these would never run under its locks. Fails with a range whose keys may have no replica here yet.
+    /// Reassigns the wanted keys to their current ranges. Otherwise an evaluation that takes longer than the time between two splits or merges would
+    /// never run under its locks. Fails with a range whose keys may have no replica here yet.
     fn regroup(&mut self, outbox: &Outbox<'_>) -> Result<(), RangeId> {
         self.batch.iter_mut().for_each(|batch| batch.after.retain(|range, _| outbox.ranges.state(*range).is_some()));
-        // A change of the library needs the same lock in every range that is not down. Its next evaluation names them.
+        // A metadata change needs the same lock in every range that is not down. If that set has changed, the next evaluation rebuilds it.
         if self.wanted.values().any(|locks| locks.writes == KeySet::everything()) {
             let needed =
                 outbox.ranges.states().map(|(range, _)| range).filter(|range| !outbox.ranges.route(*range).is_down);
@@ -220,7 +220,7 @@ impl Locking {
         self.is_parallel = true;
     }
 
-    /// The next attempt keeps all other writers from the ranges that this evaluation writes.
+    /// Makes the next attempt read-lock the whole of each range that this evaluation writes, which excludes other writers.
     pub(super) fn want_ranges(&mut self, evaluation: &Evaluation, outbox: &Outbox<'_>) {
         for (range, replica) in outbox.ranges.states() {
             if evaluation.parts.get(&range).is_some_and(|(locks, _)| !locks.writes.is_empty()) {
@@ -229,7 +229,7 @@ impl Locking {
         }
     }
 
-    /// The range that the transaction waits for: the lowest whose lock is wanted and not granted, unless it stands back.
+    /// The range that the transaction waits for: `stands_behind` if set, else the lowest range whose lock is wanted and not granted.
     fn first_missing(&self) -> Option<RangeId> {
         self.stands_behind
             .or_else(|| self.wanted.keys().copied().find(|range| !matches!(self.asked.get(range), Some((_, Some(_))))))
@@ -238,7 +238,7 @@ impl Locking {
     /// Asks for the next locks. None if an evaluation may begin.
     pub(super) fn advance(&mut self, outbox: &mut Outbox<'_>) -> Option<Awaits> {
         if self.stands_behind.is_some() {
-            // The transaction's turn has come. Asking for the earlier locks with this one could close a circle of waits.
+            // The stalled lock was granted. Holding it while requesting locks in earlier ranges could deadlock, so start over.
             self.release(&[], outbox);
         }
         if self.asked.is_empty()
@@ -264,7 +264,7 @@ impl Locking {
         if let Some(range) = self.wanted.keys().find(|range| outbox.ranges.participant(**range).is_none()) {
             return Some(Awaits::Leader(*range));
         }
-        // Transactions on the same keys queue for their first lock, so only one of them asks ahead.
+        // Transactions on the same keys queue for their first lock, so only one of them requests its remaining locks in parallel.
         let asks_ahead = match self.is_parallel {
             true => self.queued_in < Some(range),
             false => self.is_slow && self.queued_in != Some(range) && self.wanted.keys().next() != Some(&range),
@@ -281,7 +281,7 @@ impl Locking {
         Some(Awaits::Grant(range))
     }
 
-    /// A lock waits in a range's queue. The owner of its keys may wait for a later range, so the locks there are given back.
+    /// Releases the locks in later ranges when a lock request is queued in `range`: the current holder may be waiting for them.
     pub(super) fn note_queued(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let is_awaited = self.is_parallel && matches!(self.asked.get(&range), Some((_, None)));
         if self.first_missing() != Some(range) && !is_awaited {
@@ -294,9 +294,9 @@ impl Locking {
         }
     }
 
-    /// The lock in this range will take long. Others must not wait for that, so the transaction stands back.
+    /// Counts a sign that the lock in `range` will take long. After enough signs, releases all other locks, so that they block nobody meanwhile.
     pub(super) fn note_stalled(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
-        // A parallel lock hears of short waits too.
+        // Leaders also report short waits of parallel locks, so ignore reports before the first renewal.
         let is_early = self.is_parallel && !self.is_slow;
         if self.first_missing() != Some(range) || self.asked.len() < 2 || is_early || self.batch.is_some() {
             return;
@@ -326,7 +326,7 @@ impl Locking {
         }
     }
 
-    /// A range has refused the lock for now.
+    /// Records that a congested range has refused the lock. The next renewal requests it again.
     pub(super) fn note_busy(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         self.busy.insert(range);
         self.note_queued(range, outbox);
@@ -351,19 +351,18 @@ impl Locking {
         self.asked.iter().filter_map(|(range, (_, granted))| granted.map(|(grant, at)| (*range, grant, at)))
     }
 
-    /// For each granted lock, the stamp behind which its keys have not changed.
+    /// For each granted lock, the stamp after which its keys have not changed.
     pub(super) fn changed_at(&self) -> BTreeMap<RangeId, u64> {
         self.grants().map(|(range, grant, _)| (range, grant.changed_at)).collect()
     }
 
-    /// The latest date of the leaders that have granted locks.
+    /// The estimated wall-clock time of the fastest clock among the leaders that have granted locks.
     pub(super) fn date_ms(&self, now: Time) -> Option<u64> {
         self.grants().map(|(_, grant, at)| grant.date_ms.saturating_add(now.since(at).as_millis() as u64)).max()
     }
 
-    /// Counts an interval of waiting for this node's replica of a range. Locks must not keep others from the keys for long, so they are given up after
-    /// 2, 4, 8 ... intervals. If this node leads the range, they are given up after 8, 16 ... intervals. An interval does not count if the wait has got
-    /// further.
+    /// Counts an interval of waiting for this node's replica of a range. Locks must not block others for long, so this returns true after 2, 4, 8 ...
+    /// intervals, or after 8, 16 ... if this node leads the range. An interval does not count if the wait has moved on to a later range.
     pub(super) fn has_lagged_too_long(&mut self, range: RangeId, outbox: &mut Outbox<'_>) -> bool {
         let is_led_here = outbox.ranges.leader(range) == Some(outbox.last_id.node);
         if self.lagging.replace(range).is_some_and(|before| before < range) {
@@ -380,7 +379,7 @@ impl Locking {
         gives_up
     }
 
-    /// Keeps the locks alive. False if one has ended with its term.
+    /// Renews the locks. False if one was lost because its leader's term has ended.
     pub(super) fn renew(&mut self, outbox: &mut Outbox<'_>) -> bool {
         if let Some(range) = self.first_missing() {
             (self.is_slow, self.renewals) = (true, self.renewals + 1);
@@ -397,7 +396,7 @@ impl Locking {
         self.asked.values().all(|(participant, _)| outbox.ranges.participant(participant.range) == Some(*participant))
     }
 
-    /// A range has offered a key to a blocked client: this is its only lock now.
+    /// Releases all of a blocked client's waits, except in the range that has woken it with a lock.
     pub(super) fn keep_only(&mut self, range: RangeId, outbox: &mut Outbox<'_>) {
         let kept = self.asked.remove_entry(&range);
         self.release(&[], outbox);
@@ -405,7 +404,8 @@ impl Locking {
         (self.wanted, self.growths, self.offered) = (BTreeMap::new(), 0, Some(range));
     }
 
-    /// The offered lock ends with this evaluation. If that may fail for another reason, the client keeps its turn until [`Locking::end_turn`].
+    /// Asks the leader to keep a woken client's priority on its keys until [`Locking::end_turn`]. The offered lock ends with this attempt, which may
+    /// still fail in another range or while staging.
     pub(super) fn keep_turn(&mut self, evaluation: &Evaluation, outbox: &mut Outbox<'_>) {
         if let Some(range) = self.offered.take()
             && let (Some((participant, _)), Some((locks, _))) = (self.asked.get(&range), evaluation.parts.get(&range))
@@ -424,7 +424,7 @@ impl Locking {
         }
     }
 
-    /// Releases all locks, except in the ranges that get a step which ends theirs.
+    /// Releases all locks, but not at the leaders in `except`: their Prepare or Validate will release them.
     pub(super) fn release(&mut self, except: &[Participant], outbox: &mut Outbox<'_>) {
         (self.busy, self.offered, self.queued_in, self.stands_behind, self.renewals, self.stalls) = Default::default();
         for (participant, _) in

@@ -1,4 +1,7 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
+//!
+//! A request is evaluated optimistically, and its result counts only once the leaders of all its ranges have validated or prepared it. Contending
+//! requests are forwarded to the coordinator at the leader of one range, their *home*; the code calls them *guests*.
 
 mod batches;
 mod blocked;
@@ -45,14 +48,14 @@ pub(crate) struct Coordinator {
     transactions: BTreeMap<TransactionName, ActiveTransaction>,
     batches: Batches,
     blocked: BlockedGuests,
-    /// The reads that travel as commands, by their numbers, which rise.
+    /// The scatter-gather reads in flight. Their names rise, so the oldest is first.
     scatters: BTreeMap<TransactionName, Scatter>,
     timers: BTreeSet<(Time, TransactionName)>,
     /// The transactions that have their locks, and wait for this node's replicas.
     catching_up: BTreeSet<TransactionName>,
     repeats_at: Time,
 
-    /// Whether a change of the library may leave out the ranges that are down.
+    /// Whether a metadata change may leave out the ranges that are down.
     may_skip: bool,
 }
 
@@ -70,19 +73,19 @@ impl Coordinator {
         self.shared.last_id.node
     }
 
-    /// Whether a change of the library may leave out the ranges that are down.
+    /// Whether a metadata change may leave out the ranges that are down.
     pub(crate) fn may_skip_ranges(&self) -> bool {
         self.may_skip
     }
 
-    /// A replica on this node has applied entries.
+    /// Resumes the transactions that wait for a local replica, after one has applied entries.
     pub(crate) fn handle_applied(&mut self, now: Time, ranges: &mut RangeCache) {
         for name in self.catching_up.clone() {
             self.with(now, ranges, name, |active, context| active.transaction.handle_applied(context));
         }
     }
 
-    /// A range has lost its leader, or has a new one.
+    /// Records in the transactions' wait times that a range has lost or changed its leader.
     pub(crate) fn note_leader_change(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         let context = self.shared.context(now, ranges);
         for active in self.transactions.values_mut() {
@@ -90,7 +93,7 @@ impl Coordinator {
         }
     }
 
-    /// A range has another span, or is gone.
+    /// Tells all transactions that a range has a new span, or no longer exists.
     pub(crate) fn handle_reshaped(&mut self, now: Time, ranges: &mut RangeCache, range: RangeId) {
         for name in Vec::from_iter(self.transactions.keys().copied()) {
             self.with(now, ranges, name, |active, _| active.transaction.handle_reshaped(range));
@@ -113,7 +116,7 @@ impl Coordinator {
         }
     }
 
-    /// Takes a request that a range has handed over, because it is led here and is the request's home. Its result follows as [`Output::Outcome`].
+    /// Queues a request that was forwarded to `home`, a range that this node leads. Its result follows as [`Output::Outcome`].
     pub(crate) fn handle_guest(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, guest: Member) {
         self.shared.counts.guests += 1;
         let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
@@ -121,8 +124,8 @@ impl Coordinator {
         self.batches.admit(now, home, seat, &mut self.shared.outbox(ranges));
     }
 
-    /// Begins the batches of the requests so far; false if there are none. The later in a turn, the more requests share one.
-    /// `has_homes`: whether all nodes know homes.
+    /// Begins the batches of the queued requests; false if there are none. The later in a loop turn this is called, the larger the batches.
+    /// `has_homes`: whether all nodes support forwarding to home ranges.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
         if !self.batches.has_work() && !self.shared.moments.has_work() {
@@ -145,14 +148,14 @@ impl Coordinator {
 
     fn begin(&mut self, now: Time, ranges: &mut RangeCache, active: ActiveTransaction) {
         let name = active.transaction.name();
-        // A member that leaves its batch may be one that its client has given up.
+        // The name may be in use: the client of an unbatched member may have given it up and sent another request.
         if let Entry::Vacant(place) = self.transactions.entry(name) {
             place.insert(active);
             self.with(now, ranges, name, |active, context| active.transaction.begin_attempt(context));
         }
     }
 
-    /// The range in whose line a batch runs, if that batch waits for its evaluation.
+    /// The home range of a batch, if the batch is waiting for its evaluation.
     pub(crate) fn evaluating_line(&self, name: TransactionName) -> Option<RangeId> {
         self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.line?.home()
     }
@@ -204,7 +207,7 @@ impl Coordinator {
         }
     }
 
-    /// Answers the reads that have travelled as commands, and batches those without a result again.
+    /// Answers the scatter-gather reads that have succeeded, and requeues the others.
     fn end_reads(&mut self, now: Time, ranges: &mut RangeCache, ended: Vec<Scattered>) {
         let mut context = self.shared.context(now, ranges);
         let done = || ended.iter().filter_map(Scattered::done);
@@ -224,12 +227,12 @@ impl Coordinator {
         }
     }
 
-    /// When the oldest reads that travel as commands are given up. A message may be lost.
+    /// When the oldest scatter-gather read times out. Its messages may have been lost.
     fn scatter_deadline(&self) -> Time {
         self.scatters.first_key_value().map_or(Time::FAR_FUTURE, |(_, it)| it.began + self.shared.interval())
     }
 
-    /// A client of this node no longer waits. Its transaction may still commit if it has sent its parts, or is in a batch that has begun.
+    /// Cancels the request of a local client. It may still commit if its Prepares are sent, or if it is in a batch that has begun.
     pub(crate) fn leave(&mut self, now: Time, ranges: &mut RangeCache, origin: Origin) {
         self.batches.leave(|request| request.origin == origin);
         for batch in self.transactions.values_mut().filter_map(ActiveTransaction::batch_mut) {
@@ -258,7 +261,7 @@ impl Coordinator {
         self.with(now, ranges, name, |active, context| active.unblock(with_error, context));
     }
 
-    /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
+    /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
     pub(crate) fn recover(&mut self, now: Time, ranges: &mut RangeCache, overdue: Overdue, is_orphan: bool) {
         let Context { commits, outbox, counts, .. } = &mut self.shared.context(now, ranges);
         if !commits.has(overdue.id) && (is_orphan || !overdue.is_committed) {
@@ -327,7 +330,7 @@ impl Coordinator {
         self.shared.crossings.take()
     }
 
-    /// The counters.
+    /// The transaction counters since the node started.
     pub(crate) fn counts(&self) -> TransactionCounts {
         self.shared.counts
     }
@@ -354,7 +357,7 @@ impl Coordinator {
         open
     }
 
-    /// Passes input to a transaction and the resulting events to its client, and keeps its timer in step.
+    /// Passes input to a transaction and the resulting events to its client. Then reschedules its timer, or removes it if it has ended.
     fn with(
         &mut self,
         now: Time,
@@ -383,7 +386,7 @@ impl Coordinator {
         }
     }
 
-    /// The searches that have waited for a moment go on.
+    /// Resumes the searches that have waited for a shared snapshot.
     fn end_moment(&mut self, now: Time, ranges: &mut RangeCache, ended: &MomentClient) {
         for name in self.shared.moments.end(ended.moment.number) {
             self.with(now, ranges, name, |active, context| active.handle_moment(ended, context));

@@ -1,6 +1,6 @@
-//! [`Moments`]: the searches that wait for a [`Moment`]. See `docs/internals/search-across-ranges.md`.
+//! [`Moments`]: groups the searches that wait for a shared snapshot (a [`Moment`]). See `docs/internals/search-across-ranges.md`.
 //!
-//! Invariant: a search joins a moment only before that has asked for a lock. So its data and its date are not older than the request.
+//! Invariant: a search joins a snapshot only before the snapshot requests a lock. So neither its data nor its timestamp is older than the search.
 
 use std::sync::{Arc, Weak};
 
@@ -10,30 +10,30 @@ use dstore_wire::Batch;
 
 use crate::evaluation::Moment;
 
-/// A node has at most so many moments, because each may keep a copy of the write buffer. Further searches share the next ones.
+/// The most shared snapshots on a node, because each may keep a copy of the write buffer. Further searches wait and share the next ones.
 const MOMENTS_MAX: usize = 8;
 
-/// The searches that wait for one moment.
+/// The searches that wait for one shared snapshot.
 #[derive(Debug)]
 struct Group {
     moment: Arc<Moment>,
     searches: Vec<TransactionName>,
-    /// The work of the first search, until the moment's transaction begins.
+    /// The work of the first search, until the snapshot's transaction begins.
     work: Option<Arc<Batch>>,
     is_open: bool,
 }
 
-/// See the [module](self).
+/// The shared snapshots that are pending or in use on this node.
 #[derive(Debug, Default)]
 pub(super) struct Moments {
-    /// In the order of their numbers.
+    /// The pending snapshots with their searches, oldest first.
     groups: Vec<Group>,
     begun: Vec<Weak<Moment>>,
     count: u64,
 }
 
 impl Moments {
-    /// Lets a search wait for the next moment of these keys. Returns its number.
+    /// Lets a search wait for the next snapshot of these keys. Returns the snapshot's number.
     pub(super) fn join(&mut self, keys: &KeySet, search: TransactionName, work: &Arc<Batch>) -> u64 {
         if let Some(group) = self.groups.iter_mut().find(|group| group.is_open && group.moment.keys == *keys) {
             group.searches.push(search);
@@ -52,7 +52,7 @@ impl Moments {
             && self.begun.iter().filter(|moment| moment.strong_count() > 0).count() < MOMENTS_MAX
     }
 
-    /// The next moment whose transaction may begin, with the work of its first search.
+    /// The next snapshot whose transaction may begin, with the work of its first search.
     pub(super) fn poll(&mut self) -> Option<(Arc<Moment>, Arc<Batch>)> {
         if !self.has_work() {
             return None;
@@ -64,14 +64,14 @@ impl Moments {
         Some((moment, work))
     }
 
-    /// Later searches wait for another moment.
+    /// Stops further searches from joining this snapshot.
     pub(super) fn close(&mut self, number: u64) {
         if let Some(group) = self.groups.iter_mut().find(|group| group.moment.number == number) {
             group.is_open = false;
         }
     }
 
-    /// The transaction of a moment has ended. Returns its searches, some of which may have left.
+    /// Removes a snapshot whose transaction has ended. Returns its searches, some of which may have been cancelled.
     pub(super) fn end(&mut self, number: u64) -> Vec<TransactionName> {
         self.groups.extract_if(.., |group| group.moment.number == number).flat_map(|group| group.searches).collect()
     }

@@ -16,28 +16,28 @@ use crate::evaluation::EvaluationRequest;
 pub(crate) enum Output {
     /// Pass a step to a node, which may be this one. It may be lost.
     Step(NodeId, Step),
-    /// Pass this to the gates of a node, which may be this one. It may be lost.
+    /// Tell the snapshot pacer of a node, which may be this one, that a write pause is wanted or has ended. The message may be lost.
     Pause(NodeId, Pause),
     /// Evaluate a batch; then call [`Coordinator::handle_evaluated`](super::Coordinator::handle_evaluated).
     Evaluate(EvaluationRequest),
     /// The evaluation for this transaction is no longer needed. Its result must not be passed in.
     CancelEvaluation(TransactionName),
-    /// Run this on another thread, then call [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
+    /// Load a staged portion on another thread, then call [`Coordinator::handle_loaded`](super::Coordinator::handle_loaded) with this name.
     Load(TransactionName, dstore_transaction::PortionLoad),
     /// Pass the result of a request to the gateway.
     Outcome(Outcome),
     /// Give a blocked client back to the range that it came from: the batch that would have served it has failed.
     Return(RangeId, Member),
-    /// Tell the gateway.
+    /// Give the gateway a message to publish, or a note on the next outcome.
     Tell(Told),
 }
 
-/// See the [module](self).
+/// The coordinator's output queue, with the range cache and the id counter that address its steps.
 pub(super) struct Outbox<'a> {
     pub(super) ranges: &'a mut RangeCache,
     pub(super) last_id: &'a mut Id,
     pub(super) outputs: &'a mut VecDeque<Output>,
-    /// Whether all nodes know reservations and revocation.
+    /// Whether all nodes support reservations and revocation (feature level 11).
     pub(super) has_isolation: bool,
 }
 

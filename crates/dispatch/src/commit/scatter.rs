@@ -1,4 +1,4 @@
-//! [`Scatter`]: reads that travel to their leaders as commands, in one round trip. All reads of a turn share one step for each range.
+//! [`Scatter`]: scatter-gather reads, which the leaders execute in one round trip. All reads of a loop turn share one step for each range.
 //!
 //! Each step names a stamp that its range had applied before any step was sent. A leader answers a command only if its keys have not
 //! changed since. So all values that a request gets were current together, at the moment of sending.
@@ -17,13 +17,13 @@ use super::outbox::Outbox;
 use crate::cache::RangeCache;
 use crate::divide::{self, Divided, Merge, divide};
 
-/// A request is sent so often before it needs an evaluation. The first time, this node may not have heard from a leader for long.
+/// After this many scatter attempts, the coordinator evaluates a read itself. The first attempt may use a stamp that is long outdated.
 const ROUNDS_MAX: u32 = 3;
 
-/// What became of a request.
+/// The outcome of one scatter-gather read.
 pub(super) enum Scattered {
     Done(Seat, Vec<Done>),
-    /// The request has no result. Its seat says whether it may be sent again.
+    /// The request has no result. `Seat::rounds` decides whether it may be scattered again.
     Failed(Seat),
 }
 
@@ -34,7 +34,7 @@ impl Scattered {
         seat.member.request.batch.stopwatch.note_answer(period, leader, &[]);
     }
 
-    /// The request's work, if that has a result.
+    /// The request's work, if the read has succeeded.
     pub(super) fn done(&self) -> Option<&Batch> {
         if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }
     }
@@ -44,9 +44,9 @@ impl Scattered {
 #[derive(Debug)]
 struct Reader {
     seat: Seat,
-    /// For each item: how its shares merge, their places in [`Reader::shares`], and the order of its keys.
+    /// For each item: how the replies of its per-range commands merge, their positions in [`Reader::shares`], and the order of its keys.
     items: Vec<(Merge, Range<usize>, Vec<usize>)>,
-    /// The places of each share's pieces in [`Scatter::pieces`].
+    /// For each per-range command, the positions of its reply fragments in [`Scatter::pieces`].
     shares: Vec<Range<usize>>,
     missing: usize,
     is_outdated: bool,
@@ -59,16 +59,16 @@ struct Asked {
 
     is_remote: bool,
     commands: Vec<Read>,
-    /// The reader and the share of each command, until the range has answered.
+    /// For each command, its positions in `Scatter::readers` and in `Reader::shares`.
     senders: Vec<(usize, usize)>,
 }
 
-/// See the [module](self).
+/// One round of scatter-gather reads: the requests, the commands for each range, and the replies so far.
 #[derive(Debug)]
 pub(super) struct Scatter {
     pub(super) id: Id,
     pub(super) began: Time,
-    /// None once the reader has its result.
+    /// The requests of this round. An entry becomes none when its request ends.
     readers: Vec<Option<Reader>>,
     /// The ranges with a leader, in the order of their ids.
     ranges: Vec<Asked>,
@@ -90,7 +90,8 @@ impl Scatter {
         Scatter { id: outbox.next_id(), began: now, readers: Vec::new(), ranges, pieces: Vec::new() }
     }
 
-    /// Adds a request that only reads. Returns it if an evaluation is better: over local replicas, that moves no values between nodes.
+    /// Adds a read-only request. Returns it if it must be evaluated instead: it has failed too often, does not divide, or needs only local replicas,
+    /// where an evaluation moves no values between nodes.
     pub(super) fn add(&mut self, seat: Seat, cache: &RangeCache) -> Option<Seat> {
         if seat.rounds >= ROUNDS_MAX {
             return Some(seat);
@@ -115,7 +116,7 @@ impl Scatter {
         None
     }
 
-    /// Sends the commands. The answers are about this name.
+    /// Sends each range its commands. The answers will carry `name`.
     pub(super) fn send(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) {
         self.ranges.retain(|asked| !asked.commands.is_empty());
         for Asked { participant, commands, .. } in &mut self.ranges {
@@ -126,7 +127,7 @@ impl Scatter {
         }
     }
 
-    /// Whether no range is still to answer.
+    /// Whether all ranges have answered.
     pub(super) fn has_ended(&self) -> bool {
         self.ranges.is_empty()
     }

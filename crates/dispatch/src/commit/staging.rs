@@ -12,7 +12,7 @@ use super::locking::Locking;
 use super::outbox::{Outbox, Output};
 use crate::evaluation::{Evaluation, StagedRecords};
 
-/// See the [module](self).
+/// The portions of a transaction's large values that are still to be logged.
 #[derive(Debug)]
 pub(super) struct Staging {
     left: StagedRecords,
@@ -30,7 +30,7 @@ impl Staging {
         self.left.portions.range()
     }
 
-    /// Has the current portion loaded for the transaction with this name, if that is needed. False until it is in memory.
+    /// Requests a load of the current portion from its scratch file, if needed. False until the portion is in memory.
     pub(super) fn load(&mut self, name: TransactionName, outbox: &mut Outbox<'_>) -> bool {
         outbox.outputs.extend(self.left.portions.take_load().map(|load| Output::Load(name, load)));
         self.left.portions.is_loaded()
@@ -62,12 +62,12 @@ impl Staging {
         self.sends_at = now + timeout;
     }
 
-    /// The leader had no room for the current portion.
+    /// Delays resending the current portion, which a congested leader has refused.
     pub(super) fn put_off(&mut self, until: Time) {
         self.sends_at = until;
     }
 
-    /// A range has logged so many portions. True if the current one is the last of them.
+    /// Handles a range's report that it has logged `count` portions. If the last of them is the current one, advances and returns true.
     pub(super) fn note_logged(&mut self, range: RangeId, count: u64) -> bool {
         if self.range() != Some(range) || count != self.left.portions.number() + 1 {
             return false;

@@ -1,6 +1,6 @@
-//! [`Gates`]: decide when the searches of all nodes may pause the writers of an index. They only pace; no result depends on them.
+//! [`Gates`]: pacers that limit how often the search snapshots of all nodes pause the writers of an index. No result depends on them.
 //!
-//! A gate admits all waiting nodes together. When their pauses have ended, it stays shut for a multiple of the time that they took.
+//! A pacer (*gate*) admits all waiting snapshots together. When their pauses have ended, it stays shut for a multiple of the time that they took.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use dstore_raft::Time;
 use dstore_transaction::messages::{Pause, Subject};
 
-/// Writers wait at most a quarter of the time.
+/// A gate stays shut for this multiple of the last pause, so writers wait at most a quarter of the time.
 const REST_FOR_EACH_PAUSE: u32 = 3;
 
-/// The most shut gates, and the most pauses that wait at one. Further pauses are admitted at once.
+/// Limits on the number of shut gates, and on the requests that wait at each. Further requests are admitted at once.
 const GATES_MAX: usize = 1024;
 const WAITING_MAX: usize = 1024;
 
@@ -23,11 +23,11 @@ struct Gate {
     opens_at: Time,
 }
 
-/// See the [module](self).
+/// This node's snapshot pacers, keyed by a checksum of the index's first key.
 pub(super) struct Gates {
     shut: BTreeMap<u32, Gate>,
     admitted: VecDeque<Subject>,
-    /// A gate waits no longer for the end of a pause, which may be lost, and it rests no longer.
+    /// The longest wait for the message that ends a pause, which may be lost. Also the longest time that a gate stays shut after a pause.
     patience: Duration,
 }
 
@@ -78,7 +78,7 @@ impl Gates {
         !self.admitted.is_empty()
     }
 
-    /// The next pause that may begin.
+    /// The next snapshot transaction that may pause the writers.
     #[inline]
     pub(super) fn poll_admitted(&mut self) -> Option<Subject> {
         self.admitted.pop_front()

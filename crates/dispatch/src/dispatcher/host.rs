@@ -1,4 +1,4 @@
-//! What the dispatcher needs of its node, and what it asks the node to do.
+//! The dispatcher's interface to its node: access to the local replicas, and the outputs and events that the node must handle.
 
 use std::time::Duration;
 
@@ -15,10 +15,10 @@ pub trait LocalRanges {
     /// The storage engine of the replicas.
     type Engine: Engine;
 
-    /// A replica to give input to.
+    /// This node's replica of a range, if it has one.
     fn replica(&mut self, id: RangeId) -> Option<&mut Range<Self::Engine>>;
 
-    /// The replicas with the data of clients that follow their leaders closely. The ranges that are led here are among them.
+    /// The local replicas of client data that are recent enough to read. They include all ranges that this node leads.
     fn readable(&self) -> impl Iterator<Item = &Range<Self::Engine>> + Clone;
 
     /// Whether a range was merged away.
@@ -60,14 +60,14 @@ pub enum Output {
     Job(Job<JobDone>),
 }
 
-/// What the transactions have for the rest of the node. The node handles each before it polls again.
+/// An event from the transactions to the rest of the node. The node handles each before it polls again.
 #[derive(Debug)]
 pub enum Event {
-    /// The result of a request of this node, or of a guest.
+    /// The result of a local or a forwarded request.
     Outcome(Outcome),
     /// A message to publish, or a note on the next outcome.
     Told(Told),
-    /// This range has outputs, which the coordinator waits for.
+    /// This local range was just asked for a lock. The coordinator waits for the range's outputs.
     Asked(RangeId),
     /// A backup point was just evaluated for this client of this node. If it takes a backup, the data must be frozen now.
     Point(Origin),

@@ -1,4 +1,4 @@
-//! [`Links`]: collects what a turn has for each peer into one message.
+//! [`Links`]: coalesces one loop turn's transaction messages into one envelope for each peer.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,7 +12,7 @@ use super::Output;
 /// An envelope is sent before it grows beyond this size. A single step may be larger.
 const ENVELOPE_BYTES_MAX: usize = 64 << 10;
 
-/// See the [module](self).
+/// The envelopes that are not sent yet.
 #[derive(Default)]
 pub(super) struct Links {
     /// The open envelope for each peer, and its bytes.
@@ -20,7 +20,7 @@ pub(super) struct Links {
 }
 
 impl Links {
-    /// The envelope for a peer, with room for so many bytes.
+    /// The envelope for a peer. If `bytes` more would not fit, all envelopes are sent first.
     pub(super) fn envelope(
         &mut self,
         to: NodeId,

@@ -44,7 +44,7 @@ pub struct Dispatcher {
     gates: Gates,
     links: Links,
     me: Identity,
-    /// Answers are taken in after the entries that came with them are applied.
+    /// Answers from leaders. They are buffered until the log entries that arrived with them are applied.
     answers: VecDeque<Answer>,
     /// Answers to fetches, to be sent.
     unsent: VecDeque<Page>,
@@ -80,7 +80,7 @@ impl Dispatcher {
         }
     }
 
-    /// Takes a request that a range has handed over, because it is led here and is the request's home.
+    /// Queues a request that was forwarded to `home`, a range that this node leads.
     pub fn handle_guest(&mut self, now: Time, home: RangeId, guest: Member) {
         self.coordinator.handle_guest(now, self.sender.ranges_mut(), home, guest);
     }
@@ -90,13 +90,13 @@ impl Dispatcher {
         self.evaluations.pass_stamp(stamp);
     }
 
-    /// Begins the batches of the requests so far; false if there are none. `has_homes`: whether all nodes know homes.
+    /// Begins the batches of the queued requests; false if there are none. `has_homes`: whether all nodes support forwarding to home ranges.
     #[inline]
     pub fn begin_batches(&mut self, now: Time, has_homes: bool) -> bool {
         self.coordinator.begin_batches(now, self.sender.ranges_mut(), has_homes)
     }
 
-    /// A range that is led here has an overdue record. `is_orphan` if the process that began the transaction is gone for good.
+    /// Recovers a transaction whose record is overdue in a range that this node leads. `is_orphan` if its coordinator's process is gone for good.
     pub fn recover(&mut self, now: Time, overdue: Overdue, is_orphan: bool) {
         self.coordinator.recover(now, self.sender.ranges_mut(), overdue, is_orphan);
     }
@@ -121,7 +121,7 @@ impl Dispatcher {
         before
     }
 
-    /// Sets what transactions read of a range. Without an applied stamp it is *remote*: this node has no usable replica.
+    /// Sets the span and applied stamp that transactions assume for a range. Without a stamp the range is *remote*: this node has no usable replica.
     pub fn set_state(&mut self, now: Time, range: RangeId, span: &Range<Bytes>, applied: Option<Stamp>) {
         let cache = self.sender.ranges_mut();
         let state = cache.state_or_default(range);
@@ -135,7 +135,7 @@ impl Dispatcher {
         }
     }
 
-    /// This node has neither a replica nor a span of a range any more.
+    /// Forgets a range of which this node no longer has a replica or a span.
     pub fn forget(&mut self, now: Time, range: RangeId) {
         let cache = self.sender.ranges_mut();
         if cache.forget(range) {

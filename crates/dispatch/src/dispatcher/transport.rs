@@ -24,7 +24,7 @@ impl Dispatcher {
         self.sender.has_output()
     }
 
-    /// Passes on what the sender has for leaders.
+    /// Delivers the sender's outputs: messages and calls to `out`, and notices to the local ranges and the coordinator.
     pub fn flush(
         &mut self,
         now: Now,
@@ -46,7 +46,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    /// Passes a node's notice about its clients to a range here, and to the coordinator, whose guests they may be.
+    /// Passes a node's notice about its clients to a local range, and to the coordinator, which may hold their forwarded requests.
     pub fn handle_notice(
         &mut self,
         now: Now,
@@ -81,7 +81,7 @@ impl Dispatcher {
         }
     }
 
-    /// Takes what the dispatcher of another node has sent in one turn.
+    /// Handles an envelope of steps, answers and fetches from another node's dispatcher.
     pub fn handle_envelope(
         &mut self,
         now: Now,
@@ -169,7 +169,7 @@ impl Dispatcher {
         envelope.answers.push(answer);
     }
 
-    /// The ranges have ended their turn: gives the coordinator the answers so far.
+    /// Gives the coordinator the buffered answers, and retries waiting fetches. Call it after the ranges have ended their turn.
     #[inline]
     pub fn take_answers(&mut self, now: Time) {
         self.pages.wake(now);
@@ -183,14 +183,14 @@ impl Dispatcher {
         self.answers.len()
     }
 
-    /// Gives the coordinator the answers behind the first so many. A range that is led here has just given them.
+    /// Gives the coordinator all buffered answers but the first `count`. Used for answers that were just produced on this node.
     pub fn take_answers_behind(&mut self, now: Time, count: usize) {
         for answer in self.answers.drain(count..) {
             self.coordinator.handle_answer(now, self.sender.ranges_mut(), answer);
         }
     }
 
-    /// Once a second: keeps the tickets of the guests that wait for data, and ends the waits of those that have lost theirs.
+    /// Renews the commit tickets of forwarded blocking commands, and ends the commands whose ticket is invalid. Called once a second.
     pub fn renew_tickets(&mut self, now: Now, ranges: &mut impl LocalRanges) {
         let is_valid = |home, guest: &_| ranges.replica(home).is_some_and(|home| home.renew_ticket(now, guest));
         self.coordinator.check_tickets(now.mono, self.sender.ranges_mut(), is_valid);
@@ -256,7 +256,7 @@ impl Dispatcher {
             FromCoordinator::Step(to, step) if to == self.me.node => {
                 let (range, is_lock) = (step.subject.range, matches!(step.action, Some(Action::Lock(_))));
                 take_step(now, to, step, ranges)?;
-                // With its grant in this turn, a batch shares its entries with the Finish of the one before it.
+                // If the lock is granted in this turn, the batch's Prepare shares a log entry with the previous batch's Finish.
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
@@ -275,7 +275,7 @@ impl Dispatcher {
         Ok(None)
     }
 
-    /// Sends the fetches of this node's evaluations, and answers those of others.
+    /// Sends the fetches of this node's evaluations, and answers the fetches that it has received.
     fn poll_fetches(
         &mut self,
         now: Now,
@@ -324,7 +324,7 @@ impl Dispatcher {
         envelope.pages.push(page);
     }
 
-    /// Sends what the turn has collected for each peer.
+    /// Sends each peer the envelope that was filled during this loop turn.
     pub fn end_turn(&mut self, out: &mut VecDeque<impl From<Output>>) {
         self.links.send(out);
     }

@@ -1,7 +1,7 @@
-//! The evaluation of a batch: the requests of several clients, each evaluated over the changes of those before it.
+//! The evaluation of a batch: the requests (*members*) of several clients, each evaluated over the changes of the earlier ones.
 //!
-//! A batch is not a MULTI. Each item has its own limits, and a member that exceeds one, or needs what a batch cannot give, *leaves*: the evaluation is
-//! dropped and repeated without it. One pass finds all such members, or all records that the members miss.
+//! A batch is not a MULTI. Each item has its own limits. A member that exceeds one, or does something that batches do not support, such as a key
+//! scan, *leaves*: the evaluation is dropped and repeated without it. One pass finds all such members, or all records that the members miss.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -29,14 +29,14 @@ use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
 /// A batch takes no further member once its changes and replies have this size.
 const BYTES_MAX: usize = 512 << 10;
 
-/// A member with more bytes of changes and replies leaves.
+/// A member whose changes and replies exceed this size must run outside the batch.
 const MEMBER_BYTES_MAX: usize = 2 << 20;
 
 /// Why a member has no result.
 enum Exclusion {
     /// The member cannot run in a batch.
     Leaves,
-    /// The member uses a key that an earlier member has filled for a blocked client. It can run in the next batch.
+    /// The member uses a key from which a blocked client must be served first. It can run in the next batch.
     Waits,
 }
 
@@ -47,7 +47,7 @@ struct ItemResult {
     script_calls: Option<Box<ScriptCalls>>,
 }
 
-/// A batch while it is evaluated.
+/// The state of one pass over a batch's members.
 struct BatchPass<'a, 'b> {
     sources: &'a Sources,
     data: &'b AllData<'a>,
@@ -60,13 +60,13 @@ struct BatchPass<'a, 'b> {
     messages: Vec<Outgoing>,
     guests: Vec<Guest>,
     woken: Vec<(Waiter, MemberResult)>,
-    /// The members that have found nothing so far, each with its place among the results.
+    /// The blocking commands that have found no data so far, each with its position in `results`.
     blocked: Vec<(usize, Member)>,
     /// The results of the members so far.
     results: Vec<MemberResult>,
     /// The keys that some item has deleted.
     deleted: Vec<Bytes>,
-    /// If a member has NOLOOP: the changed keys, each with its writer if that is the only one and has NOLOOP.
+    /// Set if a client tracks keys with NOLOOP. Maps each changed key to its writer, if it has only one and that client uses NOLOOP.
     writers: Option<BTreeMap<Bytes, Option<Origin>>>,
 }
 
@@ -117,7 +117,7 @@ impl Sources {
         Ok(self.with_parts(evaluation, shares, &assumptions, library.extent(), data))
     }
 
-    /// Adds what the leaders must know about single keys to their shares.
+    /// Adds to each range's part the keys that concern blocked clients, and the keys that only one NOLOOP client has written.
     fn share_notes(
         &self,
         shares: &mut [(Locks, Part)],
@@ -129,7 +129,7 @@ impl Sources {
         for key in reused {
             shares[self.owner(&key).expect(HAVE_ALL_KEYS)].1.reused.push(key);
         }
-        // The evaluation has seen the whole line of its home.
+        // The home range needs no list of served keys: the evaluation has seen its whole wait queue.
         for (at, key) in served.into_iter().map(|key| (self.owner(&key).expect(HAVE_ALL_KEYS), key)) {
             if self.all[at].range() != home {
                 shares[at].1.served.push(key);
@@ -233,7 +233,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
                     result.blocks = true;
                 }
                 Some(item_result) => has_changed |= self.add(member, item_result, &mut result),
-                // This pass counts for nothing. The later items may miss more.
+                // This pass will be discarded. Go on, to collect the missing records of later items too.
                 None if self.data.has_misses() => result.done.push(Done::Block(None)),
                 None => return Ok(Err(Exclusion::Leaves)),
             }
@@ -328,7 +328,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         }
     }
 
-    /// Serves the clients of the home that wait for the keys which the last item has filled, as their leader would.
+    /// Serves the clients that are blocked at the home range on keys that the last item has written, as their leader would.
     fn wake(&mut self) -> Result<(), ViewError> {
         let mut ready = VecDeque::from(self.filled.take_ready());
         while let Some(key) = ready.pop_front() {
@@ -340,7 +340,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         Ok(())
     }
 
-    /// Serves the first member that has found nothing and finds something now. False if there is none.
+    /// Serves the first blocking member that found no data earlier in this batch and finds some now. False if there is none.
     fn serve_blocked_member(&mut self) -> Result<bool, ViewError> {
         for at in 0..self.blocked.len() {
             let batch = self.blocked[at].1.request.batch.clone();
@@ -371,7 +371,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         result
     }
 
-    /// Serves the clients that wait for a key. False if one may be left that should get something.
+    /// Serves the clients that are blocked on a key. False if the key may still have data for a client that this batch cannot serve.
     fn serve(&mut self, data_key: &Bytes) -> Result<bool, ViewError> {
         let waiters = &self.sources.waiters[data_key];
         for waiter in &waiters.first {

@@ -1,9 +1,9 @@
-//! [`AllData`]: the records of all sources as one view. It notes what it lacks of remote ranges.
+//! [`AllData`]: one view over the records of all ranges. It collects the *misses*: the remote records that are not fetched yet.
 //!
 //! A missing record is guessed to be absent, so that one pass finds many misses. A scan of user keys fails with [`ViewError::NotHere`] instead. After
-//! the first miss, nothing that the pass returns counts, not even an error.
+//! the first miss, the result of the pass is discarded, even if it is an error.
 //!
-//! A command that [needs](Need) no values asks for [`Stub`]s. For any other command, a record of which only the stub is here is missing.
+//! A command that [needs](Need) no values fetches [`Stub`]s (a header and the value's length). For any other command, a stub counts as a miss.
 
 use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
@@ -24,9 +24,9 @@ use super::sources::{HAVE_ALL_KEYS, Sources};
 use crate::evaluate::misses::Misses;
 use crate::evaluation::Evaluated;
 
-/// See the [module](self).
+/// The view that one pass reads: local replicas and fetched records.
 pub(super) struct AllData<'a> {
-    /// The node's engine at the moment of the sources.
+    /// The node's engine, in the state that `sources` describe.
     local: &'a dyn View,
     sources: &'a Sources,
     misses: RefCell<Misses>,
@@ -34,17 +34,17 @@ pub(super) struct AllData<'a> {
     lacking: Cell<Option<&'a Source>>,
     /// The bytes of the misses when [`AllData::is_worth_more`] last looked.
     seen: Cell<u64>,
-    /// What the current command needs.
+    /// Whether the current command needs values, their lengths, or only record headers.
     need: Cell<Need>,
-    /// Set for a long evaluation.
+    /// The memory budget, if the evaluation is long.
     memory: Option<&'a WorkMemory>,
     /// The spans that were read through indexes.
     pub(super) searched: RefCell<KeySet>,
-    /// The first deadline that a survey has met.
+    /// The earliest expiry time that any shard request of a search has seen.
     pub(super) surveyed_deadline_ms: Cell<Option<u64>>,
 }
 
-/// The records of one source, with the range-local ones.
+/// A view of one range's records, including its range-local ones.
 pub(super) struct SourceData<'b, 'a> {
     all: &'b AllData<'a>,
     source: &'a Source,
@@ -77,7 +77,7 @@ impl<'a> AllData<'a> {
         self.need.get() != Need::Values
     }
 
-    /// A record that is as good for the current command as the one of this stub; none if the command needs the value.
+    /// Builds a placeholder record from a stub, which the current command cannot tell from the real one. None if the command needs the value.
     fn in_place_of(&self, Stub { head, value_bytes }: Stub<'_>) -> Option<Bytes> {
         let mut record = head.to_vec();
         match self.need.get() {
@@ -93,7 +93,7 @@ impl<'a> AllData<'a> {
         SourceData { all: self, source }
     }
 
-    /// The evaluation needs the applied state of a source. Returns its range; if that is unknown, the pass fails.
+    /// Notes a miss unless the applied state of a source is known. Returns the source's range; if the range is unknown, the pass fails.
     pub(super) fn need_state(&self, source: &'a Source) -> Option<RangeId> {
         if !matches!(source.location(), Location::Local(..) | Location::Fetched(_)) {
             _ = self.miss(source, |_, _| ());
@@ -106,18 +106,18 @@ impl<'a> AllData<'a> {
         !self.misses.borrow().is_empty()
     }
 
-    /// Whether the pass has needed a source that cannot be fetched, since the last call. The caller drops what it has done since.
+    /// Whether the pass has needed an unreachable range since the last call. If so, the caller must discard its results since that call.
     pub(super) fn take_lacking(&self) -> bool {
         self.lacking.take().is_some()
     }
 
-    /// False once a long pass has had misses, but no new one since the last call. A wrong guess may make a script loop.
+    /// Whether a long pass should go on. False if it has misses, but no new one since the last call: a record guessed absent may make a script loop.
     pub(super) fn is_worth_more(&self) -> bool {
         let bytes = self.misses.borrow().bytes();
         self.seen.replace(bytes) < bytes || bytes == 0
     }
 
-    /// What became of the pass over this view, which has cost `spent`.
+    /// Classifies the outcome of the pass: a result, missing records, or an exceeded limit. `spent` is its metered cost.
     pub(super) fn judge(&self, evaluated: Result<Evaluated, ViewError>, spent: u64) -> Result<Pass, ViewError> {
         let misses = self.misses.take();
         let has_fetched = || self.sources.all.iter().any(|source| matches!(source.location(), Location::Fetched(_)));
@@ -130,7 +130,7 @@ impl<'a> AllData<'a> {
             }
             _ if !misses.is_empty() => Pass::Missed(misses, spent),
             (Err(ViewError::TooMuch), _) => Pass::TooMuch,
-            // The damage of a peer must not stop this node.
+            // Corrupt data from a peer must not stop this node.
             (Err(error @ ViewError::Corrupt { .. }), _) if has_fetched() => {
                 tracing::warn!("a transaction over records of other nodes has failed: {error}");
                 Pass::Evaluated(Evaluated::Unavailable)
@@ -154,13 +154,14 @@ impl<'a> AllData<'a> {
         Err(ViewError::NotHere)
     }
 
-    /// Whether a record is of a generation that this evaluation begins. No range has it, and the next round would name another.
+    /// Whether a record belongs to a value generation that this evaluation creates. No range has such a record, and its key may differ in the next
+    /// pass.
     fn is_new(&self, data_key: &[u8]) -> bool {
         let generation = key::head(data_key).ok().and_then(|head| Generation::decode(&data_key[head.len()..]));
         generation.is_some_and(|(generation, _)| generation.number >= self.sources.assumptions().stamp)
     }
 
-    /// The sources that have keys in a span which is not empty.
+    /// The sources that overlap `span`, which must not be empty.
     fn within(&self, span: &Range<&[u8]>) -> &'a [Source] {
         let all = &self.sources.all[self.sources.all.partition_point(|source| source.span().end <= span.start)..];
         &all[..all.partition_point(|source| source.span().start < span.end)]
@@ -232,8 +233,8 @@ impl RemoteRanges for AllData<'_> {
         self.within(&span).iter().filter(|source| !source.is_local()).map(|source| source.span().clone()).collect()
     }
 
-    /// Each pass must ask the same, but the time moves on unless the sources are frozen. So the survey first assumes that nothing has expired.
-    /// If that is wrong, the evaluation begins again as a long one.
+    /// Looks up the answer to a shard request (*survey*). All passes must make the same request, but their time advances unless the sources are
+    /// frozen. So the request first assumes that nothing has expired. If that is wrong, the evaluation restarts as a long one, with a fixed time.
     fn ask(&self, start: &[u8], survey: Survey) -> Result<Option<SurveyAnswer>, ViewError> {
         let source = &self.sources.all[self.sources.owner(start).expect(HAVE_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
@@ -290,7 +291,7 @@ impl SourceData<'_, '_> {
         result.map(|()| gap)
     }
 
-    /// Scans as far as the records are known. False if the visitor wants more.
+    /// Scans as far as the records are available. If the visitor wants more, notes a miss and returns false.
     fn scan_known(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<bool, ViewError> {
         let is_backward = direction == Direction::Backward;
         let is_of_one_key = || key::head(span.start).is_ok_and(|head| span.end.starts_with(head));

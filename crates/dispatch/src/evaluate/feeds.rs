@@ -1,4 +1,4 @@
-//! [`MergedFeeds`]: shows an evaluation the feeds of all ranges as if one range had them.
+//! [`MergedFeeds`]: shows an evaluation the `KV.WATCH` change feeds of all ranges as if one range had them.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -17,15 +17,15 @@ use super::source::{Location, Source};
 use super::sources::Sources;
 use crate::evaluation::FeedRead;
 
-/// The merge reads so many changes of a range at a time, or fewer with so many bytes.
+/// The merge reads ahead in each range until it has this many changes, or `AHEAD_BYTES_MAX` bytes.
 const AHEAD_MAX: usize = 64;
 const AHEAD_BYTES_MAX: usize = 16 << 10;
 
-/// See the [module](self).
+/// A view that merges the change feeds of all ranges by version, and passes other reads through.
 pub(super) struct MergedFeeds<'b, 'a> {
     data: &'b AllData<'a>,
     sources: &'a [Source],
-    /// The cursor, if the work only follows a feed. It is not validated, so it sees changes only as far as they are complete.
+    /// The FROM version of a standalone `KV.WATCH`. Such a read is not validated, so it sees changes only up to `complete_to`.
     cursor: Option<u64>,
     /// The data prefixes that were looked up. The position of one is the id of its merged feed.
     prefixes: RefCell<Vec<Bytes>>,
@@ -53,7 +53,7 @@ impl Input<'_, '_> {
                 &mut |key, record| {
                     let Some(version) = feed::version_of(key) else { return ControlFlow::Continue(()) };
                     let is_full = self.ahead.len() >= AHEAD_MAX || bytes >= AHEAD_BYTES_MAX;
-                    // After a merge, one range has changes with equal versions.
+                    // Never stop between equal versions, which one range can have after a range merge.
                     if is_full && self.ahead.back().is_some_and(|(last, _)| *last < version) {
                         self.unread = version..versions.end;
                         return ControlFlow::Break(());
@@ -81,7 +81,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
         }
     }
 
-    /// What the work has read, if it only follows a feed.
+    /// The prefix and the range states that a standalone `KV.WATCH ... FROM` has read; none for other work.
     pub(super) fn followed(&self) -> Option<FeedRead> {
         let (cursor, prefix) = (self.cursor?, self.prefixes.borrow().first()?.clone());
         let ranges = self
@@ -108,7 +108,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     /// The feed of a prefix in each of its ranges; none if one of them lacks it.
     fn shares(&self, prefix: &Bytes) -> Result<Option<Vec<(&'a Source, Feed)>>, ViewError> {
-        // All are looked up, so that one round fetches them.
+        // Look up the feed in every range, so that one round fetches all missing records.
         let share = |source: &'a Source| {
             Ok(self.feed(source, self.data.of(source).range()?, prefix)?.map(|feed| (source, feed)))
         };
@@ -122,7 +122,7 @@ impl<'b, 'a> MergedFeeds<'b, 'a> {
 
     fn scan_feeds(&self, span: Range<&[u8]>, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let mut all = BTreeMap::new();
-        // The feeds only count for limits, which is no reason to need all ranges.
+        // Skip unreachable ranges: the list of feeds only serves to enforce limits.
         for source in self.sources.iter().filter(|source| !matches!(source.location(), Location::Unreachable)) {
             let feeds = LocalFeeds { view: &self.data.of(source), range: self.data.of(source).range()? };
             feeds.scan(span.clone(), Direction::Forward, &mut |key, record| {

@@ -1,8 +1,8 @@
-//! [`Filled`]: the lists, sorted sets and streams that the items of a batch have written, and what became of them.
+//! [`Filled`]: tracks the lists, sorted sets and streams that a batch has written (*filled*), because blocked clients may wait for them.
 //!
-//! A blocked client gets its element before the next command runs. An evaluation knows only the clients that wait at its home for keys that its members
-//! name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a client waits for it.
-//! A key is *due* if the evaluation knows such a client but cannot serve it. No later item may use that key.
+//! A blocked client must get its element before the next command runs. An evaluation knows only the clients that wait at its home range for keys that
+//! its members name, and serves these itself. Any other key that is filled and then used again is *reused*: its leader refuses the batch if a client
+//! waits for it. A key is *due* if the evaluation knows a waiting client but cannot serve it. No later item may use a due key.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,14 +15,14 @@ use dstore_storage::Direction;
 use dstore_storage::layout::key;
 use dstore_transaction::Waiters;
 
-/// See the [module](self).
+/// The keys that a batch has written and that could wake a blocked client.
 pub(super) struct Filled<'a> {
     waiters: &'a BTreeMap<Bytes, Waiters>,
-    /// The filled keys, each with whether it is due.
+    /// The filled keys. The flag is set if a blocked client of the key could not be served.
     keys: BTreeMap<Bytes, bool>,
-    /// The keys with known clients that were written since the last look.
+    /// The keys with known blocked clients that were written since the last `take_ready`.
     ready: Vec<Bytes>,
-    /// All keys that were ever ready.
+    /// All keys that were ever in `ready`.
     served: BTreeSet<Bytes>,
     reused: RefCell<BTreeSet<Bytes>>,
     has_passed: Cell<bool>,
@@ -44,7 +44,7 @@ impl<'a> Filled<'a> {
         FilledView { filled: self, below }
     }
 
-    /// An item has written this head, or deleted its key.
+    /// Records that an item has written a key's head record, or has deleted the key if `record` is none.
     pub(super) fn note(&mut self, data_key: &Bytes, record: Option<&[u8]>) {
         if may_serve(record) {
             self.keys.entry(data_key.clone()).or_default();
@@ -73,12 +73,12 @@ impl<'a> Filled<'a> {
         self.waiters.keys().any(|key| self.keys.get(key) == Some(&true))
     }
 
-    /// Whether a due key was used since the last call.
+    /// Whether, since the last call, an item has used a key from which a blocked client must be served first.
     pub(super) fn take_passed(&self) -> bool {
         self.has_passed.take()
     }
 
-    /// The keys that were reused, and those that were filled for known clients.
+    /// Returns the keys that were filled and then used again, and the keys that were filled for known blocked clients.
     pub(super) fn into_keys(self) -> (BTreeSet<Bytes>, BTreeSet<Bytes>) {
         (self.reused.into_inner(), self.served)
     }
@@ -97,7 +97,7 @@ impl View for FilledView<'_> {
         self.below.announce(need);
     }
 
-    /// Each use of a key begins with its head.
+    /// Every access to a key reads its head record first, so this sees all uses.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
         if let Some((key, is_due)) = self.filled.keys.get_key_value(key) {
             self.filled.note_use(key, *is_due);
@@ -105,7 +105,7 @@ impl View for FilledView<'_> {
         self.below.get(key)
     }
 
-    /// A walk over keys would lock them all for the whole batch.
+    /// Refuses a scan over several keys, which would lock them all for the whole batch.
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let is_in_one_key =
             |head: &[u8]| span.end.starts_with(head) || key::prefix_successor(head).is_some_and(|it| it == span.end);
@@ -115,7 +115,7 @@ impl View for FilledView<'_> {
         self.below.scan(span, direction, visit)
     }
 
-    /// A count of keys would lock them all for the whole batch.
+    /// Refuses to count keys, which would lock them all for the whole batch.
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::Locked)
     }

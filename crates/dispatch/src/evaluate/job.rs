@@ -32,7 +32,7 @@ pub(crate) enum Pass {
     Evaluated(Evaluated),
     /// The work exceeds its limit, waits for memory, or is no longer needed.
     TooMuch,
-    /// The work needs records of remote ranges. It has cost so much.
+    /// The work needs these records of remote ranges. The number is the metered cost of the pass.
     Missed(Misses, u64),
 }
 

@@ -1,7 +1,7 @@
-//! What an evaluation reads and changes in the library (scripts, functions, indexes, users and settings), and the locks that follow from that.
+//! The locks for an evaluation's use of the metadata (the *library*): users, settings and *code*, which means scripts, functions and indexes.
 //!
-//! A change of the library has a part in every range. That part needs all keys of its range at Prepare, so that no older transaction is under way.
-//! Afterwards it holds only the keys that it uses itself, and the code that it removes. So a change that is left in doubt stops no other work.
+//! A metadata change has a part in every range. That part needs all keys of its range at Prepare, so that no older transaction is under way.
+//! Afterwards it locks only the keys that it uses itself, and the code that it removes. So a change that is left in doubt stops no other work.
 
 use std::cell::Cell;
 use std::ops::Range;
@@ -16,17 +16,18 @@ use dstore_storage::layout::tag;
 use dstore_transaction::messages::Part;
 use dstore_transaction::{KeySet, Locks};
 
-/// How much of the metadata range an evaluation locks. For the rest, any range can confirm the version of the library.
+/// How much of the metadata range an evaluation locks. Its other metadata reads are validated by the metadata version, which any range can check.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Extent {
     Nothing,
-    /// Scripts come without a new version, so they can be stored while a change of users, settings or indexes is in doubt.
+    /// Only the scripts. New scripts do not raise the metadata version, so they can be stored while a change of users, settings or indexes is in
+    /// doubt.
     Scripts,
     All,
 }
 
 impl Extent {
-    /// The extent that confirms the absence of a record.
+    /// The lock extent that is needed to validate that a record is absent.
     fn of_missing(key: &[u8]) -> Extent {
         match (is_of_code(key), is_of_script(key)) {
             (false, _) => Extent::Nothing,
@@ -35,7 +36,7 @@ impl Extent {
         }
     }
 
-    /// The locks of a part in the metadata range that changes no version. Its changes can only be new scripts.
+    /// The locks of a part in the metadata range that leaves the metadata version unchanged. Its changes can only be new scripts.
     pub(super) fn locks(self, part: &Part) -> Locks {
         let writes = if part.changes.is_empty() { KeySet::default() } else { KeySet::scripts() };
         let reads = match self {
@@ -47,7 +48,7 @@ impl Extent {
     }
 }
 
-/// Turns a range's share of an evaluation into its part of a change of the library, which removes or replaces the code `removed`.
+/// Adds the locks of a metadata change to a range's part. `removed`: the scripts, functions and indexes that the change removes or replaces.
 pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySet) {
     locks.writes.join(removed);
     locks.writes.join(&KeySet::library_version());
@@ -55,7 +56,7 @@ pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySe
     locks.writes = KeySet::everything();
 }
 
-/// The scripts, functions and indexes among the records that an evaluation has read in the library.
+/// The scripts, functions and indexes among an evaluation's metadata reads.
 pub(super) fn used_code(reads: &KeySet) -> KeySet {
     let mut code = KeySet::default();
     if !reads.is_empty() {
@@ -66,7 +67,7 @@ pub(super) fn used_code(reads: &KeySet) -> KeySet {
     code
 }
 
-/// Whether all ranges must see a change at once: any change of the library, except that scripts come and replace each other.
+/// Whether all ranges must see a change at once. True for any metadata change, except for storing or evicting single scripts.
 pub(super) fn needs_library_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
@@ -87,10 +88,10 @@ pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet
     Ok(removed)
 }
 
-/// A view that watches the reads of the library.
+/// A view that derives from an evaluation's reads how much of the metadata range it must lock.
 pub(super) struct LibraryUse<'a> {
     data: &'a dyn View,
-    /// Covers the reads that the version of the library cannot confirm.
+    /// Covers the reads that the metadata version cannot validate: scans and absent records.
     extent: Cell<Extent>,
 }
 
@@ -99,7 +100,7 @@ impl<'a> LibraryUse<'a> {
         LibraryUse { data, extent: Cell::new(Extent::Nothing) }
     }
 
-    /// What the evaluation must lock in the metadata range.
+    /// How much of the metadata range the evaluation must lock.
     pub(super) fn extent(&self) -> Extent {
         self.extent.get()
     }

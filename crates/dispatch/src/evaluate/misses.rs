@@ -1,4 +1,4 @@
-//! [`Misses`]: what one pass of an evaluation lacked of remote ranges, and how far to read ahead.
+//! [`Misses`]: the remote records that one pass of an evaluation lacked, and the read-ahead for fetching them.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -8,13 +8,13 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_transaction::messages::fetch::Scan;
 
-/// The memory of a fetched record besides its bytes.
+/// The memory overhead of a fetched record, besides its key and value.
 const RECORD_BYTES: u64 = 96;
 
-/// A pass stops when its misses take so much memory.
+/// A pass stops when its list of misses takes this much memory.
 const BYTES_MAX: u64 = 4 << 20;
 
-/// A scan reads at least so far: about twenty small records.
+/// The minimum read-ahead of a scan: about twenty small records.
 const AHEAD_BYTES_MIN: u64 = 2 << 10;
 
 /// The memory of a fetched record.
@@ -22,7 +22,7 @@ pub(crate) fn record_bytes(key: &[u8], value: &[u8]) -> u64 {
     RECORD_BYTES + (key.len() + value.len()) as u64
 }
 
-/// The misses in one range. Without any, the evaluation needs only its state.
+/// The misses in one range. Without keys and scans, the evaluation needs only the range's applied state.
 #[derive(Debug, Default)]
 pub(crate) struct Wanted {
     pub(crate) span: Range<Bytes>,
@@ -32,12 +32,12 @@ pub(crate) struct Wanted {
     pub(crate) scans: Vec<(Scan, bool)>,
 }
 
-/// See the [module](self).
+/// The keys and scans to fetch before the next pass, by range.
 #[derive(Debug, Default)]
 pub(crate) struct Misses {
     ranges: BTreeMap<RangeId, Wanted>,
     bytes: u64,
-    /// Where the last miss was, unless it was that of a walk. It has probably stopped the pass.
+    /// The position of the last miss, which has probably stopped the pass. None if it was a scan over several keys.
     last: Option<(RangeId, Bytes)>,
     /// Whether a stub was enough for the last miss.
     last_takes_stub: bool,
@@ -48,7 +48,7 @@ impl Misses {
         self.ranges.is_empty()
     }
 
-    /// Grows with each new record that is missed.
+    /// The memory of the misses. It grows with each new one.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -57,7 +57,7 @@ impl Misses {
         self.bytes >= BYTES_MAX
     }
 
-    /// The evaluation needs a range, and assumes this span. This comes before its keys and scans.
+    /// Notes that the evaluation needs a range and assumes this span. Must precede `add_key` and `add_scan` for that range.
     pub(crate) fn add_range(&mut self, range: RangeId, span: &Range<Bytes>) {
         self.ranges.entry(range).or_insert_with(|| Wanted { span: span.clone(), ..Wanted::default() });
     }
@@ -85,7 +85,7 @@ impl Misses {
         }
     }
 
-    /// Decides how far the scans read. Those that continue share `far` bytes, and the others `near`. With `widens`, the last miss also
+    /// Sets each scan's read-ahead. Scans that continue an earlier one share `far` bytes, and the others `near`. With `widens`, the last miss also
     /// fetches its neighbours: scripts find their keys one by one, and sorted sets their pages.
     pub(crate) fn read_ahead(mut self, near: u64, far: u64, widens: bool) -> BTreeMap<RangeId, Wanted> {
         if let Some((range, at)) = self.last.filter(|_| widens) {

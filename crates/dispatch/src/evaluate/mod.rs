@@ -47,38 +47,38 @@ use crate::cache::RangeCache;
 use crate::commit::Coordinator;
 use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, MomentUse, Regroup};
 
-/// Long evaluations at a time. Fewer than there are reader threads, so that other reads still get through.
+/// The most concurrent long evaluations. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
 
-/// The node's engine at one moment.
+/// A snapshot of the node's storage engine.
 type FrozenEngine = Arc<dyn Reader + Send + Sync>;
 
-/// A request, through all its passes.
+/// An evaluation request, with the state that lasts across its passes.
 struct Task {
     request: EvaluationRequest,
-    /// Each pass gets a twin, and so draws the same random numbers.
+    /// Each pass gets a copy of these cursors, and so draws the same random numbers.
     cursors: Option<Box<Cursors>>,
     long: Option<Box<Long>>,
     has_begun: bool,
-    /// When its pass on another thread or its round of fetches began.
+    /// When the current pass or round of fetches began.
     since: Time,
-    /// The node that has sent its latest page.
+    /// The node that sent the latest page for this task.
     sender: Option<NodeId>,
 }
 
-/// What a long evaluation has beyond a short one.
+/// The extra state of a long evaluation: one that exceeds the event loop's limits.
 struct Long {
     /// The memory for the evaluation's reply, changes and messages.
     claim: Claim,
-    /// All passes see the same local data.
+    /// The snapshot of the local data that all passes read.
     frozen: Option<(Sources, FrozenEngine)>,
     _slot: Arc<()>,
 }
 
-/// How far the loop has taken a pass.
+/// The result of starting a pass on the event loop.
 enum Begun {
     Ended(Pass),
-    /// The pass is for another thread. It `is_first` if the data of a long evaluation was frozen just now.
+    /// The pass must run on another thread. `is_first` if the snapshot of a long evaluation was taken just now.
     Elsewhere {
         sources: Box<Sources>,
         data: FrozenEngine,
@@ -90,7 +90,7 @@ enum Begun {
 pub(crate) struct Evaluations {
     pool: NodePool,
     cursors: Cursors,
-    /// The tasks that wait for the budget of a turn.
+    /// The runnable tasks. They wait while the work budget of this loop turn is spent.
     new: VecDeque<Task>,
     /// The requests that wait until eviction has caught up with the writes.
     throttled: VecDeque<EvaluationRequest>,
@@ -102,10 +102,10 @@ pub(crate) struct Evaluations {
     moments: FrozenMoments,
     /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
-    /// Each long evaluation has a clone, and so has each evaluation whose portions are being staged.
+    /// A semaphore by reference count: each long evaluation holds a clone, and so does each evaluation whose portions are being staged.
     slots: Arc<()>,
     last_token: u64,
-    /// The stamps of evaluations are above this one.
+    /// An exclusive lower bound for the stamps of new evaluations.
     passed: u64,
 }
 
@@ -114,12 +114,12 @@ impl Task {
         Task { request, cursors: None, long: None, has_begun: false, since: Time::default(), sender: None }
     }
 
-    /// A round of fetches has ended.
+    /// Records the duration of a round of fetches on the requests' stopwatches.
     fn note_fetched(&self, now: Time) {
         self.request.batches().for_each(|batch| batch.stopwatch.note(self.since..now, Cause::Peer, self.sender));
     }
 
-    /// A pass on another thread has ended. Unless it is long or a search, it ran there because its data was not in memory.
+    /// Records a pass on another thread as a wait for the disk, unless it ran there because it is long or reads a shared snapshot.
     fn note_pass(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
         if self.long.is_none() && self.request.moment.is_none() {
@@ -127,7 +127,7 @@ impl Task {
         }
     }
 
-    /// The cursors for a pass that may not count.
+    /// A copy of the cursors, for a pass whose result may be discarded.
     fn cursors(&mut self, all: &mut Cursors) -> Cursors {
         let named =
             Vec::from_iter(self.request.batches().flat_map(|batch| &batch.items).flat_map(|item| item.work.cursors()));
@@ -153,7 +153,7 @@ impl Evaluations {
 
     /// Queues a request.
     pub(crate) fn push(&mut self, request: EvaluationRequest) {
-        // An evaluation with a date has locks, which others wait for.
+        // Never throttle an evaluation that holds locks, since others wait for them. Only such an evaluation has `date_ms`.
         let waits = request.date_ms.is_none() && is_throttled(&request, &self.pool);
         if waits {
             self.throttled.push_back(request);
@@ -173,7 +173,7 @@ impl Evaluations {
             task.note_pass(now);
         }
         if let Some(task) = self.fetching.remove(&name) {
-            // The node that has not answered is not the last sender.
+            // Do not attribute the wait to the last sender: that node did answer.
             Task { sender: None, ..task }.note_fetched(now);
         }
         self.fetches.end(name);
@@ -219,7 +219,7 @@ impl Evaluations {
         }
     }
 
-    /// Works on the requests until one has news, and returns that with its transaction. `spawn` takes the jobs for other threads.
+    /// Runs evaluations until one has a result or has taken its snapshot, and returns that event. `spawn` takes the jobs for other threads.
     ///
     /// # Errors
     ///
@@ -344,7 +344,7 @@ impl Evaluations {
         Ok(Begun::Ended(pass?))
     }
 
-    /// Goes on after a pass. Returns the result, if there is one.
+    /// Acts on the outcome of a pass: fetches its misses, requeues the request as long, or returns the result.
     fn conclude(&mut self, mut task: Task, pass: Pass, cache: &RangeCache) -> Option<(TransactionName, Evaluated)> {
         let evaluated = match pass {
             Pass::Evaluated(evaluated) => Some(evaluated),
@@ -368,7 +368,7 @@ impl Evaluations {
         self.admit(task.request, task.long.map(|long| long.claim), evaluated)
     }
 
-    /// Returns a result if there is one, and memory for it. Otherwise the request is long.
+    /// Returns the result if there is one and it fits the memory budget. Otherwise a single request is requeued as long, and a batch must regroup.
     fn admit(
         &mut self,
         request: EvaluationRequest,
@@ -409,7 +409,7 @@ impl Evaluations {
         self.conclude(task, pass, cache)
     }
 
-    /// The job has ended that spills the records which were fetched under this id.
+    /// Handles the end of the job that spilled the fetched records of evaluation `id` to disk.
     pub(crate) fn handle_spilled(&mut self, id: Id) {
         self.fetches.handle_spilled(id);
     }

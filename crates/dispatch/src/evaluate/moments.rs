@@ -1,4 +1,4 @@
-//! [`FrozenMoments`]: the data of the [moments](Moment) that searches still use.
+//! [`FrozenMoments`]: keeps the local data and the remote pins of each [shared snapshot](Moment) for as long as a search uses it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -22,12 +22,12 @@ struct FrozenMoment {
     users: Weak<Moment>,
     /// The transaction whose fetches have pinned the remote ranges.
     name: TransactionName,
-    /// Without fetched records.
+    /// The range states of the snapshot, without fetched records.
     sources: Sources,
     data: FrozenEngine,
 }
 
-/// See the [module](self).
+/// The data of this node's shared snapshots, by their numbers.
 #[derive(Default)]
 pub(super) struct FrozenMoments(BTreeMap<u64, FrozenMoment>);
 
@@ -41,7 +41,7 @@ impl FrozenMoments {
         self.0.values().any(|frozen| frozen.name == name)
     }
 
-    /// A pass that counts as a read of a moment's keys. Once the remote ranges are pinned, it freezes the local data.
+    /// Takes a shared snapshot, in a pass that counts as a read of its keys. The local data is frozen only once the remote ranges are pinned.
     pub(super) fn freeze(
         &mut self,
         moment: &Arc<Moment>,
@@ -52,9 +52,9 @@ impl FrozenMoments {
         let (sources, local) =
             (bare.clone().with_fetched(request, fetches), OverlayView::of_node(engine, IoMode::NonBlocking));
         let data = AllData::new(&local, &sources);
-        // The searches may find keys expired.
+        // The leaders must log the snapshot's time, because the searches may find keys expired.
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
-        // Any search or script may join the moment.
+        // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
         reads.join(&moment.keys);
         let shares = sources.share(&reads, Vec::new()).expect(HAVE_ALL_KEYS);
@@ -79,7 +79,7 @@ impl FrozenMoments {
         (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
     }
 
-    /// Drops the moments that nobody uses, and releases their pins.
+    /// Drops the snapshots that no search uses, and releases their pins.
     #[inline]
     pub(super) fn tidy(&mut self, fetches: &mut Fetches) {
         for (_, frozen) in self.0.extract_if(.., |_, frozen| frozen.users.strong_count() == 0) {

@@ -1,6 +1,6 @@
 //! The evaluation of `KV.BACKUP POINT`: it counts as a read of all keys, and answers with the log positions of its sources.
 //!
-//! Once the leaders have validated it, the ranges at these positions are one moment: none lacks an acknowledged write, and none has a
+//! Once the leaders have validated it, these positions are a consistent cut: no range lacks an acknowledged write, and none has a
 //! prepared part that writes.
 
 use dstore_resp::Reply;
@@ -16,7 +16,7 @@ use crate::evaluation::{Evaluated, Evaluation};
 /// The reply is the time in milliseconds, and then id, first key and applied index of each range.
 pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluated {
     let number = |number: u64| Reply::Bulk(number.to_string().into());
-    // Leaders check the date only of an evaluation with a deadline.
+    // Leaders check an evaluation's wall-clock time only if it has an expiry time, so set one.
     let assumptions = Assumptions { expires_at_ms: Some(u64::MAX), ..sources.assumptions().clone() };
     let mut evaluation = Box::new(Evaluation { is_point: true, ..Evaluation::default() });
     let mut reply = vec![number(Stamp::from_u64(assumptions.stamp).ms())];
@@ -26,7 +26,7 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluate
         let Some(range) = data.need_state(source) else { continue };
         let (state, locks) = (source.state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
-        // A prepared change of the library locks no key of the span, but it must not lie across the point.
+        // A prepared metadata change locks no key of the span, but it must not straddle the backup point.
         let used_code = Some((&KeySet::library_version()).into());
         let part = Part {
             assumptions: assumptions.clone(),

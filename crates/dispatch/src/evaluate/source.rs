@@ -14,12 +14,12 @@ use dstore_transaction::messages::fetch::State;
 
 use super::remote::excerpt::Excerpt;
 
-/// See the [module](self).
+/// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
 #[derive(Clone, Debug)]
 pub(crate) struct Source {
     /// None if this node does not know the owner of the span at the moment.
     range: Option<RangeId>,
-    /// Empty for a local replica, whose ownership has it.
+    /// The span of a remote or unknown range. Empty for a local replica, whose `Ownership` has the span.
     span: Range<Bytes>,
     location: Location,
     /// For a local replica: the prepared parts that the evaluation need not wait for.
@@ -30,9 +30,9 @@ pub(crate) struct Source {
 #[derive(Clone, Debug)]
 pub(crate) enum Location {
     Local(Arc<Ownership>, Applied),
-    /// On other nodes.
+    /// On other nodes; nothing is fetched yet.
     Unfetched,
-    /// On other nodes, and some are here.
+    /// On other nodes; these records are fetched.
     Fetched(Arc<Excerpt>),
     /// On other nodes, but a fetch has failed or the range is unknown.
     Unreachable,
@@ -142,10 +142,10 @@ pub(super) fn state_of(ownership: &Ownership, applied: Applied, feed: Option<&By
     }
 }
 
-/// Sorts sources, and gives each user key exactly one. The news of splits and merges comes range by range, so their spans may overlap or leave gaps.
-/// The metadata range must be among them.
+/// Sorts the sources, and adjusts them so that exactly one covers each user key. The node learns of splits and merges range by range, so their spans
+/// may overlap or leave gaps. The metadata range must be among the sources.
 pub(super) fn tile(all: &mut Vec<Source>) {
-    // Of two ranges with one start, the earlier one was merged away.
+    // Of two ranges with the same start, the one with the lower id was merged away.
     all.sort_by(|a, b| a.span().start.cmp(&b.span().start).then(b.range.cmp(&a.range)));
     all.dedup_by(|a, b| a.span().start == b.span().start);
     let (first, last) = (Bytes::from_static(&[tag::USER]), Bytes::from_static(&[tag::USER + 1]));
@@ -155,7 +155,7 @@ pub(super) fn tile(all: &mut Vec<Source>) {
         if end < start {
             all.insert(at, Source::unknown(end.clone()..start.clone()));
         } else if end > start {
-            // After a split its leader has this span. After a merge it refuses the fetch.
+            // Trim the earlier source. If it was split, its leader has this span. After a merge, its leader refuses the fetch.
             let (before, span) = (&all[at - 1], all[at - 1].span().start.clone()..start.clone());
             all[at - 1] = match before.range {
                 Some(range) if !before.is_local() => Source::remote(range, span),

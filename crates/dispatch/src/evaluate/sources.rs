@@ -35,29 +35,29 @@ use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Members, Regro
 
 pub(super) const HAVE_ALL_KEYS: &str = "the sources have all keys and the library";
 
-/// See the [module](self).
+/// The inputs of an evaluation: a state of each range, the settings, and the assumptions that the leaders will validate.
 #[derive(Clone)]
 pub(super) struct Sources {
     /// The sources, in the order of their keys, without a gap. The metadata range is the last.
     pub(super) all: Vec<Source>,
     /// Whether all sources are replicas on this node.
     pub(super) are_local: bool,
-    /// Whether all sources are local, and none shows more than the node's engine.
+    /// Whether all sources are local and none overlays prepared changes, so that reads can go straight to the engine.
     pub(super) are_plain: bool,
     /// Whether all passes see the same local data, at the same date.
     pub(super) are_frozen: bool,
-    /// Set for a batch.
+    /// The members, if a batch is evaluated.
     pub(super) members: Option<Arc<Members>>,
-    /// Set for a guest that runs alone: its home, and itself.
+    /// For a forwarded request that runs alone: its home range, and the request.
     guest: Option<(RangeId, Member)>,
     /// The clients that are blocked at the batch's home, by data key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
-    /// A scan that misses also asks so many further ranges.
+    /// The number of further remote ranges that a scan prefetches when it misses.
     pub(super) ranges_ahead: usize,
     pub(super) settings: Arc<Settings>,
     assumptions: Assumptions,
     pub(super) has_locks: bool,
-    /// The ranges that a change of the library may leave out.
+    /// The ranges that are down and that a metadata change may leave out.
     skipped: Vec<RangeId>,
     #[cfg(feature = "planted")]
     pub(super) planted: Option<dstore_wire::Planted>,
@@ -98,7 +98,7 @@ impl Sources {
         }
         let library = library?;
         tile(&mut all);
-        // A range without a leader would leave a whole batch in doubt. So the members that need it must leave.
+        // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the members that need it.
         let is_leaderless =
             |it: &&mut Source| it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none());
         if members.is_some() && !planted!(library, BatchPastLeaderless) {
@@ -136,7 +136,7 @@ impl Sources {
         Some((sources, library.engine))
     }
 
-    /// Adds what an evaluation has fetched. Its stamp is above those of the fetched states too.
+    /// Attaches the evaluation's fetched records, and raises its stamp above the stamps of the fetched states.
     pub(super) fn with_fetched(mut self, request: &EvaluationRequest, fetches: &Fetches) -> Sources {
         if !self.are_local {
             self.ranges_ahead = fetches.fill(request, &mut self.all);
@@ -161,7 +161,7 @@ impl Sources {
     pub(super) fn named_misses(&self, request: &EvaluationRequest) -> Misses {
         let mut misses = Misses::default();
         for command in request.batches().flat_map(Batch::commands) {
-            // Only a pass shows what a script needs.
+            // Fetch only stubs for a script: only running it shows whether it needs the values.
             let takes_stub =
                 command.spec.group == Group::Scripting || Need::of(command.spec, &command.args) != Need::Values;
             for key in command.data_keys() {
@@ -224,7 +224,7 @@ impl Sources {
         let assumptions = Assumptions {
             versions: versions_used,
             expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.surveyed_deadline_ms.get()).min(),
-            // No change may appear behind a version that KV.WATCH has returned.
+            // The leaders must log the stamp, so that no later change gets a version below one that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
@@ -264,7 +264,7 @@ impl Sources {
         Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
     }
 
-    /// Gives every range a part in a change of the library. Ranges that are down are left out if they can catch up later.
+    /// Gives every range a part in a metadata change. Ranges that are down are left out if they can catch up later.
     fn share_library_change(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
         let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
         for (source, share) in self.all.iter().zip(shares) {
@@ -278,7 +278,7 @@ impl Sources {
         }
     }
 
-    /// Adds a part for each share that is not empty.
+    /// Completes the evaluation with a part for each range that it uses. `shares` has the locks and changes of each source.
     pub(super) fn with_parts<'a>(
         &'a self,
         mut evaluation: Box<Evaluation>,
@@ -290,7 +290,7 @@ impl Sources {
         let code = used_code(&shares.last().expect(HAVE_ALL_KEYS).0.reads);
         for (source, (mut locks, mut part)) in self.all.iter().zip(shares) {
             if source.range() == Some(METADATA_RANGE) {
-                // Without another part, the metadata range must confirm the version.
+                // Without another part, the metadata range must validate the metadata version.
                 let least = match (evaluation.parts.is_empty(), code.is_empty()) {
                     (false, _) => Extent::Nothing,
                     (true, false) => Extent::Scripts,
@@ -326,7 +326,7 @@ impl Sources {
         Evaluated::Done(evaluation)
     }
 
-    /// Makes an error reply of work that exceeds a limit. Stale data may be the cause, so it is validated like any read.
+    /// Turns an exceeded limit into an error reply. Stale data may be the cause, so the reply is validated like any read.
     fn within_limits(
         &self,
         outcome: Result<(Outcome, NewRecords), ViewError>,
@@ -345,18 +345,18 @@ impl Sources {
         Ok((Outcome::unchanged(nothing_done(why)), NewRecords::default()))
     }
 
-    /// The place of the source that has a record.
+    /// The position in `all` of the source that owns a data key.
     pub(super) fn owner(&self, data_key: &[u8]) -> Option<usize> {
         let at = self.all.partition_point(|source| source.span().end[..] <= *data_key);
         (self.all.get(at)?.span().start <= data_key).then_some(at)
     }
 
-    /// The place of a range's source.
+    /// The position in `all` of a range's source.
     pub(super) fn place_of(&self, range: RangeId) -> Option<usize> {
         self.all.iter().position(|source| source.range() == Some(range))
     }
 
-    /// The keys and changes of each source. None if no range owns a change.
+    /// Partitions the reads and changes into one *share* for each source. None if no source owns a changed key.
     pub(super) fn share(&self, reads: &KeySet, changes: Vec<Change>) -> Option<Vec<(Locks, Part)>> {
         let spans = || self.all.iter().map(Source::span);
         let mut shares: Vec<_> = spans().map(|span| (Locks::shared(reads.within(span)), Part::default())).collect();
@@ -384,8 +384,8 @@ impl Sources {
         Some(shares)
     }
 
-    /// Some leader must confirm the version of the library. For scripts that use none of the keys that they name, this is the leader of
-    /// the first one. Otherwise they would need the metadata range.
+    /// Counts the first declared key as read if scripts have used no key at all. Some leader must validate the metadata version, and this key's
+    /// leader then does so. Otherwise the scripts would need the metadata range.
     pub(super) fn share_named_key<'a>(
         &self,
         commands: impl Iterator<Item = &'a Command>,
@@ -419,7 +419,7 @@ impl Sources {
     }
 }
 
-/// What the part of a home says about a member with these results; none unless that is a guest.
+/// The ticket and deduplication record of a forwarded request, for the home range's part. None if the request was not forwarded.
 pub(super) fn guest_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<Guest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));
@@ -431,7 +431,7 @@ pub(super) fn refusal(why: &str) -> Evaluated {
     Evaluated::Refused(Done::Reply(nothing_done(why)))
 }
 
-/// Whether changes flush databases, and all of these are empty. Flushes come first among them.
+/// Whether `changes` flush databases that are all empty already. Flushes come first in `changes`.
 fn flushes_nothing(changes: &[Change], view: &dyn View) -> Result<bool, ViewError> {
     let mut keys = None;
     for change in changes {

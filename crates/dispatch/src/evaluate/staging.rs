@@ -28,7 +28,7 @@ impl Sources {
             owned[at].changes.push(change);
         }
         let mut staged = StagedRecords::default();
-        // An evaluation without locks only tells which it needs.
+        // Without locks, no portions are built: the evaluation only finds the keys that the next attempt must lock.
         for ((source, (_, part)), records) in self.all.iter().zip(shares).zip(owned).filter(|_| self.has_locks) {
             let portions = records.into_portions(self.limits(), memory)?;
             part.portions += portions.len() as u64;

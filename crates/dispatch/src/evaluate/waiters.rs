@@ -12,7 +12,8 @@ use dstore_wire::Command;
 
 use crate::commit::Coordinator;
 
-/// The clients that are blocked on the keys of a batch at its home, by data key. For a key outside the home's span, these are the home's guests.
+/// The clients that are blocked at a batch's home range on keys that the batch may write, by data key. For a key outside the home's span, only the
+/// clients that were forwarded to this home are known.
 pub(super) fn of_batch(
     home: &Range<impl Engine>,
     span: &std::ops::Range<Bytes>,

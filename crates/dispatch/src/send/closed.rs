@@ -1,4 +1,4 @@
-//! [`Closed`]: the closed connections that leaders may still have request records or blocked commands of.
+//! [`Closed`]: tells leaders which connections have closed, so that they drop their deduplication records and blocked commands.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use dstore_wire::messages::{FORGET, FORGET_MAX, Forget};
 
 use super::{Notice, Sender, Target};
 
-/// So many lanes are kept for ranges without a leader, in equal shares. The records of further ones stay until this node restarts.
+/// The most closed lanes kept for leaderless ranges, divided equally among all ranges. The records of further lanes stay until this node restarts.
 const MISSED_MAX: usize = 1 << 20;
 
-/// See the [module](self).
+/// The lanes of closed connections that are still to be reported to leaders.
 #[derive(Default)]
 pub(super) struct Closed {
     pub(super) new: Vec<LaneId>,
@@ -26,7 +26,7 @@ impl Sender {
     pub fn send_forgets(&mut self) {
         let Closed { mut new, mut missed, .. } = std::mem::take(&mut self.closed);
         let (epoch, incarnation, ranges) = (self.epoch, self.incarnation.0, self.router.ranges.ids());
-        // Any range may have inherited the records of one that is gone.
+        // Any range may have inherited the records of a range that is gone, so tell them all.
         new.extend(missed.extract_if(.., |range, _| !ranges.contains(range)).flat_map(|(_, closed)| closed));
         for &range in ranges {
             let mut missed = missed.remove(&range).unwrap_or_default();

@@ -1,7 +1,7 @@
-//! When and how a sub-batch is given up.
+//! The timeouts of sub-batches. A timeout is reported as "not executed" only if the sub-batch certainly has changed nothing.
 //!
-//! A sub-batch fails `request_timeout` after the last sign of progress, and at once if its range is down. The sender names its slow sub-batches to their leader, which names those
-//! that it works on. Each side gives a sub-batch up when the other falls silent.
+//! A sub-batch fails `request_timeout` after the last sign of progress, and at once if its range is down. As a keepalive, the sender lists its slow
+//! sub-batches to their leader, which answers with the ones that it still works on. Each side gives a sub-batch up when the other falls silent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,7 +24,7 @@ impl Sender {
         self.router.homes.expire(now);
         let mut slow: BTreeMap<_, Vec<u64>> = BTreeMap::new();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
-            // An Unblock is lost at a leader that pauses or changes.
+            // Repeat any Unblock: it is lost if the leader pauses or changes.
             send_unblock((self.node, id), sub_batch, &self.router.ranges, &mut self.out);
             let Target::Range(range) = sub_batch.target else {
                 // The coordinator has its own deadlines, and knows which range is silent.
@@ -57,7 +57,7 @@ impl Sender {
         sub_batches(&mut self.queues).filter(|(_, sub_batch)| sub_batch.deadline <= now).map(|(id, _)| id).collect()
     }
 
-    /// A leader works on the sub-batches of these connections: their timeouts begin again.
+    /// Restarts the timeouts of the sub-batches that a leader reports to be working on.
     pub fn prolong(&mut self, now: Time, working: &Awaited) {
         for (id, sub_batch) in sub_batches(&mut self.queues) {
             if working.incarnation == self.incarnation.0 && working.connections.binary_search(&id.id().encode()).is_ok()
@@ -80,7 +80,7 @@ impl Sender {
 
     /// Ends a sub-batch that is past its deadline.
     pub fn time_out(&mut self, now: Time, id: SessionLane) -> Option<Finished> {
-        // The requests behind it may be for a healthy range. They get a timeout of their own.
+        // The requests behind this sub-batch may be for a healthy range. They then get a timeout of their own.
         let (target, queue) = (self.sub_batch(id)?.target, self.queues.get_mut(id)?);
         let is_for_other = queue.unsent().front().is_some_and(|(next, _)| self.router.target_of(&next.work) != target);
         if is_for_other && self.router.ranges.leaders().any(|(other, _)| Target::Range(other) != target) {

@@ -1,7 +1,7 @@
-//! Keeps the messages of a session's sub-batches in order, although each leader publishes its own.
+//! Keeps the Pub/Sub messages of a session's sub-batches in order, although each leader publishes its own.
 //!
-//! A sub-batch that may publish waits at a *fence* if another node has executed the last such sub-batch: until that node's peers have acknowledged
-//! its messages so far. The gateway of that node opens the fence.
+//! A sub-batch that may publish waits at a *fence* if another node has executed the last such sub-batch. That node's gateway opens the fence once its
+//! peers have acknowledged its earlier messages.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,16 +15,16 @@ use super::Sender;
 use super::queue::{Place, SubBatch};
 use super::router::Target;
 
-/// Where the messages of a lane may still be under way.
+/// The node whose Pub/Sub messages for a lane may still be in flight.
 #[derive(Debug, Default)]
 pub(super) struct LastSender {
     /// The node that has executed the lane's last sub-batch with messages.
     node: Option<NodeId>,
-    /// The number of the fence that its current sub-batch waits at, and the time at which that goes on anyway.
+    /// The number of the fence that the lane's current sub-batch waits at, and the deadline of that wait.
     fence: Option<(u64, Time)>,
 }
 
-/// See the [module](self).
+/// The node-wide state of the fences that order Pub/Sub messages.
 #[derive(Debug, Default)]
 pub(super) struct Fences {
     /// Whether sub-batches need fences in this turn.
@@ -32,7 +32,7 @@ pub(super) struct Fences {
     /// The keyspace events that are on, if fences are needed.
     pub(super) events: Events,
     last_number: u64,
-    /// The new fences behind this node's own messages.
+    /// The new fences that this node's own gateway must open.
     local: VecDeque<Fence>,
 }
 
@@ -52,7 +52,7 @@ impl Sender {
         self.fences.events = events.unwrap_or_default();
     }
 
-    /// A lane's sub-batch was executed.
+    /// Records which node has executed a lane's sub-batch, if the sub-batch may have published messages.
     pub(super) fn note_sender(&mut self, id: SessionLane) {
         let Some(sub_batch) = self.sub_batch(id).filter(|sub_batch| self.fences.may_publish(sub_batch)) else { return };
         let node = match sub_batch.place {
@@ -135,7 +135,7 @@ impl Sender {
         self.fences.local.pop_front()
     }
 
-    /// A node has opened a fence. If a sub-batch waits at it, that goes on.
+    /// Resumes the sub-batch that waits at a fence which a node has just opened.
     pub fn fence_opened(&mut self, id: SessionLane, number: u64) {
         if let Some(queue) = self.queues.get_mut(id)
             && queue.last_sender.fence.is_some_and(|(own, _)| own == number)

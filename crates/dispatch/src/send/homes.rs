@@ -1,7 +1,7 @@
-//! [`Homes`]: where this node sends work across ranges that would meet conflicts at its own coordinator.
+//! [`Homes`]: routes contended transactions to one coordinator, instead of this node's own.
 //!
-//! Transactions of different nodes on one key can only fail or wait for each other. So all gateways send them to the leader of that key's
-//! range, which runs them in batches. Nothing is agreed on: each gateway learns from its own conflicts, and tries without a home now and then.
+//! Transactions of different nodes on one key can only fail or wait for each other. So all gateways forward them to the leader of that key's range,
+//! their *home*, which runs them in batches. Nodes do not agree on homes: each gateway learns from its own conflicts, and its entries expire.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -14,17 +14,17 @@ use dstore_storage::layout::key::KeyBuf;
 /// Conflicts within this time are counted together.
 const COUNTED_FOR: Duration = Duration::from_secs(1);
 
-/// A home is used for so long. Then the work meets a few conflicts, and goes home again.
+/// How long a learned home is used. If the contention lasts, a few new conflicts then teach it again.
 const USED_FOR: Duration = Duration::from_secs(10);
 
-/// Further keys are not remembered.
+/// Limits on the number and the length of the remembered keys.
 const KEYS_MAX: usize = 4096;
 const KEY_BYTES_MAX: usize = 1024;
 
-/// In crowded ranges, a key is hot if so many requests write it before another key takes its slot.
+/// While ranges are crowded, a key becomes hot if this many requests write it before another key takes its slot in `Homes::written`.
 const HOT_WRITERS: u8 = 4;
 
-/// See the [module](self).
+/// The hot keys, contended ranges and keys with blocked clients that decide where a request is forwarded.
 #[derive(Debug, Default)]
 pub(super) struct Homes {
     /// The data keys that had one conflict, with the time at which they are forgotten.
@@ -43,7 +43,8 @@ pub(super) struct Homes {
 }
 
 impl Homes {
-    /// A request with keys in these ranges has met a conflict on one key. They are *crowded* if that is frequent, although no key is hot.
+    /// Records a conflict on `data_key` of a request with keys in `ranges`. The ranges are *crowded* if conflicts are frequent although no key is
+    /// hot.
     pub(super) fn note_conflict(&mut self, now: Time, data_key: &[u8], ranges: Vec<RangeId>, is_crowded: bool) {
         if self.warm.remove(data_key).is_some() || self.hot.contains_key(data_key) {
             self.hot.insert(data_key.into(), now + USED_FOR);
@@ -58,7 +59,7 @@ impl Homes {
         }
     }
 
-    /// A request that writes these keys goes to a home. In crowded ranges such requests meet no conflicts, so hot keys are found by counting.
+    /// Counts the keys that a forwarded request writes. In crowded ranges such requests meet no conflicts, so only counting finds the hot keys.
     pub(super) fn note_written(&mut self, now: Time, data_keys: impl Iterator<Item = KeyBuf>) {
         if self.crowded_until.is_none() {
             return;
@@ -73,7 +74,7 @@ impl Homes {
         }
     }
 
-    /// The clients that wait for a key have this home. It serves them in the transaction of the write.
+    /// Records that clients are blocked on a key at `home`. Writes of the key go there, so that a push and its pop commit together.
     pub(super) fn note_awaited(&mut self, now: Time, data_key: &[u8], home: RangeId) {
         if self.awaited.len() < KEYS_MAX && data_key.len() <= KEY_BYTES_MAX {
             self.awaited.insert(data_key.into(), (home, now + USED_FOR));
@@ -117,7 +118,7 @@ impl Homes {
         self.hot.contains_key(data_key)
     }
 
-    /// The one home for all writes in the crowded ranges, if this is one of them. With two, every large batch would meet the other's locks.
+    /// The common home of all crowded ranges, if `range` is one of them. With two homes, every large batch would meet the other home's locks.
     pub(super) fn of_crowded(&self, range: RangeId) -> Option<RangeId> {
         self.ranges.keys().next().copied().filter(|_| self.crowded_until.is_some() && self.ranges.contains_key(&range))
     }

@@ -8,7 +8,9 @@
 //! Each lane has a [`Queue`], and at the ranges its own numbers and request record.
 //! So a merge, which keeps one record for each lane, loses none that is needed.
 //!
-//! Invariants: a wave is dealt out by one state of the range cache, so the commands for a key share a lane. Nothing else of the session is in flight during a wave.
+//! A *wave* is a run of consecutive commands that is distributed over the lanes.
+//! Invariants: one state of the range cache routes a whole wave, so the commands for a key share a lane. Nothing else of the session is in flight
+//! during a wave.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,7 +22,7 @@ use dstore_wire::{Batch, Done, Item, LaneId, PerSession, SessionId, SessionLane}
 use super::queue::{Place, Queue, Watches};
 use super::{Finished, Sender};
 
-/// Further ranges share lanes. Each lane may keep the replies of one batch.
+/// The most parallel lanes of a session; further ranges share lanes. Each lane may buffer the replies of one batch.
 const LANES_MAX: usize = 32;
 
 /// The queues of all sessions and of their lanes.
@@ -33,7 +35,7 @@ pub(super) struct Queues {
     by_key_users: String,
 }
 
-/// The lanes of one session. They last as long as it does, since their numbers must not begin again.
+/// The parallel lanes of one session. They last as long as the session, since their sequence numbers must not restart.
 #[derive(Debug, Default)]
 struct Lanes {
     all: BTreeMap<u8, Lane>,
@@ -53,7 +55,7 @@ struct Lane {
 pub struct LaneOutcome {
     /// The batch of the item.
     pub batch: Arc<Batch>,
-    /// The item's place in the batch.
+    /// The item's position in the batch.
     pub at: usize,
     /// The item's result.
     pub outcome: Done,
@@ -133,7 +135,7 @@ impl Sender {
         queue.order_by_key(is_on.unwrap_or(false));
     }
 
-    /// Takes in the setting `order-by-key`, once a second.
+    /// Applies the setting `order-by-key`, a list of users. Called once a second.
     pub fn set_default_order(&mut self, users: &str) {
         if self.queues.by_key_users != users {
             users.clone_into(&mut self.queues.by_key_users);
@@ -141,7 +143,7 @@ impl Sender {
         }
     }
 
-    /// Gives a session the order of its user, unless it has chosen one.
+    /// Applies the user's default ordering to a session, unless the session has chosen one with KV.ORDER.
     #[inline]
     pub fn follow_default_order(&mut self, id: SessionId, user: &[u8]) {
         if !self.queues.by_key_users.is_empty() {
@@ -156,7 +158,7 @@ impl Sender {
     /// [`Sender::form`] for a session that has asked for order by key. It returns one lane with a new sub-batch; the others are due as retries.
     pub(super) fn form_by_key(&mut self, id: SessionId, watches: &mut Watches) -> Option<SessionLane> {
         let (queue, lanes) = (self.queues.own.get_mut(id)?, self.queues.lanes.get_or_default(id));
-        // The keyspace events of a connection stay in order, and each leader sends its own.
+        // Start no wave while keyspace events are on: a connection's events must stay in order, and each leader sends its own.
         if lanes.wave.is_empty() && !self.fences.events.is_any() {
             for at in queue.next_wave(&self.router) {
                 let number = (1 + at % LANES_MAX) as u8;
@@ -183,7 +185,7 @@ impl Sender {
         lane.answered.extend(outcomes.into_iter().enumerate().map(answered));
     }
 
-    /// The outcome of the first item of a session's wave, if it is there.
+    /// The session's next outcome in request order, if its lane has it yet.
     pub fn pop_answered(&mut self, now: Time, id: SessionId) -> Option<LaneOutcome> {
         let (queue, lanes) = self.queues.own.get_mut(id).zip(self.queues.lanes.get_mut(id))?;
         let lane = lanes.all.get_mut(lanes.wave.front()?)?;

@@ -12,15 +12,15 @@ use prost::Message as _;
 use super::queue::{Place, SubBatch};
 use super::{Finished, Sender};
 
-/// Chunks on their way at a time. More would fill the connection to the leader, which then refuses answers.
+/// The most chunks in flight. More would fill the connection to the leader, which then refuses answers.
 const RUNNING_MAX: usize = 4;
 
-/// See the [module](self).
+/// The large answers that are being fetched from leaders, or wait to be.
 #[derive(Default)]
 pub(super) struct LargeAnswers {
-    /// Answers that wait for memory, or for their turn.
+    /// Answers that wait for memory, or for room below `RUNNING_MAX`.
     waiting: Vec<LargeAnswer>,
-    /// By the token of the call for the next chunk.
+    /// The answers with a chunk in flight, by the token of its call.
     running: BTreeMap<u64, LargeAnswer>,
 }
 
@@ -36,7 +36,7 @@ pub(super) struct LargeAnswer {
 }
 
 impl LargeAnswers {
-    /// A leader keeps the answer to a session's sub-batch.
+    /// Queues the fetch of an answer that a leader keeps for a lane's sub-batch.
     pub(super) fn add(&mut self, lane: SessionLane, answer: KeptAnswer, executed: Executed, claim: Claim) {
         let (total_bytes, pieces) = (executed.kept_bytes(), VecDeque::new());
         self.waiting.push(LargeAnswer { lane, answer, executed, claim, pieces, fetched_bytes: 0, total_bytes });

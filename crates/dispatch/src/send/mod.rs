@@ -9,6 +9,8 @@
 //! A sub-batch that ran on this node leaves no request record: if leadership is lost before its entry is known to be committed, the range
 //! waits for the log to decide. A sub-batch sent to another node does leave a record, so it can safely be resent with the same numbers to
 //! any later leader, including this node.
+//!
+//! A *request record* is a range's deduplication record of a lane's last sub-batch.
 
 mod closed;
 mod deadlines;
@@ -92,12 +94,12 @@ impl Retries {
 pub struct Sender {
     node: NodeId,
     incarnation: Incarnation,
-    /// Number of peer connections established so far. Leaders refuse late copies by it.
+    /// The number of peer connections established so far. Leaders use it to refuse delayed requests from an earlier connection.
     epoch: u64,
     /// The highest stamp of any range that this node knows; 0 if the key space is not split.
     stamp: u64,
     timeout: Duration,
-    /// A batch is [late](dstore_wire::waits::Stopwatch::is_late) so long after its first request has arrived.
+    /// A batch counts as [late](dstore_wire::waits::Stopwatch::is_late) this long after its first request has arrived.
     late_after_ns: u64,
     follower_reads: bool,
     router: Router,
@@ -109,7 +111,7 @@ pub struct Sender {
     retries: Retries,
     large_answers: LargeAnswers,
     fences: Fences,
-    /// What the scripts in the last answer of another node have called.
+    /// The commands that scripts have called, as reported in the last answer of another node.
     called: Option<(SessionLane, Box<ScriptCalls>)>,
     closed: Closed,
     out: Outputs,
@@ -169,7 +171,7 @@ impl Sender {
         self.out.queue.pop_front()
     }
 
-    /// Queues an item with so many bytes of arguments. True if the session has no sub-batch in flight.
+    /// Queues an item whose arguments have `bytes` bytes. True if the session has no sub-batch in flight.
     #[inline]
     pub fn submit(&mut self, id: SessionId, item: Item, transaction: Option<u64>, bytes: usize) -> bool {
         let queue = self.queues.own.get_or_default(id);
@@ -243,7 +245,7 @@ impl Sender {
         None
     }
 
-    /// A range has executed a session's sub-batch that begins with number `first`, or its first items.
+    /// Completes the sub-batch that begins with sequence number `first`. Items beyond `outcomes` are queued again.
     #[inline]
     pub fn complete(&mut self, now: Time, id: SessionLane, first: u64, mut outcomes: Vec<Done>) -> Option<Finished> {
         if self.fences.are_needed {
@@ -336,7 +338,7 @@ impl Sender {
         None
     }
 
-    /// What the scripts in the last answer of another node have called.
+    /// Takes the commands that scripts have called, as reported in the last answer of another node.
     #[inline]
     pub fn take_script_calls(&mut self) -> Option<(SessionLane, Box<ScriptCalls>)> {
         self.called.take()
@@ -360,7 +362,7 @@ impl Sender {
         }
     }
 
-    /// The ranges have changed. The sub-batches of a range that is gone go to its heir, which has its request records.
+    /// Reroutes the sub-batches of each range that is gone to the range that has inherited its first key and its request records.
     pub fn follow_ranges(&mut self, now: Time) {
         let heirs = self.router.ranges.take_heirs();
         for (id, sub_batch) in sub_batches(&mut self.queues) {
@@ -402,7 +404,7 @@ impl Sender {
         before
     }
 
-    /// A connection to a peer was established.
+    /// Advances the connection epoch. Call it when a connection to a peer is established.
     pub fn next_epoch(&mut self) {
         self.epoch += 1;
     }
@@ -431,7 +433,7 @@ impl Sender {
         for sub_batch in held.iter().filter_map(|id| self.sub_batch(*id)) {
             sub_batch.note_wait(now, &[]);
         }
-        // Blocked clients get their places again in their order, and before others can write to their keys.
+        // Resend blocking commands first and in arrival order, so that they rejoin their wait queues before others write their keys.
         held.sort_by_key(|id| {
             self.sub_batch(*id)
                 .filter(|sub_batch| sub_batch.batch.waiting_command().is_some())
@@ -468,7 +470,7 @@ impl Sender {
         }
     }
 
-    /// A session is gone.
+    /// Drops a closed session, and queues its lanes for cleanup at the leaders.
     pub fn remove(&mut self, id: SessionId) {
         self.cancel(id);
         self.closed.new.extend(self.queues.remove(id));
@@ -505,29 +507,29 @@ impl Sender {
         self.queues.get(id)?.sub_batch()
     }
 
-    /// Takes in what comes with the refusal of a session's sub-batch.
+    /// Applies the routing hint that came with the refusal of a lane's sub-batch.
     pub fn note_hint(&mut self, now: Time, id: SessionLane, hint: &Hint) {
         if let Some(sub_batch) = self.queues.get_mut(id).and_then(Queue::sub_batch_mut) {
             sub_batch.note_hint(now, hint, &mut self.router);
         }
     }
 
-    /// A range has committed this stamp. Tell it before the outcomes that depend on it.
+    /// Records a stamp that a range has committed. Call it before delivering the outcomes that depend on the stamp.
     pub fn note_stamp(&mut self, stamp: u64) {
         self.stamp = self.stamp.max(stamp);
     }
 
-    /// The highest stamp that any range is known to have committed, or 0. Writes get versions above it, so that these rise along each connection.
+    /// The highest stamp that any range is known to have committed, or 0. Writes get versions above it, so versions rise along each connection.
     pub fn stamp(&self) -> u64 {
         self.stamp
     }
 
-    /// The id of a lane towards ranges.
+    /// The id by which ranges know a lane.
     pub fn origin(&self, id: SessionLane) -> Origin {
         Origin { node: self.node, incarnation: self.incarnation, lane: id.id() }
     }
 
-    /// Whether a session has work and no sub-batch in flight; or lanes, which may.
+    /// Whether `form` may yield a sub-batch: the session has unsent work and nothing in flight, or has items in parallel lanes.
     #[inline]
     pub fn can_form(&self, id: SessionId) -> bool {
         self.queues
@@ -595,7 +597,7 @@ fn run_here(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Targe
     )
 }
 
-/// Tells the receiver of a sub-batch if its wait is to end.
+/// Passes a pending CLIENT UNBLOCK to the sub-batch's leader or coordinator.
 fn send_unblock((node, id): (NodeId, SessionLane), sub_batch: &SubBatch, ranges: &RangeCache, out: &mut Outputs) {
     let Some(with_error) = sub_batch.unblocked else { return };
     match sub_batch.target {

@@ -1,4 +1,4 @@
-//! What leaves the sender for leaders.
+//! The sender's outputs: messages and calls to remote leaders, and notices to receivers on this node.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use dstore_wire::{LaneId, Origin, ReplyBudget};
 
 use super::router::Target;
 
-/// What a node tells a leader about its clients.
+/// A node's notice to a leader or coordinator about its clients.
 #[derive(Debug)]
 pub enum Notice {
     /// No client waits any more for the work of this lane.
@@ -56,7 +56,7 @@ impl Outputs {
         self.queue.push_back(Sent::Message { to, method, body: message.encode_to_vec().into() });
     }
 
-    /// Returns the token of the call.
+    /// Queues a call to a peer. Returns the token that identifies its reply.
     pub(super) fn call(&mut self, to: NodeId, method: u32, request: &impl prost::Message, timeout: Duration) -> u64 {
         self.last_token += 1;
         self.queue.push_back(Sent::Call {

@@ -40,7 +40,7 @@ pub(super) struct SubBatch {
     pub(super) sent_at: Time,
     /// Whether a leader that never answered may have executed the sub-batch.
     pub(super) maybe_executed: bool,
-    /// The range and the highest term to which the sub-batch was sent. An earlier leader would not know that it has run.
+    /// The range and the highest term to which the sub-batch was sent. It never goes to an earlier term, whose leader would not know that it has run.
     pub(super) sent_to: Option<(RangeId, Term)>,
     /// Whether the sub-batch writes and was sent to another node, which may have a request record.
     pub(super) is_recorded: bool,
@@ -48,7 +48,7 @@ pub(super) struct SubBatch {
     pub(super) needs_leader: bool,
     /// CLIENT UNBLOCK has ended the sub-batch's wait; with an error, if true.
     pub(super) unblocked: Option<bool>,
-    /// The home that the hint with the sub-batch's last refusal has named.
+    /// The home range that the sub-batch's last refusal has suggested.
     contended: Option<RangeId>,
     bytes: usize,
     /// The client's request, if this sub-batch only looks up stream ids for it: see [`ask_last_ids`].
@@ -56,7 +56,7 @@ pub(super) struct SubBatch {
 }
 
 impl SubBatch {
-    /// Takes in what comes with the sub-batch's refusal.
+    /// Applies the hint of a refusal: records the contended key and its home range, and whether a blocking command has already waited.
     pub(super) fn note_hint(&mut self, now: Time, hint: &Hint, router: &mut Router) {
         if hint.has_waited && self.batch.waiting_command().is_some() {
             let items = vec![Item { has_waited: true, ..self.batch.items[0].clone() }];
@@ -77,9 +77,9 @@ impl SubBatch {
 /// The location of a sub-batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    /// Held: no leader is known.
+    /// Waits to be routed: the sub-batch is new, or no leader accepts it at the moment.
     Held,
-    /// At a range on this node.
+    /// At a range or the coordinator on this node.
     Here,
     /// At the leader of a term on another node.
     Sent { token: u64, leader: NodeId, term: Term },
@@ -90,18 +90,18 @@ pub(super) enum Place {
 /// The work of one session. One sub-batch is in flight at a time, so its commands take effect in order.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// Items that are in no sub-batch yet. A block has the number of the transaction whose watched keys it checks.
+    /// Items that are in no sub-batch yet. A MULTI has the number under which `Watches` lists its keys.
     unsent: VecDeque<(Item, Option<u64>)>,
     sub_batch: Option<SubBatch>,
     /// Bytes of the arguments of the unsent items and of the sub-batch.
     bytes: usize,
     /// The number of the last item that was finished or given up.
     last_number: u64,
-    /// The items up to this number go to their own ranges: one may have a record of them, or they have left a batch across ranges.
+    /// Items up to this number are sent range by range: a range may have a request record of them, or they have already left a batch across ranges.
     by_runs_until: u64,
     /// When the last sub-batch finished: the timeout of the items behind it starts then.
     pub(super) answered: Time,
-    /// The items behind this number keep their order only for each key. None if the session has never asked for that.
+    /// The items after this sequence number keep their order only for each key. None if the session has never used order by key.
     by_key_behind: Option<u64>,
     /// [`SubBatch::unblocked`] of the next sub-batch, which is a blocking command.
     unblocked: Option<bool>,
@@ -139,7 +139,7 @@ impl Queue {
         self.sub_batch.is_none() && !self.unsent.is_empty()
     }
 
-    /// Ends the wait of the blocking command whose turn it is, even if that has yet to reach its range. False if there is none.
+    /// Ends the wait of the blocking command at the head of the queue, even if it has not reached its range yet. False if there is none.
     pub(super) fn unblock(&mut self, with_error: bool) -> bool {
         let (blocks, unblocked) = match &mut self.sub_batch {
             Some(SubBatch { batch, xread, unblocked, .. }) => {
@@ -158,7 +158,7 @@ impl Queue {
         }
     }
 
-    /// Sets the order of the items that are pushed from now on.
+    /// Sets whether the items that are pushed from now on keep their order only for each key.
     pub(super) fn order_by_key(&mut self, is_on: bool) {
         let waiting = self.unsent.len() + self.sub_batch.as_ref().map_or(0, |sub_batch| sub_batch.batch.items.len());
         self.by_key_behind = match is_on {
@@ -171,9 +171,9 @@ impl Queue {
         self.by_key_behind.is_some()
     }
 
-    /// The next items that may go in parallel, each as the place of its range in the range cache. Empty unless they concern several ranges.
+    /// For each of the next items that may go in parallel, the position of its range in the range cache. Empty unless they concern several ranges.
     pub(super) fn next_wave(&self, router: &Router) -> Vec<usize> {
-        // A range may have a record of the items up to `by_runs_until`, which it would not find for a lane.
+        // Items up to `by_runs_until` stay in this lane: a range would not find their request record under another lane.
         let behind = self.by_key_behind.unwrap_or(u64::MAX).max(self.by_runs_until);
         if router.ranges.ids().len() == 1 || self.sub_batch.is_some() || self.last_number < behind {
             return Vec::new();
@@ -211,7 +211,7 @@ impl Queue {
             let more = work.bytes();
             let wait = wait_of(work);
             let is_full = items.len() >= BATCH_ITEMS_MAX || (bytes > 0 && bytes + more > BATCH_BYTES_MAX);
-            // The versions for a transaction must be known before it is sent.
+            // A MULTI cannot share a sub-batch with an earlier WATCH, whose versions it must carry.
             let needs_versions = has_watch && transaction.is_some();
             let is_apart =
                 || if target == Target::Coordinator { items.len() >= joined } else { router.target_of(work) != target };
@@ -259,7 +259,7 @@ impl Queue {
         true
     }
 
-    /// How many of the next items join a batch across ranges, only to keep their order; 0 if they go run by run.
+    /// How many of the next items join a batch across ranges, only to keep their order; 0 if they are sent range by range.
     #[inline]
     fn joined_items(&self, router: &Router, watches: &Watches) -> usize {
         if router.ranges.ids().len() == 1 || self.unsent.len() == 1 || self.last_number < self.by_runs_until {
@@ -272,7 +272,8 @@ impl Queue {
         router.joined(unwatched.map(|(item, _)| item))
     }
 
-    /// The sub-batch in flight was [not for its receiver](dstore_wire::RefusalCode::Elsewhere). Its first item goes the other way, and the rest is queued again.
+    /// Reroutes a sub-batch that was [not for its receiver](dstore_wire::RefusalCode::Elsewhere). Its first item goes to its current range, a home
+    /// range or the coordinator, and the rest is queued again.
     pub(super) fn redirect(&mut self, now: Time, router: &Router, timeout: Duration) {
         let Some(sub_batch) = self.sub_batch.take() else { return };
         let (items, rest) = sub_batch.batch.items.split_at(1);
@@ -282,7 +283,7 @@ impl Queue {
             *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.way == Way::ToHome)
         };
         let target = Some(router.target_of(&items[0].work)).filter(is_new);
-        // A blocking command whose keys were parted joins the others at their home.
+        // A blocking command whose keys now lie in several ranges joins the other blocked clients at their home range.
         let is_parted = sub_batch.way == Way::Direct
             && sub_batch.batch.taker().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
@@ -305,7 +306,7 @@ impl Queue {
         });
     }
 
-    /// The sub-batch in flight has [met a conflict](dstore_wire::RefusalCode::Contended), and goes to the home of that key.
+    /// Reroutes a sub-batch that has [met a conflict](dstore_wire::RefusalCode::Contended) to the key's home range, or else to the coordinator.
     pub(super) fn send_home(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.home_of(&sub_batch.batch, sub_batch.contended.take());
@@ -376,7 +377,7 @@ fn names_all_keys(work: &Work) -> bool {
         && searched_index(command).is_none()
 }
 
-/// Replaces an XREAD that waits behind `$` by a lookup of the last ids, and returns it. A blocked request may be resent
+/// Replaces a blocking XREAD with `$` by a lookup of the last ids, and returns the XREAD. A blocked request may be resent
 /// to another leader, where `$` would mean a later entry.
 ///
 /// ```text
@@ -389,7 +390,7 @@ fn ask_last_ids(item: &mut Item) -> Option<Box<Item>> {
     Some(Box::new(Item { work: std::mem::replace(&mut item.work, Work::One(question)), ..*item }))
 }
 
-/// The ids from the range; none if it returned an error.
+/// The stream ids in the reply to KV.LASTID; none if the reply is an error.
 fn ids_of(outcome: &Done) -> Option<Vec<Bytes>> {
     let Done::Reply(reply) = outcome else { return None };
     array_of(reply)?.into_iter().map(|id| if let Reply::Bulk(id) = id { Some(id) } else { None }).collect()

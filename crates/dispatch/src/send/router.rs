@@ -12,7 +12,8 @@ use super::homes::Homes;
 use crate::cache::RangeCache;
 use crate::indexes::searched_index;
 
-/// A pipeline that changes its range so often joins a batch across ranges. That takes one commit instead of one for each run.
+/// A pipeline with this many runs (consecutive commands for one range) joins a batch across ranges. That takes one commit instead of one for each
+/// run.
 const JOINING_RUNS_MIN: usize = 3;
 
 /// The receiver of a sub-batch.
@@ -24,7 +25,7 @@ pub(crate) enum Target {
     Coordinator,
 }
 
-/// See the [module](self).
+/// Routes work by the ranges of its keys and by the recent contention on them.
 #[derive(Debug)]
 pub(super) struct Router {
     pub(super) ranges: RangeCache,
@@ -43,7 +44,7 @@ impl Router {
         }
     }
 
-    /// How many of these items of a pipeline are better off in a batch across ranges than run by run; may be 0.
+    /// How many leading items of a pipeline should join a batch across ranges, instead of being sent range by range; may be 0.
     pub(super) fn joined<'a>(&self, items: impl Iterator<Item = &'a Item>) -> usize {
         let (mut count, mut runs, mut last) = (0, 0, None);
         for place in joining(items).map(|item| self.place_of(&item.work)) {
@@ -72,7 +73,7 @@ impl Router {
         self.home_of(batch, None)
     }
 
-    /// A batch is sent to a home. Remembers the keys that it writes or may wait for.
+    /// Records the keys that a batch writes or may block on, when it is forwarded to `home`.
     #[inline(never)]
     pub(super) fn note_guest(&mut self, now: Time, batch: &Batch, home: RangeId) {
         self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
@@ -104,7 +105,7 @@ impl Router {
         self.place_of(work).map(|at| self.ranges.ids()[at])
     }
 
-    /// The owner's place among the ranges.
+    /// The position in `RangeCache::ids` of the one range that can do the work; none if the work needs a coordinator.
     pub(super) fn place_of(&self, work: &Work) -> Option<usize> {
         let mut owner = None;
         let mut is_with_others = |at: usize| *owner.get_or_insert(at) == at;
@@ -129,7 +130,7 @@ impl Router {
         owner.filter(|_| are_together && !(self.homes.has_awaited() && self.serves_other_home(work)))
     }
 
-    /// Whether the work may write a key that clients of another range's home wait for.
+    /// Whether the work may write a key whose blocked clients wait at another range, their home.
     fn serves_other_home(&self, work: &Work) -> bool {
         let mut keys = work.commands().iter().filter(|command| !command.may_wait()).flat_map(Command::data_keys);
         work.writes() && keys.any(|key| self.homes.of_awaited(&key).is_some())

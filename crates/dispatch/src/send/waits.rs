@@ -10,7 +10,7 @@ use super::queue::{Place, SubBatch};
 use super::{Sender, Target};
 
 impl SubBatch {
-    /// Notes the wait at the sub-batch's place until now, with the parts of it that a leader has `told`.
+    /// Records the sub-batch's wait until now, attributed by its location. `told` is the leader's own breakdown of that time.
     pub(super) fn note_wait(&self, now: Time, told: &[Wait]) {
         let stopwatch = &self.batch.stopwatch;
         match self.place {
@@ -23,19 +23,19 @@ impl SubBatch {
 }
 
 impl Sender {
-    /// Sets the duration from which on a request is slow; none if no request is.
+    /// Sets the threshold for slow requests. With none, no request counts as slow.
     pub fn set_slow_after(&mut self, slow_after: Option<Duration>) {
-        // Half of it, because a leader on another node cannot know how long the network takes.
+        // Use half the threshold, because a leader on another node cannot know how long the network takes.
         self.late_after_ns = slow_after.and_then(|after| u64::try_from(after.as_nanos() / 2).ok()).unwrap_or(u64::MAX);
     }
 
-    /// When the oldest request arrived that waits for a leader. Blocking commands do not count: they may have waited for data.
+    /// The arrival time of the oldest request that waits for a leader. Blocking commands count as new: they may have waited for data.
     pub fn held_since(&self, now: Time) -> Option<Time> {
         let held = self.retries.held.iter().filter_map(|id| Some(&self.sub_batch(*id)?.batch));
         held.map(|batch| if batch.waiting_command().is_some() { now } else { batch.items[0].arrived }).min()
     }
 
-    /// The leader of a range has changed. The sub-batches that were sent to it have waited for that node, or for an election.
+    /// Records the waits of the sub-batches sent to a range whose leader has changed: they waited for the old leader, or for an election.
     pub(super) fn note_leader_change(&self, now: Time, range: RangeId, had_leader: bool) {
         let sent = self.calls.values().filter_map(|id| self.sub_batch(*id));
         for sub_batch in sent.filter(|sub_batch| sub_batch.target == Target::Range(range)) {

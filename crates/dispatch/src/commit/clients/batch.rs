@@ -18,25 +18,25 @@ use crate::commit::outbox::{Outbox, Output};
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Regroup};
 
-/// A batch may take one interval, and another for every so many commands. On a saturated node, a large one is slow without any fault.
+/// A batch is slow after one retry interval, plus one per this many commands. On a saturated node, a large batch takes long without any fault.
 const COMMANDS_PER_INTERVAL: usize = 64;
 const INTERVALS_MAX: usize = 4;
 
-/// A member of a batch, with its state at the coordinator.
+/// A batch member (*seat*): one request, with its retry state at the coordinator.
 #[derive(Debug)]
 pub(in crate::commit) struct Seat {
     pub(in crate::commit) member: Member,
     /// The member's client gets an error at this time.
     pub(in crate::commit) deadline: Time,
-    /// The batches that leaders have refused while the member was a member.
+    /// How many of this member's batches were refused, or could not reserve one of its keys.
     pub(in crate::commit) refusals: u32,
-    /// How often the member has travelled as commands in vain.
+    /// The number of failed scatter-gather attempts of this read.
     pub(in crate::commit) rounds: u32,
-    /// Whether the member was too much for a batch of its own.
+    /// Whether the member exceeded the limits of a batch even as its only member.
     pub(in crate::commit) is_long: bool,
     /// Whether the member must not share a batch with the members before it.
     pub(in crate::commit) begins_batch: bool,
-    /// Whether the member's client has left since its batch began. It joins no other.
+    /// Whether the client has stopped waiting since the batch began. The member is then not retried.
     pub(in crate::commit) has_left: bool,
     /// Until this time the member begins no batch by itself, and waits for other members.
     pub(in crate::commit) rests_until: Time,
@@ -65,28 +65,28 @@ impl Seat {
 pub(in crate::commit) enum BatchFailure {
     /// The batch is too slow, or a range is unavailable.
     Apart,
-    /// The members need other batches.
+    /// The members must be regrouped into new batches.
     Regroup(Regroup),
     /// A leader has refused the batch, or would.
     Refused(Refusal),
 }
 
-/// See the [module](self).
+/// Drives the transaction of one batch, and answers its members.
 #[derive(Debug, Default)]
 pub(in crate::commit) struct BatchClient {
     /// The members that have no outcome yet.
     pub(in crate::commit) seats: Vec<Seat>,
-    /// The members that the batch's evaluation had no room for, and those whose keys were taken.
+    /// The members deferred to the next batch: the evaluation had no room for them, or their keys could not be reserved.
     pub(in crate::commit) postponed: Vec<Seat>,
     /// The blocked clients that the batch's evaluation has served, while they have no outcome.
     pub(in crate::commit) woken: Vec<Waiter>,
-    /// The members that have found nothing and must wait, once the batch is confirmed; each with its result after a timeout.
+    /// The blocking commands that found no data in the confirmed batch and must wait, each with its timeout reply.
     pub(in crate::commit) blocked: Vec<(Seat, Done)>,
-    /// The line in which the batch runs.
+    /// The queue that the batch came from, if any.
     pub(in crate::commit) line: Option<LineId>,
     /// The ranges of the batch's evaluation.
     pub(in crate::commit) ranges: Vec<RangeId>,
-    /// The keys of the batch's evaluation, after a failure.
+    /// The read and write sets of the batch's evaluation. Set after a failure.
     pub(in crate::commit) locks: BTreeMap<RangeId, Locks>,
     pub(in crate::commit) failure: Option<BatchFailure>,
     /// The number of members that the batch began with.
@@ -162,7 +162,7 @@ impl BatchClient {
         }
     }
 
-    /// A reservation lacks some keys. The batch goes on without the members that name them.
+    /// Handles a partial reservation: the batch goes on without the members whose keys others have locked.
     fn handle_reserved(
         &mut self,
         range: RangeId,
@@ -191,7 +191,7 @@ impl BatchClient {
         transaction.end(context);
     }
 
-    /// The client of a member no longer waits.
+    /// Marks the members of a client that no longer waits, so that they are not retried.
     pub(in crate::commit) fn leave(&mut self, origin: Origin) {
         for seat in self.seats.iter_mut().chain(&mut self.postponed) {
             seat.has_left |= seat.member.request.origin == origin;
@@ -217,7 +217,7 @@ impl BatchClient {
             .any(|member| member.request.batch.is_tracking())
     }
 
-    /// Whether the batch's home has refused it because of this guest's ticket.
+    /// Whether the home range refused the batch because this forwarded request's commit ticket was invalid.
     pub(in crate::commit) fn has_dismissed(&self, guest: &Member) -> bool {
         let Some(BatchFailure::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.failure else {
             return false;
@@ -243,7 +243,7 @@ impl BatchClient {
         self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, outbox));
     }
 
-    /// The outcome is not known in time.
+    /// Tells all members and woken clients that the commit timed out with an unknown outcome.
     fn lose(&mut self, outbox: &mut Outbox<'_>) {
         let members = self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..).map(|it| it.member));
         members.for_each(|member| outbox.answer(member.request, Err(Refused::Lost)));

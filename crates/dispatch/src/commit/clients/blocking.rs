@@ -1,6 +1,6 @@
 //! [`BlockingClient`]: a blocking command, such as BLPOP.
 //!
-//! While the command finds no data, its transaction is idle, and the client has a place among the blocked clients of each of its ranges. A leader
+//! While the command finds no data, its transaction is idle, and the client is registered in the wait queue of each of its ranges. A leader
 //! *offers* it a key by granting a lock, and the next attempt runs under that lock.
 
 use std::collections::BTreeMap;
@@ -26,17 +26,17 @@ use crate::evaluation::{Evaluation, EvaluationRequest};
 #[derive(Debug)]
 pub(super) struct BlockingClient {
     pub(super) single: SingleClient,
-    /// Set if the client waits at its home.
+    /// The home range and its leader's commit ticket, if the command was forwarded there.
     guest: Option<(RangeId, Ticket)>,
     /// The client is answered without data from this time on.
     until: Time,
     /// Whether the wait ends with an error, after CLIENT UNBLOCK.
     fails: bool,
-    /// The client has found nothing before. What that has changed, such as a new consumer, is committed.
+    /// Whether an earlier attempt found no data. Its side effects, such as a new stream consumer, are committed.
     has_found_nothing: bool,
     /// A leader has offered the client a key of the right type since it last began to wait.
     was_offered: bool,
-    /// The client's result after a timeout, if a batch that was confirmed has found nothing for it. It needs no further evaluation for that.
+    /// The timeout reply, if a confirmed batch found no data for the command. A timeout then needs no further evaluation.
     nothing: Option<Done>,
     /// The client renews its waits at multiples of this time.
     renewal_step: Duration,
@@ -58,7 +58,7 @@ impl BlockingClient {
         }
     }
 
-    /// The client after a batch of its home has found nothing for it.
+    /// Sets the ticket and the timeout reply of a command that found no data in a batch of its home range.
     pub(super) fn after_batch(self, guest: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
         BlockingClient { guest, nothing: Some(nothing), ..self }
     }
@@ -125,7 +125,7 @@ impl BlockingClient {
     /// Whether the command has found no data.
     fn has_nothing(&self, evaluation: &Evaluation) -> bool {
         let batch = &self.single.request.batch;
-        // With data in its source, the wrong type of a move is that of its destination.
+        // If a move was offered data in its source, a WRONGTYPE error refers to its destination.
         let blames_destination = self.was_offered && batch.waiting_command().is_some_and(is_move);
         Found::of(&batch.items[0].work, &evaluation.done[0], self.has_found_nothing && !blames_destination).is_some()
     }
@@ -134,7 +134,7 @@ impl BlockingClient {
         context.now < self.until && self.has_nothing(evaluation)
     }
 
-    /// Puts the client in line for its keys, after an evaluation that has found nothing.
+    /// Registers the client in the wait queues of its keys, after an evaluation that found no data.
     fn block(
         &mut self,
         participants: &[Participant],
@@ -143,7 +143,7 @@ impl BlockingClient {
         context: &mut Context<'_>,
     ) {
         let (keys, mut wait) = self.begin_wait(transaction, context);
-        // The source of a move may have data all the same.
+        // Despite an error reply, the source of a move may have data, so the leaders must check.
         wait.is_unchecked =
             matches!(evaluation.done[0], Done::Reply(Reply::Error(_))) && self.single.request.batch.taker().is_some();
         for (participant, (locks, part)) in participants.iter().zip(evaluation.parts.values_mut()) {
@@ -161,7 +161,8 @@ impl BlockingClient {
         }
     }
 
-    /// Whether the client has waited, and lost its place to a split, a merge or a new leader. An evaluation could take an earlier client's element.
+    /// Whether the client only has to register again, after a split, a merge or a leader change. An evaluation could take an earlier client's
+    /// element.
     fn only_lacks_place(&self, context: &Context<'_>) -> bool {
         let BlockingClient { has_found_nothing, was_offered, until, .. } = *self;
         has_found_nothing
@@ -171,7 +172,7 @@ impl BlockingClient {
             && self.single.request.batch.taker().is_some()
     }
 
-    /// Takes the client's places again, by the time of its arrival.
+    /// Registers the client in the leaders' wait queues again, at the position of its original arrival time.
     pub(super) fn wait_again(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let (keys, wait) = self.begin_wait(transaction, context);
         if !self.wait_unchecked(&keys, &Wait { is_unchecked: true, ..wait }, transaction, context) {
@@ -179,7 +180,7 @@ impl BlockingClient {
         }
     }
 
-    /// Waits in those ranges of these keys that were not asked yet. False if one has no leader.
+    /// Sends a Wait to each range of `keys` that has none yet. False if a range has no leader.
     fn wait_unchecked(
         &mut self,
         keys: &[Bytes],
@@ -204,7 +205,7 @@ impl BlockingClient {
         })
     }
 
-    /// Leaves the transaction idle. Returns the data keys that it waits for, and what all its waits have in common.
+    /// Makes the transaction idle. Returns the awaited data keys, and a template for the Wait of each range.
     fn begin_wait(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) -> (Vec<Bytes>, Wait) {
         let command = self.single.request.batch.waiting_command().expect("it has found nothing");
         transaction.locking.end_turn(&mut context.outbox);
@@ -220,7 +221,7 @@ impl BlockingClient {
         (awaited_keys(command), Wait { kind, waited_us, claim_interval_ms, home, ..Wait::default() })
     }
 
-    /// The client's home and its request, if it is a guest.
+    /// The home range and the request, if the command was forwarded.
     pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
         self.guest.map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
     }
@@ -229,13 +230,13 @@ impl BlockingClient {
         self.was_offered
     }
 
-    /// When the client renews its waits, or they end. All blocked clients renew at the same times, so that they share their messages.
+    /// The time of the next renewal or of the command's timeout. All blocked clients renew at the same times, so that they share messages.
     pub(super) fn wait_timer(&self, timer: Time) -> Time {
         let step = self.renewal_step.as_nanos() as u64;
         timer.as_nanos().checked_next_multiple_of(step).map_or(timer, Time::from_nanos).min(self.until)
     }
 
-    /// A guest's ticket has ended. Its node sends the request again, if the client still waits.
+    /// Refuses a forwarded command whose commit ticket is no longer valid. The client's node resends it if the client still waits.
     pub(super) fn dismiss(&self, transaction: &mut Transaction, context: &mut Context<'_>) {
         mark!(GuestDismissed);
         transaction.end(context);
@@ -252,7 +253,7 @@ impl BlockingClient {
     }
 }
 
-/// Keeps a client's places, or begins again if one has ended with its term.
+/// Renews a client's entries in the leaders' wait queues, or begins a new attempt if a leader's term has ended.
 pub(super) fn renew(transaction: &mut Transaction, context: &mut Context<'_>) {
     if !transaction.locking.renew(&mut context.outbox) {
         transaction.begin_attempt(context);

@@ -1,11 +1,11 @@
-//! [`FeedClient`]: brings a `KV.WATCH ... FROM` up to date, without locks.
+//! [`FeedClient`]: reads a change feed across ranges for `KV.WATCH ... FROM`, without locks. The read must cover all previously acknowledged changes.
 //!
 //! ```text
 //!  FeedEnd: each leader tells its last version ──> the highest is the goal ──> Pass: the other ranges log a later stamp
 //!      ──> this node applies that, and the outcomes of parts that were prepared before ──> an evaluation is complete up to the goal
 //! ```
 //!
-//! The goal stays while writes go on, so a reader does not starve. The leader of a remote range answers a fetch when it has reached the goal.
+//! The goal is fixed while writes go on, so a reader does not starve. The leader of a remote range answers a fetch when it has reached the goal.
 
 use dstore_storage::RangeId;
 use dstore_transaction::messages::{Action, FeedWait, Id, Participant, Subject, TransactionName, Verdict};
@@ -16,7 +16,7 @@ use crate::commit::outbox::Outbox;
 use crate::commit::transaction::{Event, Obstacle, Transaction};
 use crate::evaluation::{Evaluation, FeedRead};
 
-/// See the [module](self).
+/// Drives a `KV.WATCH ... FROM`: catches up with the leaders, then replies or blocks for new changes.
 #[derive(Debug)]
 pub(super) struct FeedClient {
     pub(super) blocking: BlockingClient,
@@ -49,7 +49,7 @@ impl FeedClient {
                 transaction.begin_evaluation(request, context);
             }
             Event::Evaluated(evaluation) if evaluation.feed.is_some() => {
-                // If a message is lost, the attempt is repeated then.
+                // If a message is lost, this timer repeats the attempt.
                 transaction.timer = transaction.deadline().min(context.now + context.election_timeout);
                 transaction.evaluation = Some(evaluation);
                 transaction.locking.release(&[], &mut context.outbox);
@@ -71,7 +71,7 @@ impl FeedClient {
             }
             Event::Timeout if is_behind => transaction.begin_attempt(context),
             Event::Reshaped { is_void } => {
-                // The goal may be that of a parent, which lacks the later changes of the child.
+                // After a split, the goal may come from the parent range, which lacks the child's later changes.
                 self.following = Following::default();
                 self.blocking.handle(Event::Reshaped { is_void: is_void || is_behind }, transaction, context);
             }
@@ -107,7 +107,7 @@ impl FeedClient {
     }
 }
 
-/// What a reader does next.
+/// The next step of a change feed reader.
 enum Next {
     /// The reader's evaluation has all changes that were acknowledged before it asked.
     Answer,
@@ -119,12 +119,12 @@ enum Next {
     AwaitPrepared,
 }
 
-/// The goal of a reader, and its way there.
+/// A feed reader's target version (its *goal*), and the state of the FeedEnd and Pass steps that establish it.
 #[derive(Debug, Default)]
 struct Following {
-    /// Names the question for the last versions; none before it is sent.
+    /// The id of the FeedEnd steps, which ask for each range's last version; none before they are sent.
     id: Option<Id>,
-    /// The ranges that have not answered the question.
+    /// The ranges that have not answered FeedEnd.
     pending: Vec<RangeId>,
     /// All ranges that were asked, with their generations.
     asked: Vec<(RangeId, u64)>,
@@ -188,7 +188,7 @@ impl Following {
         self.id == Some(subject.id)
     }
 
-    /// A leader has told its last version.
+    /// Records a leader's last version, and raises the goal to it.
     fn note_end(&mut self, range: RangeId, version: u64) {
         if let Some(at) = self.pending.iter().position(|pending| *pending == range) {
             self.pending.remove(at);
@@ -196,7 +196,7 @@ impl Following {
         }
     }
 
-    /// Steps may be lost: the next attempt sends them again. A goal that is known stays.
+    /// Makes the next attempt resend the steps, which may have been lost. A goal that is already known is kept.
     fn repeat(&mut self) {
         self.id = self.id.filter(|_| self.pending.is_empty());
         self.has_sent_goal = false;

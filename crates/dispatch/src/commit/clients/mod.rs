@@ -1,4 +1,5 @@
-//! The clients of a [`Transaction`]. Each takes its [`Event`]s, decides the next step, and answers its requests.
+//! The *clients* of a [`Transaction`]: one driver for each kind of request. Each handles the [`Event`]s, picks the next step, and answers its
+//! requests.
 //!
 //! [`SingleClient`] takes the usual step after each event. The clients for blocking commands, feeds, searches and backup points handle the events
 //! that they treat differently, and pass the others on to it.
@@ -52,7 +53,7 @@ enum Client {
 pub(super) struct ActiveTransaction {
     pub(super) transaction: Transaction,
     client: Client,
-    /// The waits of its requests are noted up to this time. It is in the future before the first input.
+    /// The requests' stopwatches have recorded their waits up to this time. `FAR_FUTURE` before the first input.
     noted_until: Time,
     /// Whether a leader has changed during the current vote. The new one answers only when it is asked again.
     has_lost_leader: bool,
@@ -77,7 +78,7 @@ impl ActiveTransaction {
         })
     }
 
-    /// The transaction for a guest that has found nothing in a batch of its home.
+    /// The transaction for a forwarded blocking command that found no data in a batch of its home range.
     pub(super) fn of_blocked(name: TransactionName, home: RangeId, seat: Seat, nothing: Done) -> ActiveTransaction {
         let guest = seat.member.ticket.map(|ticket| (home, ticket));
         ActiveTransaction::of_seat(name, seat, |single, timeout| {
@@ -85,7 +86,7 @@ impl ActiveTransaction {
         })
     }
 
-    /// `client` also gets the time for which the request may wait for data.
+    /// The transaction for one request. `client` builds its driver, and is passed the timeout of a blocking command.
     fn of_seat(
         name: TransactionName,
         seat: Seat,
@@ -116,7 +117,7 @@ impl ActiveTransaction {
         ActiveTransaction::new(transaction, Client::Batch(BatchClient::new(now, seats, line)))
     }
 
-    /// The transaction that freezes a moment. `work` is that of its first search.
+    /// The transaction that takes a shared snapshot. `work` is the request of the first search that waits for it.
     pub(super) fn of_moment(
         name: TransactionName,
         moment: Arc<Moment>,
@@ -131,7 +132,7 @@ impl ActiveTransaction {
         if let Client::Moment(moment) = &self.client { Some(moment) } else { None }
     }
 
-    /// The transaction of a moment has ended, for which this one may wait.
+    /// Tells a waiting search that the transaction of a shared snapshot has ended.
     pub(super) fn handle_moment(&mut self, ended: &MomentClient, context: &mut Context<'_>) {
         if let Client::Search(search) = &mut self.client {
             search.handle_moment(ended, &mut self.transaction, context);
@@ -143,7 +144,7 @@ impl ActiveTransaction {
         let transaction = &mut self.transaction;
         while let Some(event) = transaction.poll_event() {
             match &mut self.client {
-                // A point locks all keys, and a backup can use another node.
+                // Fail instead of retrying: a backup point locks all keys, and the backup can use another node.
                 Client::Point(_) if matches!(event, Event::Lagged) => {
                     transaction.fail("TRYAGAIN this node does not have all data yet")
                 }
@@ -202,7 +203,7 @@ impl ActiveTransaction {
         if let Client::Batch(batch) = self.client { Some(batch) } else { None }
     }
 
-    /// The home and the request of a blocked guest.
+    /// The home range and the request, if this is a forwarded blocking command.
     pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
         if let Client::Blocking(blocking) = &self.client { blocking.guest() } else { None }
     }
@@ -211,17 +212,17 @@ impl ActiveTransaction {
         matches!(&self.client, Client::Blocking(blocking) if blocking.was_offered())
     }
 
-    /// Whether a batch may serve a guest: it waits for data, or for its next attempt to take an offered element.
+    /// Whether a batch may serve this blocked client: it waits for data, or for its next attempt to take an offered element.
     pub(super) fn may_be_served(&self) -> bool {
         self.transaction.is_idle() || (self.was_offered() && self.transaction.is_between_attempts())
     }
 
-    /// Whether a guest is amid an attempt to take an offered element.
+    /// Whether this blocked client is in the middle of an attempt to take an offered element.
     pub(super) fn is_taking(&self) -> bool {
         self.was_offered() && !self.may_be_served()
     }
 
-    /// Gives a guest its places after its batch. Its keys may have changed since, so their leaders look again.
+    /// Registers a blocking command with the leaders after its batch. Its keys may have changed since, so the leaders check them again.
     pub(super) fn begin_wait(&mut self, context: &mut Context<'_>) {
         if let Client::Blocking(blocking) = &mut self.client {
             self.transaction.timer = context.now + context.interval;
@@ -229,12 +230,12 @@ impl ActiveTransaction {
         }
     }
 
-    /// Goes on after a batch that would have served a guest has failed. The guest has missed the answers meanwhile, so it asks again.
+    /// Resumes a blocked client after the batch that would have served it has failed. The client has missed answers meanwhile, so it asks again.
     pub(super) fn resume_wait(&mut self, context: &mut Context<'_>) {
         blocking::renew(&mut self.transaction, context);
     }
 
-    /// A guest's ticket has ended. If its Prepares are sent, the home's vote decides.
+    /// Refuses a forwarded command whose commit ticket is no longer valid. If its Prepares are already sent, the home range's vote decides instead.
     pub(super) fn dismiss(&mut self, context: &mut Context<'_>) {
         if let Client::Blocking(blocking) = &self.client
             && !self.transaction.is_voting()

@@ -1,4 +1,5 @@
-//! [`MomentClient`]: makes one attempt to freeze a [`Moment`] for the searches that wait for it.
+//! [`MomentClient`]: makes one attempt to take a shared snapshot (a [`Moment`]) for waiting searches. A pacer (the *gate*) limits how often snapshots
+//! block writers.
 //!
 //! ```text
 //!  wait at the gate ──> lock in all ranges ──> freeze and pin ──> Validate, which ends the locks
@@ -27,14 +28,14 @@ pub(super) enum MomentEnd {
     Failed(Done),
 }
 
-/// See the [module](self).
+/// Drives the transaction that takes a shared snapshot.
 #[derive(Debug)]
 pub(in crate::commit) struct MomentClient {
     pub(in crate::commit) moment: Arc<Moment>,
-    /// The time of the frozen data.
+    /// The snapshot's stamp; 0 until Validate is sent.
     pub(super) stamp: u64,
     pub(super) end: MomentEnd,
-    /// The node with the gate, and what it was asked.
+    /// The node that paces this index's snapshots, and the request that was sent to it.
     gate: Option<(NodeId, Pause)>,
 }
 
@@ -46,7 +47,7 @@ impl MomentClient {
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
         match event {
             Event::Begun if self.gate.is_none() => self.ask_gate(transaction, context),
-            // A gate only spares the writers, so a silent one is passed.
+            // Pacing only protects the writers' latency, so go ahead if the pacer does not answer.
             Event::Answer(..) | Event::Timeout => {
                 if !planted!(context.commits, JoinFrozenMoment) {
                     context.moments.close(self.moment.number);
@@ -81,7 +82,7 @@ impl MomentClient {
         }
     }
 
-    /// All nodes ask the leader of the index's first key.
+    /// Asks the pacer for permission to block writers. All nodes use the pacer at the leader of the index's first key.
     fn ask_gate(&mut self, transaction: &mut Transaction, context: &mut Context<'_>) {
         let start = self.moment.keys.spans().first().map_or(&[][..], |span| &span.start);
         let (range, id) = (context.outbox.ranges.range_at(start), context.outbox.next_id());

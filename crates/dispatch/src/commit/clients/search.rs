@@ -1,4 +1,4 @@
-//! [`SearchClient`]: a request that may search an index. If it only reads and meets a conflict, it shares a [`Moment`] instead of taking locks.
+//! [`SearchClient`]: a request that may search an index. After a conflict, a read-only search uses a shared snapshot ([`Moment`]) instead of locks.
 
 use std::sync::Arc;
 
@@ -14,25 +14,25 @@ use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest, Moment, MomentUse};
 use crate::indexes::searched_index;
 
-/// After so many moments that have failed or lacked a key, a search takes its own locks. Then it cannot starve.
+/// After this many shared snapshots that failed or lacked a key, a search takes its own locks, so that it cannot starve.
 const WAITS_MAX: u32 = 3;
 
-/// See the [module](self).
+/// Drives a search or a script: first optimistically, then over shared snapshots, and finally under locks.
 #[derive(Debug)]
 pub(super) struct SearchClient {
     pub(super) single: SingleClient,
     /// The first index that the work names.
     index: Option<Bytes>,
-    /// What its evaluations have read. Empty unless the last one could share a moment.
+    /// The combined read set of the evaluations so far. Empty unless the last one could have used a shared snapshot.
     keys: KeySet,
     moments: u32,
-    /// The number of the moment that it waits for.
+    /// The number of the shared snapshot that the search waits for.
     awaited: Option<u64>,
-    /// The moment of the current evaluation, with its stamp.
+    /// The shared snapshot that the current evaluation reads, with its stamp.
     reading: Option<(Arc<Moment>, u64)>,
 }
 
-/// Whether the work needs this client.
+/// Whether the work has a search command, or a script, which might call one.
 pub(super) fn may_search(work: &Work) -> bool {
     work.runs_script() || work.commands().iter().any(|command| searched_index(command).is_some())
 }
@@ -61,7 +61,7 @@ impl SearchClient {
                 self.note_attempt(false, context);
                 self.single.handle(event, transaction, context);
             }
-            // The moment has its own deadline.
+            // The snapshot's transaction has its own deadline.
             Event::Timeout => transaction.prolong(context),
             Event::Reshaped { is_void: false } => {}
             event => {
@@ -71,7 +71,7 @@ impl SearchClient {
         }
     }
 
-    /// Whether the index is so busy that an optimistic attempt would be in vain.
+    /// Whether recent conflicts on the index predict that an optimistic attempt would fail. If so, sets `keys` to the index's spans.
     fn skips_attempt(&mut self, context: &mut Context<'_>) -> bool {
         let is_plain = self.moments == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
         let index = self.index.as_ref().filter(|_| is_plain);
@@ -94,7 +94,7 @@ impl SearchClient {
         self.awaited = Some(context.moments.join(&self.keys, transaction.name(), &transaction.work));
     }
 
-    /// The transaction of a moment has ended. An earlier request of this lane may have waited for it.
+    /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of this lane waited for.
     pub(super) fn handle_moment(
         &mut self,
         ended: &MomentClient,
@@ -143,7 +143,8 @@ impl SearchClient {
         }
     }
 
-    /// Searches share a moment only if their keys are equal. So single documents within the spans are left out.
+    /// Adds an evaluation's reads to `keys`. Searches share a snapshot only if their key sets are equal, so keys within the searched spans are
+    /// omitted.
     fn note_keys(&mut self, evaluation: &Evaluation) {
         if evaluation.searched.is_empty() || !only_reads(evaluation) {
             self.keys = KeySet::default();

@@ -8,7 +8,7 @@ use crate::commit::outbox::Output;
 use crate::commit::transaction::{Event, Obstacle, Transaction};
 use crate::evaluation::EvaluationRequest;
 
-/// See the [module](self).
+/// Drives the transaction of one unbatched request, with the default reaction to each event.
 #[derive(Debug)]
 pub(super) struct SingleClient {
     pub(super) request: Request,

@@ -1,4 +1,4 @@
-//! Notes the waits of a transaction on the stopwatches of its requests.
+//! Latency accounting: records how long a transaction has waited, and for which cause, on the stopwatches of its requests.
 
 use dstore_raft::{NodeId, Time};
 use dstore_storage::RangeId;
@@ -34,7 +34,7 @@ impl ActiveTransaction {
         }
     }
 
-    /// If the transaction has waited for a range whose leader has changed, the change was the cause.
+    /// Attributes the current wait to a leader change, if the transaction was waiting for that range.
     pub(in crate::commit) fn note_leader_change(&mut self, range: RangeId, context: &Context<'_>) {
         if self.transaction.awaits_range(range, context.commits) {
             self.has_lost_leader = true;

@@ -1,4 +1,4 @@
-//! The deadline of a transaction: what moves it, and the error when it has passed.
+//! The deadline of a transaction: progress extends it, and its timeout error names the last obstacle.
 
 use dstore_raft::Time;
 use dstore_storage::RangeId;
@@ -18,7 +18,7 @@ impl Transaction {
         self.deadline
     }
 
-    /// The client no longer wants to wait for data, so only the usual timeout is left.
+    /// Caps the deadline at one request timeout from now, after CLIENT UNBLOCK has ended the wait for data.
     pub(in crate::commit) fn hurry(&mut self, context: &Context<'_>) {
         self.deadline = self.deadline.min(context.now + context.request_timeout);
     }
@@ -34,7 +34,7 @@ impl Transaction {
         if !dstore_wire::planted!(context.commits, KeepHoldsWhileQueued) {
             self.locking.note_stalled(range, &mut context.outbox);
         }
-        // Changes of the library run one at a time. Clients that give up and try again would queue behind their own earlier requests.
+        // Metadata changes run one at a time. Without a fixed deadline, a client that gives up and retries would queue behind its own requests.
         if self.changes_library && self.is_half_closed {
             self.obstacle = Obstacle::Queue;
             self.deadline = self.item().arrived + context.request_timeout;
@@ -43,7 +43,7 @@ impl Transaction {
         }
     }
 
-    /// A change of the library waits for two commits in every range. Each of them is progress.
+    /// Extends the deadline of a metadata change after each participant's answer, because the change waits for two commits in every range.
     pub(super) fn prolong_commit(&mut self, context: &Context<'_>) {
         if let Phase::Voting(id) = self.phase
             && self.changes_library
@@ -53,7 +53,7 @@ impl Transaction {
         }
     }
 
-    /// Whether the transaction waits for a range that is down. A blocking command waits all the same.
+    /// Whether the transaction should fail at once because it needs a range that is down. Never true for a blocking command.
     pub(super) fn is_hopeless(&self, context: &Context<'_>) -> bool {
         let is_down = |range| context.outbox.ranges.route(range).is_down;
         self.work.waiting_command().is_none()

@@ -7,7 +7,7 @@ use super::Transaction;
 use crate::commit::context::Context;
 
 impl Transaction {
-    /// A long read has frozen its data under locks. They end now, so that writers do not wait for the evaluation.
+    /// Validates a long read that has taken its snapshot under locks. This releases the locks, so that writers do not wait for the evaluation.
     pub(super) fn validate_locks(&mut self, assumptions: &Assumptions, context: &mut Context<'_>) {
         let (lock_number, batch) = (self.locking.number(), &self.work);
         if lock_number == 0

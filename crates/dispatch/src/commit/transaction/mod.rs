@@ -39,7 +39,7 @@ use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup};
 /// The delay of the next attempt while a range or a key is unavailable.
 const BACKOFF: Duration = Duration::from_millis(20);
 
-/// After so many conflicts, the next attempts are delayed too, and their work no longer extends the timeout.
+/// After this many conflicts, each retry is delayed by `BACKOFF`, and progress no longer extends the timeout.
 const QUICK_CONFLICTS: u32 = 8;
 
 #[derive(Debug)]
@@ -51,13 +51,13 @@ enum Phase {
         is_long: bool,
     },
     Staging(Staging),
-    /// Until all participants have said Yes. A long read under locks is validated before its evaluation is there.
+    /// Waits until all participants have said Yes. A long read under locks is validated before its evaluation ends.
     Validating {
         id: Id,
         pending: Vec<Participant>,
     },
     Voting(Id),
-    /// The client waits for something else than the attempt, and gets all input as events.
+    /// No attempt is running. The client gets all input as events.
     Idle,
     Ended,
 }
@@ -67,7 +67,7 @@ enum Phase {
 pub(super) enum Event {
     /// An attempt begins: [`Transaction::advance_locks`].
     Begun,
-    /// A reservation lacks some keys of this range: [`Transaction::handle_verdict`] with its grant.
+    /// Some keys of this range could not be reserved: [`Transaction::handle_verdict`] with the grant for the others.
     Reserved(RangeId, Reserved),
     /// The attempt has its locks: [`Transaction::begin_evaluation`].
     Locked,
@@ -83,11 +83,11 @@ pub(super) enum Event {
     Refused(Refusal),
     /// A range or a key is unavailable: [`Transaction::back_off`].
     Obstructed(Obstacle),
-    /// A replica on this node has kept the locks waiting for too long: [`Transaction::back_off`].
+    /// A replica on this node has lagged for too long while the attempt waited for it: [`Transaction::back_off`].
     Lagged,
     /// A range has split or merged. If the attempt `is_void`: [`Transaction::begin_attempt`].
     Reshaped { is_void: bool },
-    /// Nothing was changed, and this is the result.
+    /// The transaction has failed without changing anything, and this is its reply.
     Failed(Done),
     /// The outcome of the Prepares is not known in time.
     Lost,
@@ -111,10 +111,10 @@ pub(super) enum Obstacle {
     Queue,
 }
 
-/// See the [module](self).
+/// The coordinator's state machine for one transaction across ranges.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// For a batch, the work of its first member.
+    /// The commands to run. For a batch, only those of its first member.
     pub(super) work: Arc<Batch>,
     phase: Phase,
     /// The event that the client has not taken yet.
@@ -122,7 +122,7 @@ pub(super) struct Transaction {
     pub(super) locking: Locking,
     /// The evaluation of this attempt, once it is there.
     pub(super) evaluation: Option<Box<Evaluation>>,
-    /// The versions that leaders have told a WATCH.
+    /// The key versions that leaders have reported for a WATCH.
     versions: BTreeMap<Bytes, u64>,
     /// How often an evaluation has taken so long that its locks were given up.
     stuck_evaluations: u32,
@@ -137,11 +137,11 @@ pub(super) struct Transaction {
     frozen_at: u64,
     /// The scripts, functions and indexes that earlier evaluations have read. Leaders validate these along with the frozen data.
     used_code: KeySet,
-    /// Whether the transaction's last evaluation changes the library.
+    /// Whether the last evaluation changes the metadata: scripts, functions, indexes, users or settings.
     changes_library: bool,
     /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
-    /// Whether an attempt was revoked because a vote was slow. The next one waits until the deadline.
+    /// Whether an attempt was revoked because a vote was slow. The next attempt waits half a request timeout longer for its votes.
     was_revoked: bool,
     /// When [`Transaction::handle_timeout`] is due.
     pub(super) timer: Time,
@@ -175,7 +175,7 @@ impl Transaction {
         self.locking.name()
     }
 
-    /// Each step ends with at most one event.
+    /// Stores an event for the client. Each step emits at most one.
     fn emit(&mut self, event: Event) {
         let untaken = self.event.replace(event);
         assert!(untaken.is_none(), "the client has not taken {untaken:?}");
@@ -202,7 +202,7 @@ impl Transaction {
         matches!(self.phase, Phase::Backoff | Phase::Locking(_))
     }
 
-    /// Whether its Prepares are sent, so that it may commit whatever happens here.
+    /// Whether the transaction's Prepares are sent, so that it may commit whatever happens on this node.
     pub(super) fn is_voting(&self) -> bool {
         matches!(self.phase, Phase::Voting(_))
     }
@@ -229,7 +229,7 @@ impl Transaction {
         if self.is_idle() { self.emit(Event::Applied) } else { self.advance_locks(context) }
     }
 
-    /// A range has split or merged. Its leader has dropped all locks and waits, and finds no earlier evaluation current.
+    /// Handles a split or merge. The range's leader has dropped all locks and waits, and will refuse any earlier evaluation.
     pub(super) fn handle_reshaped(&mut self, range: RangeId) {
         let is_void = match &self.phase {
             Phase::Backoff | Phase::Voting(_) | Phase::Ended => false,
@@ -296,7 +296,7 @@ impl Transaction {
             Evaluated::Regroup(how) => self.emit(Event::Regroup(how)),
             Evaluated::Unavailable => self.emit(Event::Obstructed(Obstacle::Replicas)),
             Evaluated::Unreachable(range) => {
-                // Waiting for a silent leader is no progress. Only work that took longer than that keeps the time it has gained.
+                // Waiting for a silent leader is no progress: undo the deadline's extensions, unless the evaluation took longer than such a wait.
                 let (began, deadline) = self.before_evaluation;
                 if context.now.since(began) < context.election_timeout * 2 {
                     self.deadline = self.deadline.min(deadline);
@@ -305,7 +305,7 @@ impl Transaction {
                 }
                 self.emit(Event::Obstructed(Obstacle::Range(range)))
             }
-            // The work begins again, on other data than what was validated.
+            // The evaluation has restarted on a new snapshot, so the earlier validation does not count.
             Evaluated::Frozen(_) if is_validated => self.phase = Phase::Evaluating { is_long: true },
             // The work has waited so long for a thread that its locks were given up. Without them, it would run in vain.
             Evaluated::Frozen(_)
@@ -349,7 +349,7 @@ impl Transaction {
             return self.begin_staging(evaluation, context);
         }
         let lock_number = self.locking.number();
-        // If the transaction were left in doubt, the library could not change. Unreplicated locks show first that all leaders answer.
+        // A metadata change left in doubt would block all later ones. So it first takes unreplicated locks, which show that all leaders answer.
         let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_library);
         self.changes_library = locks_all;
         if let Some(keys) =
@@ -359,7 +359,7 @@ impl Transaction {
             return self.refuse(Refusal { why: None, keys }, context);
         }
         self.locking.release(&participants, &mut context.outbox);
-        // Nodes read users and settings without looking at locks. Clients that cache keys hear of a write or a flush when it is finished.
+        // Reply only after Finish in these cases: nodes read users and settings without checking locks, and Finish sends tracking invalidations.
         let flushes = evaluation.parts.values().any(|(locks, _)| !locks.writes.spans().is_empty());
         evaluation.flag_parts(locks_all || flushes || self.work.is_tracking(), false);
         for (_, part) in evaluation.parts.values_mut() {
@@ -390,7 +390,7 @@ impl Transaction {
         self.evaluation = Some(evaluation);
     }
 
-    /// Whether this node already knows that a leader would refuse an evaluation. For a batch, it returns the keys that are the cause.
+    /// Returns the conflicting keys, possibly none, if this node already knows that a leader would refuse the evaluation.
     fn foreseen_conflict(&self, evaluation: &mut Evaluation, context: &Context<'_>) -> Option<Vec<Bytes>> {
         // Under an unreplicated lock, the prepared locks that this node sees may be released already.
         let is_unlocked = |range: &RangeId| match self.locking.is_for_batch() {
@@ -405,7 +405,7 @@ impl Transaction {
         })
     }
 
-    /// Only locks keep the sweep from staged records. An evaluation without them runs again.
+    /// Begins to stage large values. Only locks protect staged records from the orphan sweep, so an evaluation without locks is retried.
     fn begin_staging(&mut self, mut evaluation: Box<Evaluation>, context: &mut Context<'_>) {
         let is_locked = self.locking.number() != 0 && self.locking.covers(&evaluation);
         let staged = evaluation.staged.take().filter(|staged| !staged.portions.is_empty() && is_locked);
@@ -415,7 +415,7 @@ impl Transaction {
         self.stage(context);
     }
 
-    /// Sends the next portion if it is due, or the parts after the last.
+    /// Sends the next staged portion if it is due. After the last portion, goes on to `check`.
     pub(super) fn stage(&mut self, context: &mut Context<'_>) {
         let Phase::Staging(staging) = &mut self.phase else { return };
         let Some(evaluation) = self.evaluation.take() else { return };
@@ -427,7 +427,7 @@ impl Transaction {
         (self.evaluation, self.obstacle) = (Some(evaluation), Obstacle::Range(range));
     }
 
-    /// A congested leader has refused a Lock or a Stage. The attempt keeps what it has, and asks again soon.
+    /// Handles a congested leader's refusal of a Lock or a Stage: the attempt continues, and repeats the step after `BACKOFF`.
     fn put_off(&mut self, range: RangeId, context: &mut Context<'_>) {
         mark!(TransactionBusy);
         (self.obstacle, self.timer) = (Obstacle::Busy(range), self.timer.min(context.now + BACKOFF));
@@ -447,7 +447,7 @@ impl Transaction {
         for (participant, part) in participants.iter().zip(parts) {
             context.outbox.send(*participant, (id, self.name()), Action::Validate(part.into()));
         }
-        // If a message is lost, the attempt is repeated then.
+        // If a message is lost, this timer repeats the attempt.
         (self.phase, self.timer) =
             (Phase::Validating { id, pending: participants }, context.now + context.election_timeout);
     }
@@ -542,7 +542,7 @@ impl Transaction {
             }
             Some(Why::Busy(range)) => {
                 mark!(TransactionBusy);
-                // A Prepare under locks is admitted. Otherwise one large part could keep the next one out, at every attempt.
+                // A congested leader admits a Prepare under locks. Without locks, one large part could keep the next one out at every attempt.
                 self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.emit(Event::Obstructed(Obstacle::Busy(RangeId(range))));
             }
@@ -583,7 +583,7 @@ impl Transaction {
         self.prolong_commit(context);
         let is_late = context.now >= self.deadline;
         match &self.phase {
-            // A Finish is late. The client hears of its write behind the reply then.
+            // A Finish is late, so reply now. A tracking client then gets its invalidation after the reply.
             Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_library => {
                 self.handle_vote(*id, Ok(()), context)
             }
@@ -597,7 +597,7 @@ impl Transaction {
             &Phase::Locking(Awaits::Replica(range)) if self.locking.has_lagged_too_long(range, &mut context.outbox) => {
                 self.emit(Event::Lagged)
             }
-            // A change of the library has locked the keys of all clients.
+            // A metadata change releases its locks even after its long evaluation has begun, because they block all clients.
             &Phase::Evaluating { is_long }
                 if (!is_long || self.changes_library) && self.is_evaluation_stuck(context) =>
             {
@@ -616,7 +616,7 @@ impl Transaction {
         }
     }
 
-    /// Whether an evaluation under locks waits for a disk, a thread or a fetch for so long that others must get its keys. The time doubles each time,
+    /// Whether an evaluation has waited so long for a disk, a thread or a fetch that it must release its locks. The limit doubles after each release,
     /// so that slow work cannot starve.
     fn is_evaluation_stuck(&self, context: &Context<'_>) -> bool {
         let patience = context.election_timeout.saturating_mul(2u32.saturating_pow(self.stuck_evaluations));
@@ -652,7 +652,7 @@ impl Transaction {
         evaluation
     }
 
-    /// The version that a leader has told for a key of a WATCH.
+    /// The version that a leader has reported for a key of a WATCH.
     pub(super) fn watched_version(&self, name: &[u8]) -> Option<u64> {
         self.versions.get(name).copied()
     }

@@ -1,4 +1,4 @@
-//! What operators see of a transaction.
+//! Reports a transaction's phase and the cause of its current wait, for operators.
 
 use dstore_raft::NodeId;
 use dstore_storage::RangeId;
@@ -12,7 +12,7 @@ use crate::commit::locking::Awaits;
 use crate::status::OpenTransaction;
 
 impl Transaction {
-    /// What the transaction waits for, and at which node. None while it is evaluated, or while leaders vote: these tell their own waits.
+    /// The cause of the current wait, and the responsible node. None during evaluation and voting: the evaluator and the leaders report those waits.
     pub(in crate::commit) fn wait(&self, ranges: &RangeCache, commits: &Commits) -> Option<(Cause, Option<NodeId>)> {
         let at_leader = |cause, range| ranges.leader(range).map_or((Cause::Leader, None), |node| (cause, Some(node)));
         Some(match &self.phase {

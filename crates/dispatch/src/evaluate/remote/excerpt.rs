@@ -1,7 +1,7 @@
 //! [`Excerpt`]: the records that an evaluation has fetched from one applied state of a range.
 //!
-//! The latest records are in memory, and a long evaluation may have [spilled](super::spill) earlier ones. All layers are of the same state, so any that
-//! knows an answer can give it.
+//! The latest records are in memory, and a long evaluation may have [spilled](super::spill) earlier ones. All layers are of the same state, so any
+//! layer that covers a key can answer for it.
 
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use dstore_transaction::{KeyBag, KeySet};
 use super::layer::{Layer, is_stub};
 use super::spill::SpilledLayer;
 
-/// See the [module](self).
+/// A partial copy of a remote range, at one applied state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Excerpt {
     state: State,
@@ -26,7 +26,7 @@ pub(crate) struct Excerpt {
     after: Vec<Id>,
 }
 
-/// The rest of a scan, from the first record that is not known.
+/// The rest of a scan, from the first key that is not fetched yet.
 pub(crate) struct Gap {
     pub(crate) span: Range<Bytes>,
     /// Whether an earlier scan has ended at the start of the gap.
@@ -38,12 +38,12 @@ impl Gap {
         Gap { span: Bytes::copy_from_slice(span.start)..Bytes::copy_from_slice(span.end), continues }
     }
 
-    /// Where the scan goes on.
+    /// The key at which the scan resumes.
     fn edge(&self, direction: Direction) -> &Bytes {
         if direction == Direction::Forward { &self.span.start } else { &self.span.end }
     }
 
-    /// Scans a layer. None if the scan has ended.
+    /// Scans a layer, and returns the rest of the span that it does not cover. None if the scan has ended.
     fn after(layer: &Layer, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Option<Gap> {
         let ControlFlow::Continue(rest) = layer.scan(span, direction, visit) else { return None };
         let gap = (!rest.is_empty()).then(|| Gap::new(rest, false))?;
@@ -70,7 +70,7 @@ impl Excerpt {
         self.latest.bytes()
     }
 
-    /// Takes in the answer to a fetch of these keys.
+    /// Adds the page that answers a fetch of `keys`.
     pub(super) fn add(&mut self, state: State, keys: &[(Bytes, bool)], page: &Page) {
         let mut locked = KeySet::default();
         for ((key, _), value) in keys.iter().zip(&page.values) {
@@ -87,7 +87,7 @@ impl Excerpt {
         (self.state, self.after) = (state, page.after.clone());
     }
 
-    /// Takes the latest records. They must come back by [`Excerpt::add_spilled`] before the next pass.
+    /// Takes the in-memory records for spilling. They must come back by [`Excerpt::add_spilled`] before the next pass.
     pub(super) fn take_latest(&mut self) -> Layer {
         std::mem::take(&mut self.latest)
     }
@@ -96,7 +96,7 @@ impl Excerpt {
         self.spilled.push(layer);
     }
 
-    /// None if it is not known whether there is such a record. A stub only if no layer has the whole record.
+    /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent. Returns a stub only if no layer has the whole record.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Option<Bytes>>, ViewError> {
         let mut known = self.latest.get(key);
         for layer in &self.spilled {
@@ -116,7 +116,7 @@ impl Excerpt {
         visit: &mut Visitor<'_>,
     ) -> Result<Option<Gap>, ViewError> {
         let Some(mut gap) = Gap::after(&self.latest, span, direction, visit) else { return Ok(None) };
-        // The layers take turns, the latest last, until all are stuck at the same key.
+        // Try the layers round-robin, the in-memory one last, until none advances the scan.
         let (mut at, mut stuck) = (0, 1);
         while stuck <= self.spilled.len() {
             let block =

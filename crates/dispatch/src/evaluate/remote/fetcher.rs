@@ -1,6 +1,7 @@
 //! [`Fetcher`]: fills the [`Excerpt`] of one range for one evaluation, with one fetch in flight.
 //!
-//! An excerpt never mixes states. Without a pin, each fetch asks for everything again, and its page replaces the excerpt. With one, pages add up.
+//! An excerpt never mixes states. Without a *pin* (a snapshot that the leader keeps), each fetch asks for all records again, and its page replaces
+//! the excerpt. With a pin, pages accumulate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,10 +17,10 @@ use super::excerpt::Excerpt;
 use crate::evaluate::misses::{Wanted, record_bytes};
 use crate::evaluate::source::Location;
 
-/// So many fetches go without a pin, which makes the leader copy its write buffer.
+/// After this many fetches, the leader is asked to pin its state. A pin costs the leader a copy of its write buffer.
 const UNPINNED_MAX: u64 = 6;
 
-/// A leader that is silent for more ticks is given up.
+/// A fetch fails if the leader is silent for more than this many ticks.
 pub(super) const SILENT_TICKS_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ enum Phase {
     Failed,
 }
 
-/// See the [module](self).
+/// The state of one evaluation's fetches from one range's leader.
 #[derive(Clone, Debug)]
 pub(super) struct Fetcher {
     node: NodeId,
@@ -59,7 +60,7 @@ impl Fetcher {
         }
     }
 
-    /// A fetcher for another evaluation, which reads this one's pin.
+    /// A fetcher for another evaluation, which reads the snapshot that this fetcher has pinned.
     pub(super) fn share(&self, subject: Subject) -> Fetcher {
         let fetch = Fetch { subject, pinned_by: Some(self.fetch.subject.id.number), ..self.fetch.clone() };
         Fetcher { fetch, ..self.clone() }
@@ -81,7 +82,7 @@ impl Fetcher {
         self.excerpt.as_mut().map(Arc::make_mut)
     }
 
-    /// What the fetcher has for an evaluation that assumes this span.
+    /// The fetched records, or `Unreachable` if the fetch has not succeeded or assumed another span.
     pub(super) fn location(&self, span: &Range<Bytes>) -> Location {
         let is_usable = self.phase == Phase::Idle && (&span.start, &span.end) == (&self.fetch.start, &self.fetch.end);
         self.excerpt.clone().filter(|_| is_usable).map_or(Location::Unreachable, Location::Fetched)
@@ -96,7 +97,7 @@ impl Fetcher {
         } else if !self.fetch.pins {
             (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_MAX);
         }
-        // A survey costs too much to be repeated with each fetch.
+        // Always pin for a search's shard request: it costs too much to be repeated with each fetch.
         self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SURVEY_PREFIX));
         self.keys.extend(wanted.keys);
         self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
@@ -112,7 +113,7 @@ impl Fetcher {
         })
     }
 
-    /// Asks for no more than a page can answer.
+    /// Builds the next fetch, with no more keys and scans than one page can answer.
     fn message(&self, page_bytes: u64) -> Fetch {
         let mut used = 0;
         let mut fits = |bytes: u64| {
@@ -125,7 +126,7 @@ impl Fetcher {
         Fetch { keys, takes_stubs, scans, ..self.fetch.clone() }
     }
 
-    /// False if the page is not the awaited one.
+    /// Handles a leader's answer. False if the page is not the awaited one.
     pub(super) fn handle_page(&mut self, from: NodeId, page: &Page) -> bool {
         let is_awaited = (from, page.subject, page.number) == (self.node, self.fetch.subject, self.fetch.number)
             && matches!(self.phase, Phase::Sent { .. });
@@ -142,7 +143,7 @@ impl Fetcher {
         let Some(state) = page.state.filter(is_sound) else {
             return Phase::Failed;
         };
-        // A leader that has lost the pin has made a new one.
+        // A different state means that the leader has lost the pin and made a new one.
         let is_other = self.excerpt.as_ref().is_some_and(|excerpt| excerpt.state() != state);
         if (is_other && !planted!(self, MixFetchedStates)) || keys > self.keys.len() || scans > self.scans.len() {
             return Phase::Failed;
@@ -159,10 +160,10 @@ impl Fetcher {
         if is_complete { Phase::Idle } else { Phase::Due }
     }
 
-    /// Counts an interval. Returns the fetch to repeat.
+    /// Counts a tick without an answer. Returns the fetch if it must be resent.
     pub(super) fn tick(&mut self, leader: Option<NodeId>, page_bytes: u64) -> Option<Fetch> {
         let Phase::Sent { silent_ticks } = self.phase else { return None };
-        // A pin outlasts the term.
+        // A leader change fails the fetch only if there is no excerpt yet, because a pin outlasts the term.
         if silent_ticks >= SILENT_TICKS_MAX || (self.excerpt.is_none() && leader != Some(self.node)) {
             self.phase = Phase::Failed;
             return None;

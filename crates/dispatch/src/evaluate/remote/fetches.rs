@@ -23,22 +23,24 @@ use crate::evaluate::misses::Misses;
 use crate::evaluate::source::Source;
 use crate::evaluation::EvaluationRequest;
 
-/// An evaluation with more rounds is long. Then its time and its local data stand still, so that each round gets further than the last.
+/// After this many rounds, an evaluation restarts as a long one. Its time and local data are then fixed, so that each round gets further than the
+/// last.
 const SHORT_ROUNDS_MAX: u32 = 24;
 
-/// An evaluation is also long if its pages have cost more than so many full ones.
+/// An evaluation also restarts as a long one if its fetches have cost more than this many full pages.
 const SHORT_PAGES_MAX: u64 = 4;
 
-/// After so many rounds, an evaluation fetches the neighbours of its last miss.
+/// After this many rounds, an evaluation also fetches the neighbours of its last miss.
 const NARROW_ROUNDS_MAX: u32 = 5;
 
-/// Scans that continue may read so far ahead, or as far as all rounds before.
+/// The read-ahead of continued scans is capped at this size, or at the total of all earlier rounds if that is more.
 const FAR_BYTES: u64 = 256 << 20;
 
-/// Other scans read ahead eagerly until the evaluation has fetched so much, or has filled its memory. Later, much of that would come twice.
+/// New scans read ahead eagerly until the evaluation has fetched this much and has filled its memory. After that, many records would be fetched
+/// twice.
 const EAGER_BYTES_MIN: u64 = 8 << 20;
 
-/// What a job has spilled of each range. It is empty until the job has succeeded.
+/// The layer that a spill job has written for each range. Unset until the job has succeeded.
 type SpillResult = Arc<OnceLock<Vec<(RangeId, Arc<SpilledLayer>)>>>;
 
 /// An action for the node.
@@ -70,7 +72,7 @@ struct Fetching {
     rounds: u32,
     is_waiting: bool,
     cost: u64,
-    /// The excerpts in memory and the index of the spilled ones count as replies.
+    /// Charges the in-memory records and the index of the spilled ones to the reply budget.
     charge: Option<Charge>,
     /// The excerpts of a long evaluation go to the disk when they exceed its memory.
     spill: Option<Spill>,
@@ -107,7 +109,7 @@ impl Fetching {
     }
 }
 
-/// See the [module](self).
+/// The remote reads of all evaluations on this node. A *round* fetches the records that one pass has missed.
 pub(crate) struct Fetches {
     all: BTreeMap<TransactionName, Fetching>,
     scratch: Arc<dyn Scratch>,
@@ -142,7 +144,7 @@ impl Fetches {
         self.limits.fetched_bytes_max.min(self.limits.commands.reply_bytes_max / 4) as u64
     }
 
-    /// Gives the sources of an evaluation what it has fetched. Returns how many further ranges a scan should ask when it misses.
+    /// Attaches an evaluation's fetched records to its sources. Returns how many further ranges a scan should prefetch when it misses.
     pub(crate) fn fill(&self, request: &EvaluationRequest, sources: &mut [Source]) -> usize {
         let fetching = self.all.get(&request.name);
         for source in sources {
@@ -177,7 +179,7 @@ impl Fetches {
             Fetching { id: self.last_id, is_long, ..Fetching::default() }
         });
         (fetching.rounds, fetching.is_waiting) = (fetching.rounds + 1, true);
-        // Each round fetches a share of what its pass has cost. So the excerpts grow geometrically, and their limit bounds the work.
+        // Read-ahead is proportional to the cost of the pass. So the fetched data grows geometrically, and its limit bounds the total work.
         let bytes = fetching.bytes() + fetching.spilled_bytes;
         let far = spent.min(bytes.max(FAR_BYTES));
         let near = (spent / if bytes < eager { 4 } else { 32 }).min(eager);
@@ -219,7 +221,7 @@ impl Fetches {
         }
     }
 
-    /// The job has ended that spills for the evaluation with this id.
+    /// Handles the end of the spill job of evaluation `id`.
     pub(crate) fn handle_spilled(&mut self, id: Id) {
         let Some((&name, fetching)) = self.all.iter_mut().find(|(_, it)| it.id == id) else { return };
         let result = fetching.spilling.take().unwrap_or_default();
@@ -263,7 +265,7 @@ impl Fetches {
         }
     }
 
-    /// The ranges that an evaluation has asked.
+    /// The ranges that an evaluation fetches from.
     pub(crate) fn ranges(&self, name: TransactionName) -> impl Iterator<Item = RangeId> {
         self.all.get(&name).into_iter().flat_map(|fetching| fetching.ranges.keys().copied())
     }
@@ -329,7 +331,7 @@ fn only_command(batch: &Batch) -> Option<&Command> {
     if let [Item { work: Work::One(command), .. }] = &batch.items[..] { Some(command) } else { None }
 }
 
-/// KEYS reads its span to the end.
+/// Whether the work is a single KEYS, which reads its span to the end and so gets unlimited read-ahead.
 fn is_keys(batch: &Batch) -> bool {
     only_command(batch).is_some_and(|command| command.spec.id == CommandId::Keys)
 }

@@ -11,7 +11,7 @@ use prost::Message as _;
 
 use crate::evaluate::misses::record_bytes;
 
-/// See the [module](self).
+/// A sorted set of fetched records. It tells records that are absent from records that are not fetched yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Layer {
     /// None for a record that is known to be absent.
@@ -86,7 +86,7 @@ impl Layer {
         self.span_from(key).map(|(start, end)| &start[..]..&end[..]).filter(|span| key <= span.end)
     }
 
-    /// None if it is not known whether there is such a record.
+    /// Looks up a record: `None` if it is not fetched, `Some(None)` if it is absent.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.records.get(key).cloned().or_else(|| self.span_at(key).filter(|span| key < span.end).map(|_| None))
     }
@@ -109,7 +109,7 @@ impl Layer {
         }
     }
 
-    /// Divides the layer into layers of about so many bytes, the last first. Each comes with the key at which it begins.
+    /// Divides the layer into blocks of about `block_bytes`, in descending key order. Each comes with its start key.
     pub(super) fn into_blocks(mut self, block_bytes: u64) -> impl Iterator<Item = (Bytes, Layer)> {
         let mut sizes = Vec::from_iter(self.sizes());
         sizes.sort_by_key(|(key, _)| *key);
@@ -117,7 +117,7 @@ impl Layer {
         let mut last: &[u8] = &[];
         for (key, bytes) in sizes {
             if used >= block_bytes && (starts.is_empty() || key != last) {
-                // The index keeps no more of a key than tells it from the one before: a member's key may have megabytes.
+                // Index only the shortest prefix that separates this key from the previous one: a collection member's key may have megabytes.
                 let common = key.iter().zip(last).take_while(|(one, other)| one == other).count();
                 starts.push(Bytes::copy_from_slice(&key[..key.len().min(common + 1)]));
                 used = 0;
@@ -128,7 +128,7 @@ impl Layer {
         starts.into_iter().rev().map(move |start| (start.clone(), self.split_off(start)))
     }
 
-    /// Takes all that the layer knows from this key on.
+    /// Moves the records and spans from `start` on into a new layer.
     fn split_off(&mut self, start: Bytes) -> Layer {
         let (records, mut known) = (self.records.split_off(&start), self.known.split_off(&start));
         if let Some(end) = self.known.values_mut().next_back().filter(|end| **end > start) {

@@ -19,7 +19,7 @@ mod surveyor;
 
 use dstore_wire::NodeLimits;
 
-/// A page ends with the record that reaches this size. Reading it or taking it in costs a loop about a millisecond.
+/// A page ends with the record that reaches this size. Reading or receiving a page takes the event loop about a millisecond.
 fn page_bytes(limits: &NodeLimits) -> u64 {
     (limits.portion_bytes_max / 4).max(4 << 10)
 }

@@ -20,7 +20,7 @@ const TINY_VALUE_BYTES_MAX: usize = 32;
 /// A string up to this size is sent if a script may read it next, which would otherwise cost a round trip.
 const SCRIPT_STRING_BYTES_MAX: usize = 256;
 
-/// A larger field does not come with a shortlist, since the search may not need it.
+/// A search's top-k documents are prefetched only up to their first field above this size, since the search may not need it.
 const UNASKED_BYTES_MAX: usize = 64 << 10;
 
 /// Answers a fetch until the page has cost `cost_max`.
@@ -68,7 +68,7 @@ impl PageReader<'_> {
         self.cost < self.cost_max
     }
 
-    /// Returns the answer to a survey. Adds the documents on its shortlist while the page has room, which saves a round trip.
+    /// Answers a search's shard request. Also adds the top-k documents while the page has room, which saves a round trip.
     fn survey(&mut self, surveyor: &Surveyor, survey: Bytes, view: &dyn View) -> Result<Bytes, ViewError> {
         let answer = surveyor.answer(survey, view)?;
         for name in answer.findings.iter().filter(|_| answer.lists_documents).flat_map(|findings| &findings.items) {
@@ -96,7 +96,7 @@ impl PageReader<'_> {
         Ok(())
     }
 
-    /// Reads adjacent records, and takes them and the sub-records that it leaps over from the scan.
+    /// Reads records until the scan must seek past a key's sub-records (a *leap*), and advances `rest` over all of these.
     /// A forward scan ends before a value of more than `value_bytes_max`.
     fn scan_to_leap(&mut self, rest: &mut Scan, value_bytes_max: usize, view: &dyn View) -> Result<(), ViewError> {
         let Scan { start, end, is_backward, leaps, .. } = rest.clone();
@@ -118,7 +118,7 @@ impl PageReader<'_> {
         })?;
         self.cost += record_bytes(&start, &end);
         let next = landing.unwrap_or_else(|| edge.clone());
-        // For a list of names, sub-records do not exist.
+        // A fetch of key names needs no sub-records, so the skipped span counts as fetched.
         let edge = if self.pattern.is_some() { next.clone() } else { edge };
         match &mut self.page.bounds[..] {
             [.., last] if !is_backward && *last == start => *last = edge,
@@ -132,7 +132,7 @@ impl PageReader<'_> {
         Ok(())
     }
 
-    /// The stub of a head record, if that saves enough.
+    /// The stub (header and value length) of a head record; none if the value should be sent whole.
     fn stub_of(&mut self, key: &[u8], record: &[u8], is_for_script: bool) -> Option<Bytes> {
         let decoded = Head::decode(record).ok().filter(|_| key::is_head(key) == Ok(true))?;
         let (head, value) = record.split_at(decoded.encoded_len());
@@ -146,7 +146,7 @@ impl PageReader<'_> {
         })
     }
 
-    /// Adds a record, as far as the evaluation needs it. Returns the bytes added.
+    /// Adds a record to the page, or only as much of it as the evaluation needs. Returns the bytes added.
     fn take(&mut self, key: &[u8], mut value: &[u8], takes_stub: bool) -> u64 {
         if let Some(pattern) = self.pattern
             && let Ok(name) = key::decode(key)
@@ -166,12 +166,12 @@ impl PageReader<'_> {
     }
 }
 
-/// The first possible key behind this one.
+/// The immediate successor of `key` in byte order.
 fn after(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Where a walk over keys goes on behind this record, unless at the next one.
+/// The seek target that skips the sub-records of this record's key; none if the scan just goes on with the next record.
 fn leap(key: &[u8], value: &[u8], direction: Direction) -> Option<Bytes> {
     let head = key::head(key).ok()?;
     let is_sub = head.len() < key.len();

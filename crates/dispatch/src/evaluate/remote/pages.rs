@@ -1,6 +1,6 @@
 //! [`Pages`]: answers the fetches of evaluations for the ranges that this node leads.
 //!
-//! The loop answers from memory. Other threads read the disk, and pinned states.
+//! The event loop answers only from memory. Other threads read the disk, and the *pins*: snapshots that are kept for an evaluation's later fetches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
@@ -20,19 +20,19 @@ use super::{page_bytes, page_reader};
 use crate::evaluate::job::{JobDone, JobResult, job};
 use crate::evaluate::source::state_of;
 
-/// Fetches that are not answered yet, and pins. Further ones are refused.
+/// The limit on unanswered fetches plus pins. Further fetches are refused.
 const FETCHES_MAX: usize = 16_384;
 
-/// Fetches on other threads at a time.
+/// The most fetches that run on other threads at a time.
 const JOBS_MAX: usize = 8;
 
-/// So many of these may have surveys, which can take long.
+/// The most concurrent jobs with a search's shard request, which can take long.
 const SURVEYS_MAX: usize = 3;
 
-/// With so many frozen views, no pin gets another. Each may keep a copy of the write buffer.
+/// The most engine snapshots for pins. Each may keep a copy of the write buffer.
 const VIEWS_MAX: usize = 32;
 
-/// A pin ends after so many election timeouts without renewal.
+/// A pin expires after this many election timeouts without renewal.
 const PIN_TIMEOUTS: u32 = 3;
 
 /// An action for the node.
@@ -40,13 +40,13 @@ const PIN_TIMEOUTS: u32 = 3;
 pub(crate) enum PageOutput {
     /// Send this page to the node of its subject.
     Page(Page),
-    /// Send this page, which was read for the point of a backup. The range is as the page says until the node goes on.
+    /// Send this page, which was read for a backup point. The range stays in the page's state until the node handles further input.
     Point(Page),
     /// Run this job on another thread.
     Job(Job<JobDone>),
 }
 
-/// The node's engine at one moment.
+/// A snapshot of the node's storage engine.
 struct PinnedView {
     data: Box<dyn Reader + Send + Sync>,
     /// The applied index of each range that the node led.
@@ -60,7 +60,7 @@ struct Pinned {
     frozen: Arc<PinnedView>,
     ownership: Arc<Ownership>,
     state: State,
-    /// Empty if the state is kept for later fetches.
+    /// The prepared parts whose outcome is known. Empty if the state is kept for later fetches.
     decided: Decided,
     surveyor: Surveyor,
 }
@@ -73,7 +73,7 @@ struct KeptPin {
     _alive: Arc<()>,
 }
 
-/// What a fetch waits for.
+/// Why a fetch waits: for the event loop, for log entries to be applied, or for a reader thread.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FetchWait {
     Turn,
@@ -87,12 +87,12 @@ pub(crate) struct Pages {
     limits: NodeLimits,
     /// The waiting fetches, each with the time of its arrival.
     queue: VecDeque<(Fetch, Time)>,
-    /// So many queued fetches are still to be tried in this turn.
+    /// The number of queued fetches that are still to be tried in this loop turn.
     due: usize,
     /// The fetches in the queue and on other threads, by evaluation, range and number.
     open: BTreeMap<((Id, RangeId), u64), FetchWait>,
     jobs: usize,
-    /// Each job with a survey has a clone.
+    /// Counts the running shard requests of searches: each such job holds a clone.
     surveys: Arc<()>,
     pins: BTreeMap<(Id, RangeId), KeptPin>,
     expires_at: Time,
@@ -107,12 +107,12 @@ impl Pages {
         Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, surveys, pins, expires_at, latest, views }
     }
 
-    /// Queues a fetch, unless it has an answer at once.
+    /// Queues a fetch. Returns a page only to refuse the fetch, or to report that a repeated one is still pending.
     pub(crate) fn handle_fetch(&mut self, now: Time, fetch: Fetch) -> Option<Page> {
         self.handle_pin(now, Pin { subject: fetch.subject, is_needed: true });
         let name = (name_of(fetch.subject), fetch.number);
         match self.open.get(&name) {
-            // The range may lack a quorum, so this is no sign of progress.
+            // Do not report the fetch as pending, which counts as progress: the range may lack a quorum.
             Some(FetchWait::Entries) => None,
             Some(FetchWait::Turn | FetchWait::Thread) => Some(Page { is_pending: true, ..refusal(&fetch) }),
             None if self.open.len() + self.pins.len() >= FETCHES_MAX => Some(refusal(&fetch)),
@@ -197,7 +197,7 @@ impl Pages {
     ) -> Result<Result<PageOutput, FetchWait>, NodeError> {
         let (range, refused) = (fetch.subject.range, || Ok(Ok(PageOutput::Page(refusal(fetch)))));
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
-        // Writers wait for the pin of a moment, so it needs no thread. Other work must notice a stalled disk while it can still give up its locks.
+        // Writers wait for a shared snapshot's pin, so it skips the threads. Other work must notice a stalled disk while it can still release locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
         let only_pins = fetch.purpose == Some(Purpose::Moment(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
@@ -253,8 +253,8 @@ impl Pages {
         self.jobs < JOBS_MAX && (Arc::strong_count(&self.surveys) <= SURVEYS_MAX || !fetch.has_survey())
     }
 
-    /// A view with this applied index of the fetch's range. None if there are too many: waiting could be a deadlock, since the evaluation may
-    /// have pins on other nodes.
+    /// An engine snapshot with the fetch's range at applied index `index`. None if there are too many: waiting could deadlock, since the evaluation
+    /// may hold pins on other nodes.
     fn freeze<'a, E: Engine + 'a>(
         &mut self,
         fetch: &Fetch,
@@ -274,7 +274,7 @@ impl Pages {
         Some(frozen)
     }
 
-    /// Whether the range has the span that a fetch assumes, and all that it asks for.
+    /// Whether the range has the span that a fetch assumes, owns all requested keys, and accepts the pattern's size.
     fn allows(&self, fetch: &Fetch, ownership: &Ownership) -> bool {
         let spans = spans_of(fetch.subject.range, Some(ownership.shape()));
         let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);

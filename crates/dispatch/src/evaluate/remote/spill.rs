@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 16 << 30;
 /// The limit of the index: enough for some 40 million small records, which is more than any write or script may read.
 const INDEX_BYTES_MAX: usize = 128 << 20;
 
-/// See the [module](self). Clones share the file.
+/// A handle to an evaluation's scratch file and its block cache. Clones share the file.
 #[derive(Clone, Default)]
 pub(super) struct Spill(Arc<Mutex<SpillFile>>);
 
@@ -55,7 +55,7 @@ struct BlockHandle {
     start: Bytes,
     address: BlockAddress,
     has_spans: bool,
-    /// One fingerprint for each key. Layers of single records overlap, and most lack a given key.
+    /// One fingerprint for each key, used like a Bloom filter: layers of point reads overlap, and most lack a given key.
     fingerprints: Box<[u16]>,
 }
 
@@ -117,7 +117,7 @@ impl SpilledLayer {
         }
     }
 
-    /// The block in which a scan goes on from this key, if that may know more.
+    /// The block in which a scan resumes at `key`; none if the layer has no fully fetched span there.
     pub(super) fn block_to_scan(&self, key: &[u8], direction: Direction) -> Result<Option<Arc<Layer>>, ViewError> {
         let block = self.block_at(key, direction).filter(|block| self.may_span(block, key));
         block.map(|block| self.spill.read(block)).transpose()

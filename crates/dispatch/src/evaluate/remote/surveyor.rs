@@ -1,4 +1,4 @@
-//! [`Surveyor`]: answers the surveys of searches over a pinned state, on another thread.
+//! [`Surveyor`]: executes the shard requests (*surveys*) of distributed searches over a pinned snapshot, on another thread.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -9,15 +9,15 @@ use dstore_range::eval::{Granularity, Recorder, Settings};
 use dstore_storage::layout::Stamp;
 use prost::Message as _;
 
-/// A survey may use as much memory as the fetched records of an evaluation, and at least so much.
+/// A shard request may use as much memory as the fetched records of an evaluation, and at least this much.
 const MEMORY_BYTES_MIN: usize = 4 << 20;
 
-/// See the [module](self).
+/// Searches one range on behalf of a search's coordinator.
 #[derive(Clone)]
 pub(super) struct Surveyor {
     pub(super) span: Range<Bytes>,
     pub(super) settings: Arc<Settings>,
-    /// A survey stops when its pin has ended.
+    /// Dies when the snapshot's pin is released, which cancels the running search.
     pub(super) pin: Weak<()>,
 }
 
