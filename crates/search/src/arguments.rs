@@ -1,4 +1,4 @@
-//! [`Arguments`]: reads the options of a command, with Redis's texts for what is wrong.
+//! [`Arguments`]: parses the options of a command, with Redis's error messages.
 
 use bytes::Bytes;
 

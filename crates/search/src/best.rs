@@ -1,4 +1,4 @@
-//! [`Best`]: the first rows of an order, without keeping the others.
+//! [`Best`]: a top-k collector. It never holds more than k rows, and charges their memory to the budget.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -24,7 +24,7 @@ impl<R: Ord, T> Best<R, T> {
         Best { heap: BinaryHeap::new(), rows_max }
     }
 
-    /// The rank that a row must be below, once there are enough rows.
+    /// The top-k threshold: a new row must rank below it to be kept. `None` until the heap is full.
     pub(crate) fn bar(&self) -> Option<&R> {
         self.heap.peek().filter(|_| self.heap.len() == self.rows_max).map(|worst| &worst.rank)
     }

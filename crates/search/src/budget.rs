@@ -6,7 +6,7 @@ use dstore_json::Stopped;
 
 use crate::error::Error;
 
-/// Is told of work and memory, and may end the command with [`Error::Stopped`].
+/// Meters a command's CPU work and memory, and may end the command with [`Error::Stopped`].
 pub trait Budget {
     /// Counts work. A unit is about a nanosecond.
     fn spend(&self, work: usize) -> Result<(), Error>;
@@ -71,7 +71,7 @@ impl dstore_json::Budget for Scope<'_> {
     }
 }
 
-/// A part of a budget with limits of its own. Exceeding these stops the work without ending the command.
+/// A sub-budget with its own limits. Exceeding them stops the current work without ending the command.
 pub(crate) struct Capped<'b> {
     budget: &'b dyn Budget,
     work_left: Cell<usize>,

@@ -16,9 +16,9 @@ use crate::values::{Loaded, sort_value};
 
 /// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
 pub const INDEXED_BYTES_MAX: usize = 2 << 20;
-/// What a number, a point, a tag or a string counts for that limit, besides its length.
+/// The overhead that each number, point, tag or string counts towards `INDEXED_BYTES_MAX`, besides its length.
 const ITEM_BYTES: usize = 16;
-/// SORTBY reads a longer text from its document. A SORTABLE field has the second limit.
+/// The longest text stored in a sort column, for a plain and for a SORTABLE field. SORTBY loads longer texts from their documents.
 const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
 
 /// Makes one segment, in memory.
@@ -27,13 +27,13 @@ pub struct Builder<'a> {
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
     terms: Terms<'a>,
-    /// The postings of each of these terms.
+    /// The postings of each full-text term, by its id in `terms`.
     words: Vec<Block>,
-    /// The postings of all other kinds.
+    /// The postings of all other terms (tags, numbers, points, markers), as `(term, row)`.
     others: Vec<(Term, u32)>,
-    /// The strings of the next row, by table.
+    /// The column values of the row being built, by table number.
     strings: Vec<Vec<u8>>,
-    /// One for each field with lists.
+    /// One writer of IVF lists for each HNSW or SVS-VAMANA field.
     groups: Vec<GroupWriter>,
     writer: SegmentWriter,
     rows: u32,
@@ -45,7 +45,7 @@ impl<'a> Builder<'a> {
     ///
     /// # Errors
     ///
-    /// If the budget ends.
+    /// If the budget runs out.
     pub fn new(index: &'a Index, file: u64, budget: &'a dyn Budget) -> Result<Builder<'a>, Error> {
         let tables = sort_table(index.schema.fields.len());
         Ok(Builder {
@@ -63,8 +63,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// A measure of what a document adds to a builder, whose memory is at most a small multiple of the sum. Many fields may index one value,
-    /// so this can be far more than the document's size.
+    /// The indexed size of a document in bytes. A builder's memory is at most a small multiple of the sum over its documents. Many fields may index
+    /// one value, so the result can far exceed the document's size.
     pub fn weigh(index: &Index, document: Document<'_>, budget: &dyn Budget) -> usize {
         let scope = Scope::new(budget);
         if let Ok(Admission::Indexed(summary)) = Summary::of(index, document, &scope) {
@@ -189,7 +189,8 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// The segment, unless it has no rows. Its pages are added to `written`. It gets lists unless it is far smaller than `step_bytes`.
+    /// Returns the segment, unless it has no rows, and appends its pages to `written`. A vector field gets IVF lists unless its codes are far smaller
+    /// than `step_bytes`.
     pub fn finish(mut self, step_bytes: usize, written: &mut Vec<Page>) -> Option<Segment> {
         self.others.sort_unstable_by(|a, b| (&a.0[..], a.1).cmp(&(&b.0[..], b.1)));
         self.others.dedup();
@@ -222,7 +223,7 @@ pub fn listed_fields(index: &Index) -> impl Iterator<Item = ListedField> {
     })
 }
 
-/// See [`INDEXED_BYTES_MAX`].
+/// Whether a document's indexed fields exceed [`INDEXED_BYTES_MAX`].
 pub(crate) fn is_oversized(index: &Index, summary: &Summary<'_>) -> bool {
     indexed_bytes(index, summary) > INDEXED_BYTES_MAX
 }

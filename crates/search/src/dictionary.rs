@@ -9,10 +9,10 @@ use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::text::{PATTERN_BYTES_MAX, Pattern, folded};
 
-/// The most bytes of a dictionary's record. Each change writes all of it.
+/// The maximum size of a stored dictionary. Each change rewrites the whole record.
 pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;
 
-/// A set of terms. Its record has them in order, each behind its length (u16).
+/// A set of terms, stored in sorted order, each prefixed with its length (u16).
 #[derive(Clone, Debug, Default)]
 pub struct Dictionary(Bytes);
 
@@ -94,7 +94,7 @@ impl<'a> CustomTerms<'a> {
         CustomTerms { known, included: Vec::new(), excluded: Vec::new() }
     }
 
-    /// Reads what follows TERMS.
+    /// Parses the arguments of TERMS: INCLUDE or EXCLUDE, and a dictionary's name.
     pub(crate) fn accept(&mut self, args: &mut Arguments<'_>) -> Result<(), Error> {
         let (Some(operation), Some(name)) = (args.next(), args.next()) else {
             return refuse("TERM arg is given but no TERM params comes after");
@@ -121,7 +121,7 @@ impl<'a> CustomTerms<'a> {
     }
 }
 
-/// The terms that match a pattern. The budget holds their memory in a reply.
+/// The terms that match a pattern. The memory that they will take in the reply is charged to the budget.
 fn matching<'a>(
     dictionaries: &[&'a Dictionary],
     pattern: &Pattern,

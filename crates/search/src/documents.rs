@@ -1,4 +1,4 @@
-//! What the caller provides: the [`Documents`] to search.
+//! [`Documents`]: the interface through which commands read segments and documents from the caller's storage.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::segment::{Pages, Segment};
 pub enum Selected {
     /// Any value.
     Parsed(Value),
-    /// The compact text of an array or object that is only shown. Parsed, it could take a hundred times the memory.
+    /// The serialized text of an array or object that is only copied into the reply. Parsed, it could take a hundred times the memory.
     Compact(Bytes),
 }
 
@@ -40,12 +40,12 @@ pub struct Document<'a> {
     pub version: u64,
     /// Its value.
     pub content: Content<'a>,
-    /// Whether reading its covered fields has exceeded the limits for one document. Its content is then empty.
+    /// Whether reading the fields that the index uses exceeded the per-document limits. `content` is then empty.
     pub exceeds_limits: bool,
 }
 
 impl<'a> Document<'a> {
-    /// Stands for a document of which only the key is needed.
+    /// A placeholder without content, for callers that need only the key.
     pub(crate) fn unread(key: &'a [u8]) -> Document<'a> {
         Document { key, version: 0, content: Content::Hash(&[]), exceeds_limits: false }
     }
@@ -57,45 +57,46 @@ impl<'a> Document<'a> {
     }
 }
 
-/// Receives documents. Its error ends the visit.
+/// A callback for documents. Returning an error ends the iteration.
 pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
 /// The keys that have an index's type and one of its prefixes. They must not change during a command, which may visit them several times.
 ///
-/// Each document has a visible row in one segment, is *loose*, or is known through [`Documents::exchange`]. A visitor may call any method but `visit`.
+/// Each document has a live row in one segment, or is unindexed (*loose*) and matched directly, or is in a remote range and known through
+/// [`Documents::exchange`]. A visitor may call any method but `visit`.
 pub trait Documents: Pages {
     /// The segments of the index.
     fn segments(&self) -> Result<&[Segment], Error>;
-    /// Shows the covered fields of each loose document once, in the order of the keys.
+    /// Calls `each` once for every unindexed document, in key order, with the fields that the index uses.
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Shows the covered fields of the document with this key, if there is one.
+    /// Calls `each` with the document at `key`, if there is one, with the fields that the index uses.
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Shows these fields of the document with this key. Fails if they exceed the limits of the command.
+    /// Like `load`, but reads `fields`. Fails if they exceed the limits of the command.
     fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error>;
-    /// Takes the counts of the segments and the loose documents. Returns the counts of the whole index, with what [surveys](crate::survey())
-    /// have found in its other parts; none if it has no other parts. The listed documents can be loaded.
-    /// The other parts are asked once for a command: its second query gets the same findings.
+    /// Trades the local scoring statistics, of segments and unindexed documents, for those of the whole index. Also returns the partial results of
+    /// the [shard requests](crate::survey()) to remote ranges, whose keys can then be loaded. `None` if the whole index is local. Remote ranges are
+    /// asked once per command: a second query of the command gets the same results.
     fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
         Ok(None)
     }
-    /// Learns of work that FT.PROFILE shows.
+    /// Records vector search counters for FT.PROFILE.
     fn note(&self, _work: VectorWork) {}
-    /// What is still to be indexed, as far as the last visit has shown it.
+    /// The indexing backlog, as observed by the last `visit`.
     fn backlog(&self) -> Backlog {
         Backlog::default()
     }
 }
 
-/// What the other parts of an index list for a command without a query.
+/// The items (tags, keys or FT.INFO statistics) that remote ranges return for a command without a query.
 pub(crate) fn listed_elsewhere(documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
     Ok(documents.exchange(&Counts::default)?.unwrap_or_default().items)
 }
 
-/// What an index has not yet put into segments.
+/// Counts of the documents that are not yet in segments.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backlog {
-    /// The keys that were written lately.
+    /// The number of recently written keys that await indexing.
     pub changed: usize,
-    /// The documents that the first scan has not reached.
+    /// The number of documents that the initial scan has not reached.
     pub unscanned: usize,
 }

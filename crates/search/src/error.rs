@@ -8,10 +8,10 @@ const EXCERPT_BYTES_MAX: usize = 256;
 /// Why a command has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
-    /// The request is invalid. This is the whole text of the reply: as in Redis, most have no code.
+    /// The request is invalid. Holds the full error message; as in Redis, most have no prefix such as `ERR`.
     #[error("{0}")]
     Refused(String),
-    /// The budget or the source of documents has ended the work, and knows why.
+    /// The budget or the document source aborted the command. The caller, which implements both, has the reason.
     #[error("the work was stopped")]
     Stopped,
 }

@@ -1,4 +1,4 @@
-//! [`Fields`]: the parts of a document that a command reads. The rest of the document costs it nothing.
+//! [`Fields`]: the projection of a document that a command reads. The command is not charged for the rest of the document.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use dstore_json::Path;
 /// Fields of a hash, or paths in a JSON document.
 #[derive(Clone, Debug, Default)]
 pub struct Fields {
-    /// By identifier. The field of a hash has no path.
+    /// The fields by identifier, each with its JSON path; `None` for a hash field.
     named: BTreeMap<Bytes, Option<FieldPath>>,
     is_whole_hash: bool,
 }
@@ -24,7 +24,7 @@ pub struct FieldPath {
 }
 
 impl Fields {
-    /// A path that is added twice is parsed if either use needs that.
+    /// Adds a field. If a path is added twice, its values are parsed if either use needs them parsed.
     pub(crate) fn add(&mut self, identifier: &Bytes, path: Option<FieldPath>) {
         let known = self.named.entry(identifier.clone()).or_default();
         if path.is_some() && known.as_ref().is_none_or(|known| known.is_only_shown) {

@@ -1,8 +1,8 @@
-//! [`Findings`]: what one part of an index adds to the answer of a command that runs elsewhere.
+//! [`Findings`]: the partial result that one range returns to the coordinator of a search across ranges.
 
 use bytes::Bytes;
 
-/// The counts that scores depend on.
+/// The corpus statistics that scoring needs.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Counts {
     #[prost(uint64, tag = 1)]
@@ -10,7 +10,7 @@ pub struct Counts {
     /// The sum of the documents' lengths.
     #[prost(uint64, tag = 2)]
     pub(crate) length: u64,
-    /// The terms that the query looks for.
+    /// The document frequencies of the query's terms.
     #[prost(message, repeated, tag = 3)]
     pub(crate) terms: Vec<TermCount>,
 }
@@ -26,13 +26,14 @@ pub(crate) struct TermCount {
     pub(crate) documents: u64,
 }
 
-/// What some of the documents of an index add to the answer of a command.
+/// The partial result of a command over some of an index's documents.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Findings {
-    /// Empty unless the command needs scores.
+    /// The scoring statistics. Empty unless the command needs scores.
     #[prost(message, required, tag = 1)]
     pub counts: Counts,
-    /// For a query, its *shortlist*: the keys of the matches that the reply may depend on, in order. Other commands list tags, keys or a census.
+    /// For a query, its *shortlist*: the sorted keys of the matches that the reply may depend on. For other commands: tags, keys, or encoded FT.INFO
+    /// statistics.
     #[prost(bytes = "bytes", repeated, tag = 2)]
     pub items: Vec<Bytes>,
     /// The number of the matches that are not on the shortlist.
@@ -41,10 +42,10 @@ pub struct Findings {
     /// The number of segments, for FT.PROFILE.
     #[prost(uint32, tag = 4)]
     pub segments: u32,
-    /// Whether the shortlist is missing, because it depends on the counts of the whole index.
+    /// Whether the shortlist was omitted because ranking needs the scoring statistics of the whole index.
     #[prost(bool, tag = 5)]
     pub needs_sums: bool,
-    /// For FT.PROFILE.
+    /// The vector search counters, for FT.PROFILE.
     #[prost(message, optional, tag = 9)]
     pub vectors: Option<VectorWork>,
 }
@@ -57,15 +58,15 @@ pub(crate) enum VectorSearch {
     FilteredKnn = 2,
 }
 
-/// What a search for vectors has read.
+/// The counters of a vector search, for FT.PROFILE.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct VectorWork {
-    /// A query with several kinds has the last of them.
+    /// A `VectorSearch`. If a query uses several kinds, the highest value wins.
     #[prost(int32, tag = 1)]
     search: i32,
     #[prost(uint64, tag = 2)]
     pub(crate) lists: u64,
-    /// The rows whose 8-bit codes were compared, or which lists have proposed.
+    /// The number of rows whose 8-bit codes were compared, or which an IVF scan returned as candidates.
     #[prost(uint64, tag = 3)]
     pub(crate) rows: u64,
 }
@@ -116,7 +117,7 @@ impl Findings {
         Findings { items: items.into_iter().collect(), ..Findings::default() }
     }
 
-    /// Adds the findings among documents with higher keys.
+    /// Merges in the partial result of a later key range.
     pub fn append(&mut self, later: Findings) {
         self.counts.add(later.counts);
         self.items.extend(later.items);

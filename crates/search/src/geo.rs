@@ -42,7 +42,7 @@ impl Point {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Circle {
     pub(crate) centre: Point,
-    /// In the unit that the client chose.
+    /// The radius in `unit`, as the client gave it.
     pub(crate) radius: f64,
     pub(crate) unit: &'static str,
     radius_m: f64,
@@ -66,7 +66,7 @@ impl Circle {
         Ok(Circle { centre, radius, unit, radius_m: radius * unit_m })
     }
 
-    /// The least and the greatest latitude within it, with room for errors of rounding.
+    /// The minimum and maximum latitude of the circle, with a margin for rounding errors.
     pub(crate) fn latitudes(&self) -> [f64; 2] {
         let reach = (self.radius_m / EARTH_RADIUS_M).to_degrees() + 1e-6;
         [self.centre.latitude - reach, self.centre.latitude + reach]

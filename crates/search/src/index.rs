@@ -1,4 +1,4 @@
-//! [`Index`]: what FT.CREATE, FT.ALTER and FT.SYNUPDATE define.
+//! [`Index`]: an index definition, as built by FT.CREATE, FT.ALTER and FT.SYNUPDATE. It holds no indexed data.
 //!
 //! The stored form is the commands that recreate the index. So a later version must accept all that this version accepts.
 //!
@@ -40,10 +40,10 @@ pub struct Index {
     history: Vec<Vec<Bytes>>,
     pub(crate) schema: Schema,
     pub(crate) options: IndexOptions,
-    /// The groups of each word.
+    /// The synonym groups of each word.
     pub(crate) synonyms: BTreeMap<Bytes, BTreeSet<Bytes>>,
     pub(crate) skips: Skips,
-    /// What the last command has added, if it had SKIPINITIALSCAN.
+    /// The parts of the definition that the last command added, if it had SKIPINITIALSCAN. `skip_older` moves them to `skips`.
     unscanned: Option<Vec<Subject>>,
 }
 
@@ -52,7 +52,7 @@ pub struct Index {
 pub(crate) struct IndexOptions {
     source: Source,
     prefixes: Vec<Bytes>,
-    /// With its text.
+    /// The FILTER expression: its source text and its parsed form.
     pub(crate) filter: Option<(Bytes, Filter)>,
     pub(crate) language: Language,
     pub(crate) language_field: Option<Locator>,
@@ -106,7 +106,7 @@ impl IndexOptions {
                 "NOHL" => options.no_highlights = true,
                 "MAXTEXTFIELDS" => options.max_text_fields = true,
                 "SKIPINITIALSCAN" => _ = skips_at.insert(args.rest().len()),
-                // These two say how Redis builds its index.
+                // ASYNC and INDEXALL only control how Redis builds its index, so they are ignored.
                 "ASYNC" => {}
                 "INDEXALL" => _ = args.choice(&["ENABLE", "DISABLE"], |name| name).map_err(invalid)?,
                 "TEMPORARY" => {
@@ -165,7 +165,7 @@ impl Index {
         })
     }
 
-    /// Completes a creation or change. If that had SKIPINITIALSCAN, what it has added applies only to documents from `version` on.
+    /// Completes a creation or change. If the command had SKIPINITIALSCAN, its additions apply only to documents written at `version` or later.
     ///
     /// # Errors
     ///
@@ -180,7 +180,7 @@ impl Index {
         check_size(self.encode().len())
     }
 
-    /// Whether it has a GEOSHAPE field or is Chinese. The first version with search cannot read such a definition.
+    /// Whether the index has a GEOSHAPE field or its language is Chinese. The first release with search cannot read such a definition.
     pub fn has_shapes_or_chinese(&self) -> bool {
         self.options.language == Language::Chinese
             || self.schema.fields.iter().any(|field| matches!(field.kind, Kind::Shape(_)))
@@ -208,7 +208,7 @@ impl Index {
         let mut changed = self.clone();
         apply(&mut changed, args)?;
         if changed.unscanned.is_none() {
-            // As in Redis, the scan also finds what earlier commands have skipped.
+            // As in Redis, a change without SKIPINITIALSCAN also indexes the documents that earlier commands skipped.
             changed.skips = Skips::default();
         }
         check_size(changed.encode().len())?;
@@ -265,28 +265,28 @@ impl Index {
         Reply::Map(self.synonyms.iter().map(|(word, groups)| (Reply::Bulk(word.clone()), list(groups))).collect())
     }
 
-    /// The name that it was created with.
+    /// The name given in FT.CREATE.
     pub fn name(&self) -> &Bytes {
         &self.name
     }
 
-    /// The prefixes of its keys: at least one, which may be empty. They may overlap.
+    /// The indexed key prefixes: at least one, which may be empty. They may overlap.
     pub fn prefixes(&self) -> &[Bytes] {
         &self.options.prefixes
     }
 
-    /// The type of its keys.
+    /// The type of the indexed keys: hash or JSON.
     pub fn source(&self) -> Source {
         self.schema.source
     }
 
-    /// The commands that recreate it, here or in Redis. They lack SKIPINITIALSCAN, which would leave out all copied documents.
+    /// The commands that recreate the index, here or in Redis. They lack SKIPINITIALSCAN, which would leave out all copied documents.
     pub fn commands(&self) -> Vec<Vec<Bytes>> {
         let mut updates: BTreeMap<&Bytes, Vec<Bytes>> = BTreeMap::new();
         for (word, groups) in &self.synonyms {
             for group in groups {
                 let update = updates.entry(group).or_insert_with(|| {
-                    // A first word that looks like the option needs the option before it.
+                    // A first synonym spelled "skipinitialscan" would be parsed as the option, so the option is written before it.
                     let option = (word == "skipinitialscan").then(|| word.clone());
                     ["FT.SYNUPDATE".into(), self.name.clone(), group.clone()].into_iter().chain(option).collect()
                 });
@@ -296,7 +296,7 @@ impl Index {
         self.history.iter().cloned().chain(updates.into_values()).collect()
     }
 
-    /// Its stored form, of at most [`DEFINITION_BYTES_MAX`].
+    /// Serializes the definition, in at most [`DEFINITION_BYTES_MAX`] bytes.
     pub fn encode(&self) -> Vec<u8> {
         let mut stored = vec![FORMAT];
         let skips = self.skips.iter().map(|(subject, version)| {
@@ -312,7 +312,7 @@ impl Index {
         stored
     }
 
-    /// Names all that its segments depend on: the definition, and the format of this build.
+    /// A hash of everything that the index's segments depend on: the definition, and this build's segment format.
     pub fn id(&self) -> [u8; 16] {
         digest_of(Sha256::new_with_prefix([SEGMENT_FORMAT]).chain_update(self.encode()))
     }

@@ -20,7 +20,8 @@ use crate::text::{Language, StopWords};
 
 type Entry = (&'static str, Reply);
 
-/// Clients wait while an index says that it is `indexing`. Answers are always complete, so that pays only with more documents than this.
+/// FT.INFO reports `indexing` only above this many unscanned documents. Clients wait on that flag, but results are always complete, so waiting pays
+/// only for a large backlog.
 const AWAITED_DOCUMENTS_MIN: u64 = 1000;
 
 const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
@@ -35,7 +36,7 @@ const EXCEEDS_LIMITS: &str = "The indexed fields of the document need too much m
 struct Failures {
     #[prost(int64, tag = 1)]
     count: i64,
-    /// The highest key among them.
+    /// The highest key of a failed document.
     #[prost(bytes = "bytes", tag = 2)]
     key: Bytes,
     #[prost(bytes = "bytes", tag = 3)]
@@ -66,7 +67,7 @@ impl Failures {
     }
 }
 
-/// What an index has.
+/// The statistics of an index for FT.INFO: document count, size, failures and backlog.
 #[derive(prost::Message)]
 pub(crate) struct Census {
     #[prost(int64, tag = 1)]
@@ -75,10 +76,10 @@ pub(crate) struct Census {
     failures: Failures,
     #[prost(message, repeated, tag = 3)]
     field_failures: Vec<Failures>,
-    /// These documents' share of the size of its segments.
+    /// The size of the segments, prorated by their share of live, indexed rows.
     #[prost(uint64, tag = 4)]
     bytes: u64,
-    /// See [`Backlog`].
+    /// `changed` and `unscanned` are the counts of [`Backlog`].
     #[prost(uint64, tag = 5)]
     changed: u64,
     #[prost(uint64, tag = 6)]
@@ -119,7 +120,7 @@ impl Census {
         Ok(census)
     }
 
-    /// Adds the census of another range. Its figures are capped, so that no sum overflows.
+    /// Adds the statistics of another range. Its figures are capped, so that no sum overflows.
     fn join(&mut self, other: Census) {
         const FIGURE_MAX: u64 = 1 << 44;
         self.count += other.count.clamp(0, FIGURE_MAX as i64);
@@ -158,7 +159,7 @@ impl Census {
 ///
 /// # Errors
 ///
-/// If the budget ends.
+/// If the budget runs out.
 pub fn info(
     index: &Index,
     _args: &[Bytes],
@@ -224,7 +225,7 @@ fn flags(flags: impl IntoIterator<Item = (&'static str, bool)>) -> Vec<Reply> {
     flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| Reply::Simple(name)).collect()
 }
 
-/// A status as in Redis, unless that would change the text.
+/// A name as a simple string, as in Redis; as a bulk string if it contains CR or LF.
 fn name(text: &Bytes) -> Reply {
     if text.contains(&b'\n') || text.contains(&b'\r') { Reply::Bulk(text.clone()) } else { Reply::Status(text.clone()) }
 }

@@ -14,12 +14,12 @@ use crate::schema::{Locator, Source};
 use crate::summary::{Admission, Summary};
 use crate::text::Language;
 
-/// What FT.ADD writes to a hash.
+/// The parsed arguments of FT.ADD.
 #[derive(Debug, Default)]
 pub struct Addition {
     /// REPLACE: the hash may exist.
     pub replaces: bool,
-    /// PARTIAL: its other fields stay.
+    /// PARTIAL: the hash keeps its other fields.
     pub is_partial: bool,
     /// NOCREATE.
     pub must_exist: bool,
@@ -84,7 +84,7 @@ impl Addition {
 ///
 /// # Errors
 ///
-/// If the budget ends.
+/// If the budget runs out.
 pub fn indexed_fields(index: &Index, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
     let (mut reply, mut is_indexed) = (Reply::Null, false);
     documents.load(key, &mut |document| {

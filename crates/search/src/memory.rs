@@ -21,7 +21,7 @@ use crate::summary::covered_fields;
 pub struct MemoryDocuments {
     values: BTreeMap<Vec<u8>, Stored>,
     pub(crate) segments: Vec<Segment>,
-    /// The keys that these segments answer for.
+    /// The keys that are indexed in `segments`.
     covered: BTreeSet<Vec<u8>>,
     pages: Vec<Page>,
     cache: SegmentCache,
@@ -49,7 +49,8 @@ impl MemoryDocuments {
         self.values.remove(key);
     }
 
-    /// The same documents, with some of them in one more segment. They must not change afterwards, nor serve another index.
+    /// A copy with one more segment, built from the unindexed documents whose keys `takes` accepts. These documents must not change afterwards, and
+    /// the copy must not be used with another index.
     #[must_use]
     pub fn with_segment(&self, index: &Index, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
         let (documents, mut result) =
@@ -109,7 +110,7 @@ impl Budget for View<'_> {
 }
 
 impl View<'_> {
-    /// Shows no more than these fields, so that tests notice a command that reads others.
+    /// Passes only `fields` to the visitor, so that tests notice a command that reads other fields.
     fn show(&self, key: &[u8], stored: &Stored, fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error> {
         let mut show = |content: Content<'_>| each(Document { key, version: 1, content, exceeds_limits: false });
         match (stored, self.index.source()) {

@@ -1,6 +1,6 @@
 //! Numbers as Redis's search reads and prints them.
 
-/// No double needs more digits, so parsing takes constant time.
+/// The maximum length of a number's text, which bounds parsing time. No double needs more digits.
 const NUMBER_BYTES_MAX: usize = 1100;
 
 fn parse<T: std::str::FromStr>(text: &[u8]) -> Option<T> {

@@ -83,7 +83,7 @@ pub(crate) struct Counted<'a> {
     documents: &'a dyn Documents,
     visited: Cell<i64>,
     loaded: Cell<i64>,
-    /// The segments that other nodes have read.
+    /// The number of segments that other nodes have read.
     other_segments: Cell<i64>,
     vectors: Cell<Option<VectorWork>>,
     other_vectors: Cell<Option<VectorWork>>,
@@ -95,7 +95,7 @@ impl<'a> Counted<'a> {
         Counted { documents, visited, loaded, other_segments, vectors, other_vectors }
     }
 
-    /// The work of all nodes on vectors.
+    /// The vector search counters, summed over all nodes.
     pub(crate) fn vectors(&self) -> Option<VectorWork> {
         self.vectors.get().into_iter().chain(self.other_vectors.get()).reduce(VectorWork::plus)
     }

@@ -15,7 +15,7 @@ pub(crate) struct Totals {
     pub(crate) length: u64,
 }
 
-/// What the score of a document depends on, apart from the other documents.
+/// The per-document inputs of scoring.
 #[derive(Debug)]
 pub(crate) struct Evidence {
     pub(crate) hit: Hit,
@@ -26,7 +26,7 @@ pub(crate) struct Evidence {
     pub(crate) spread: u32,
 }
 
-/// What the matcher must find out for the scores of a query.
+/// The level of term detail that the matcher must collect for the query's scorer.
 pub(crate) fn detail(query: &Query) -> Detail {
     fn has_terms(node: &Node) -> bool {
         match node.condition {
@@ -63,7 +63,7 @@ pub(crate) struct Scoring<'a> {
 }
 
 impl Scoring<'_> {
-    /// For BM25STD.NORM, the caller still has to divide by the highest score.
+    /// Computes a document's score. For BM25STD.NORM, the caller still has to divide by the highest score.
     pub(crate) fn score(&self, evidence: &Evidence) -> f64 {
         let &Evidence { ref hit, prior, length, frequency_max, spread } = evidence;
         let sum = self.sum(hit, length);
@@ -88,13 +88,13 @@ impl Scoring<'_> {
         self.totals.length as f64 / self.totals.documents as f64
     }
 
-    /// BM25STD's weight of a term.
+    /// A term's inverse document frequency (IDF) under BM25STD.
     pub(crate) fn rarity(&self, term: TermId) -> f64 {
         let (all, having) = (self.totals.documents as f64, self.having(term));
         f64::from(1.0 + (all - having + 0.5) as f32 / (having + 0.5) as f32).ln()
     }
 
-    /// What BM25STD makes of a document's length.
+    /// BM25STD's length normalization: `k1 * (1 - b + b * length / average length)`.
     #[inline]
     pub(crate) fn damping(&self, length: u32) -> f64 {
         let average = self.average_length();
@@ -139,7 +139,7 @@ fn damping_of(size: f64) -> f64 {
     f64::from(K1) * (1.0 - B + B * size)
 }
 
-/// What one term adds to a score of BM25STD.
+/// One term's contribution to a BM25STD score. `rarity` is the IDF, and `damping` the length normalization.
 #[inline]
 pub(crate) fn bm25(rarity: f64, frequency: f64, damping: f64) -> f64 {
     rarity * frequency * f64::from(K1 + 1.0) / (frequency + damping)

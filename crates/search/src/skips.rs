@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-/// Names a part of a definition: no word for the whole index, the name of a field, or a word and its group of synonyms.
+/// Identifies a part of a definition: `[]` for the whole index, `[name]` for a field, or `[word, group]` for a synonym.
 pub(crate) type Subject = Vec<Bytes>;
 
 #[derive(Clone, Debug, Default)]
@@ -25,7 +25,7 @@ impl Skips {
         self.since.iter()
     }
 
-    /// The lowest version to which the same subjects apply. Without any skips it is 0.
+    /// The lowest document version to which the same parts of the definition apply as to `version`. 0 if there are no skips.
     pub(crate) fn epoch(&self, version: u64) -> u64 {
         self.versions.range(..=version).next_back().copied().unwrap_or(0)
     }

@@ -15,7 +15,7 @@ use crate::matches::count_terms;
 use crate::query::{Query, QueryOptions};
 use crate::text::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
-/// FT.SPELLCHECK. The score of a suggestion is the part of the documents that have it.
+/// FT.SPELLCHECK. The score of a suggestion is the fraction of documents that contain it.
 ///
 /// # Errors
 ///
@@ -64,7 +64,7 @@ pub fn spell_check(
     })
 }
 
-/// Only counts the similar words, for [`Documents::exchange`].
+/// The remote half of FT.SPELLCHECK: passes the document frequencies of similar words to [`Documents::exchange`].
 pub(crate) fn count_similar(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
     let skip_terms = |args: &mut Arguments<'_>| {
         let (_operation, _dictionary) = (args.next(), args.next());

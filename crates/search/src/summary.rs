@@ -1,4 +1,4 @@
-//! [`Summary`]: the values that an index sees in a document.
+//! [`Summary`]: the typed values of a document's schema fields.
 //!
 //! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
 //! elements of vectors are extracted later, and only from the fields that a query needs.
@@ -17,15 +17,15 @@ use crate::schema::{Field, Kind, TagOptions};
 use crate::text::{Language, fold};
 use crate::vector::Vector;
 
-/// The most memory for reading the covered fields of one document, and again for its summary. Searches may use more than this by default.
+/// The memory limit for reading one document's indexed fields, and separately for its `Summary`. A search's default budget is larger.
 pub const COVERED_BYTES_MAX: usize = 128 << 20;
-/// The most work for the filter and the summary of one document: about a second.
+/// The work limit for filtering one document and extracting its field values: about a second.
 const WORK_MAX: usize = 1 << 30;
 
 /// One value of a field. Its variant follows from the field's type.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Item<'a> {
-    /// Of a TEXT, TAG or GEOSHAPE field.
+    /// A value of a TEXT, TAG or GEOSHAPE field.
     Text(&'a [u8]),
     Number(f64),
     Point(Point),
@@ -36,9 +36,9 @@ type Items<'a> = SmallVec<[Item<'a>; 1]>;
 
 #[derive(Debug)]
 pub(crate) struct Summary<'a> {
-    /// In the order of the schema. A field that is null or an empty array is not missing, but has no items.
+    /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<Items<'a>>>,
-    /// Decides which synonyms apply to it; see `Skips::epoch`.
+    /// Decides which synonyms apply to the document; see `Skips::epoch`.
     pub(crate) epoch: u64,
     pub(crate) language: Language,
     pub(crate) score: f32,
@@ -55,7 +55,7 @@ pub(crate) enum Admission<'a> {
         field: usize,
         reason: String,
     },
-    /// Its covered fields need too much memory or work.
+    /// The document's indexed fields exceed the per-document limit on memory or work.
     ExceedsLimits,
 }
 
@@ -79,7 +79,8 @@ pub(crate) fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -
 }
 
 impl<'a> Summary<'a> {
-    /// The budget holds the summary's memory, so it should be a scope that ends with the summary.
+    /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be a `Scope`
+    /// that is dropped with the result.
     pub(crate) fn of(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
         budget.spend(50 + 30 * index.schema.fields.len())?;
         if index.skips.hides_document(document.version) {
@@ -162,7 +163,7 @@ impl<'a> Summary<'a> {
         self.items(field).iter().filter_map(|item| if let Item::Text(text) = item { Some(*text) } else { None })
     }
 
-    /// Shows the tags of a TAG field, in lower case unless the field is case-sensitive.
+    /// Calls `each` for every tag of a TAG field, in lower case unless the field is case-sensitive.
     pub(crate) fn for_each_tag(
         &self,
         index: &Index,

@@ -1,4 +1,5 @@
-//! A *survey* runs a command over one part of an index, for a caller that puts the parts together: see [`Documents::exchange`].
+//! A *survey* is a shard request: it runs a command over one range's part of an index. The coordinator merges the partial results; see
+//! [`Documents::exchange`].
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
@@ -11,7 +12,8 @@ use crate::index::Index;
 use crate::matches::{indexed_keys, list_matches};
 use crate::{aggregate, hybrid, info, profile, search, spelling};
 
-/// What these documents add to the answer of a command. Their counts go to [`Documents::exchange`], which returns the sums if it `has_sums`.
+/// Computes a command's partial result over `documents`. Their scoring statistics go to [`Documents::exchange`]; `has_sums` says whether that call
+/// returns the statistics of the whole index.
 ///
 /// # Errors
 ///

@@ -26,7 +26,7 @@ impl Loaded {
     }
 }
 
-/// A field or path as RETURN shows it. Of JSON, dialects 1 and 2 show the first value unless it is null, and later ones an array of all.
+/// Formats a field or path for RETURN. For JSON, dialects 1 and 2 return the first value unless it is null, and later dialects an array of all.
 pub(crate) fn load(
     locator: &Locator,
     document: Document<'_>,

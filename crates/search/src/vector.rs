@@ -9,7 +9,7 @@ use dstore_json::Value;
 use dstore_vectors::{Estimator, Metric};
 use half::{bf16, f16};
 
-/// Changing it changes the last digits of distances.
+/// The number of partial sums. Changing it changes the last digits of distances.
 const LANES: usize = 16;
 
 /// The type of a vector's elements. They are little-endian.
@@ -67,7 +67,7 @@ impl Element {
         }
     }
 
-    /// The elements of a vector, as distances see them.
+    /// The elements of a vector, rounded to this type and widened to `f64`.
     pub(crate) fn numbers(self, vector: Vector<'_>) -> Vec<f64> {
         fn all<const BYTES: usize, T: Into<f64>>(blob: &[u8], decode: impl Fn([u8; BYTES]) -> T) -> Vec<f64> {
             blob.as_chunks().0.iter().map(|bytes| decode(*bytes).into()).collect()
@@ -91,7 +91,7 @@ impl Element {
         if self == Element::Float64 { distance } else { f64::from(distance as f32) }
     }
 
-    /// The sum of the squared differences, or else of the products.
+    /// The sum of the squared differences if `DIFFERENCES` is set; otherwise the dot product.
     fn sum<const DIFFERENCES: bool>(self, left: &[u8], right: &[u8]) -> f64 {
         match self {
             Element::Float32 => sum::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
@@ -184,7 +184,7 @@ impl Origin {
         self.norm.is_finite() || self.numbers().iter().all(|number| number.is_finite())
     }
 
-    /// The work of one distance.
+    /// The cost of computing one distance, in budget units.
     pub(crate) fn work(&self) -> usize {
         30 + self.dimensions()
     }
@@ -194,7 +194,7 @@ impl Origin {
         distance <= self.element.round(radius)
     }
 
-    /// The distance to a vector with as many elements.
+    /// The distance from the query to a vector of the same dimension.
     pub(crate) fn distance(&self, vector: Vector<'_>) -> f64 {
         let element = self.element;
         let other = match vector {

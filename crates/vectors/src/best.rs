@@ -1,4 +1,4 @@
-//! [`Best`]: the least estimates of a search, whose worst is the bar for all others.
+//! [`Best`]: the top-k distance estimates of a scan. The k-th smallest is the pruning threshold, which the code calls the *bar*.
 
 use std::collections::{BTreeSet, BinaryHeap};
 
@@ -14,7 +14,7 @@ impl Ordered {
         Ordered(if number.is_sign_negative() { !number.to_bits() } else { number.to_bits() | Ordered::SIGN })
     }
 
-    /// With a place in the lower half, as one integer.
+    /// Packs this value (high 32 bits) and an index (low 32 bits) into one sort key.
     #[inline(always)]
     pub(crate) fn with(self, place: usize) -> u64 {
         u64::from(self.0) << 32 | place as u64
@@ -25,12 +25,12 @@ impl Ordered {
     }
 }
 
-/// See the [module](self).
+/// A max-heap of the `count` smallest distance estimates so far.
 #[derive(Debug)]
 pub(crate) struct Best {
     estimates: BinaryHeap<Ordered>,
     count: usize,
-    /// The sources and ids that have entered. An id with several vectors must count once.
+    /// Every `(source, id)` that was ever added to the heap. An id with several vectors must count once.
     counted: BTreeSet<(u32, u32)>,
 }
 
@@ -47,12 +47,12 @@ impl Best {
         self.estimates.len() == self.count
     }
 
-    /// It is infinite until there are enough.
+    /// The largest estimate in the heap; infinite until the heap is full.
     pub(crate) fn worst(&self) -> f32 {
         self.estimates.peek().filter(|_| self.is_full()).map_or(f32::INFINITY, |worst| worst.number())
     }
 
-    /// True if the estimate has entered.
+    /// Adds an estimate if it is below the threshold and its id is new. Returns whether it was added.
     pub(crate) fn offer(&mut self, source: u32, id: u32, estimate: f32) -> bool {
         let is_better = estimate < self.worst() && self.counted.insert((source, id));
         if is_better {

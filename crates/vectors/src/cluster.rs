@@ -1,38 +1,38 @@
-//! [`cluster`]: groups codes around centres, by k-means with the Euclidean distance.
+//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance. A *centre* is a centroid.
 //!
-//! Plain k-means compares each code with each centre. Here the codes are divided into a few parts, and these again. That leaves codes on
-//! the wrong side of the first borders, so they then move between neighbouring parts. A code costs about 280 comparisons in all.
+//! Plain k-means compares each code with each centroid. Here the codes are split recursively into a few clusters. That leaves some on the wrong side
+//! of the early boundaries, so they are then reassigned among neighbouring clusters. A code costs about 280 comparisons in all.
 
 use fearless_simd::{Level, Simd, dispatch};
 
 use crate::codes::{Code, Rounded};
 use crate::metric::Metric;
 
-/// One division makes at most so many parts.
+/// The maximum number of clusters that one split produces.
 const BRANCHES_MAX: usize = 24;
-/// It finds their centres in so many rounds, with so many codes for each.
+/// The k-means iterations of one split. They run on a sample of `TRAINING_CODES` codes per centroid.
 const TRAINING_ROUNDS: usize = 4;
 const TRAINING_CODES: usize = 32;
-/// Codes that so many divisions have not parted are nearly equal, and are cut into equal runs.
+/// The maximum recursion depth. Codes that still share a cluster there are nearly equal, and are cut into chunks of equal size.
 const DEPTH_MAX: usize = 6;
-/// So many times, each code may move to one of so many parts around its own.
+/// The number of reassignment rounds. In each, a code may move to one of the `NEIGHBOURS` clusters nearest to its own.
 const MOVING_ROUNDS: usize = 4;
 const NEIGHBOURS: usize = 48;
-/// A smaller difference of squared distances, relative to the squared norm, is an error of the floats.
+/// Squared distances that differ by less than this fraction of the squared norm count as equal: the difference is rounding noise.
 const NOISE: f64 = 1e-6;
 
 /// Codes that are near each other.
 #[derive(Clone, Debug)]
 pub struct Cluster {
-    /// The code of their mean. [`error_of`](crate::error_of) tells how far they are from it.
+    /// The centroid, as a code. [`error_of`](crate::error_of) returns the members' RMS distance from it.
     pub centre: Vec<u8>,
-    /// Their places among all codes, ascending. There is at least one.
+    /// The members' indices in the input, ascending. Never empty.
     pub members: Vec<u32>,
 }
 
-/// Divides codes into parts of about `size`. They must have one length, and finite errors. The result depends on nothing else.
+/// Groups codes into clusters of about `size` members, deterministically. All codes must have the same length and a finite error.
 ///
-/// The time also grows with the square of the number of parts, which should stay within a few thousands.
+/// The running time has a term quadratic in the number of clusters, which should stay within a few thousand.
 pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     let mut clusters = Vec::new();
     divide(codes, Vec::from_iter(0..codes.len() as u32), size.max(1), 0, &mut clusters);
@@ -42,7 +42,7 @@ pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     clusters
 }
 
-/// The place of the centre that is nearest to a code; of equally near ones the first. 0 if there is none.
+/// The index of the centroid nearest to `code`. The first wins a tie. Returns 0 if `centres` is empty.
 pub fn nearest_centre(code: &[u8], centres: &[&[u8]]) -> usize {
     let centres = Vec::from_iter(centres.iter().map(|centre| Code::new(centre)));
     dispatch!(Level::new(), simd => nearest(simd, &mut Rounded::default(), code, &centres))
@@ -62,7 +62,7 @@ fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centres: &[Code<'
     best
 }
 
-/// For each centre: the members that are nearest to it.
+/// Partitions `members` by their nearest centroid.
 fn assign<'c>(codes: &[&[u8]], members: &[u32], centres: impl Iterator<Item = &'c Cluster>) -> Vec<Vec<u32>> {
     let centres = Vec::from_iter(centres.map(|cluster| Code::new(&cluster.centre)));
     let (mut parts, mut spare) = (vec![Vec::new(); centres.len()], Rounded::default());
@@ -73,7 +73,7 @@ fn assign<'c>(codes: &[&[u8]], members: &[u32], centres: impl Iterator<Item = &'
     parts
 }
 
-/// The cluster of these members, unless there are none.
+/// Builds the cluster of `members` by computing their centroid. `None` if there are no members.
 pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     let dimensions = Code::new(codes[*members.first()? as usize]).elements.len();
     let (mut mean, mut squares, share) = (vec![0.0; dimensions], 0.0, (members.len() as f64).recip());
@@ -88,7 +88,7 @@ pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
     Some(Cluster { centre, members })
 }
 
-/// One member from each of `count` equal runs. Its place in the run varies, since data may repeat with a period.
+/// A stratified sample: one member from each of `count` equal chunks. The offset within the chunk varies, since data may be periodic.
 fn sample(members: &[u32], count: usize) -> Vec<u32> {
     let count = count.min(members.len());
     Vec::from_iter((0..count).map(|run| {
@@ -122,7 +122,7 @@ fn move_between_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster
         centre.load(&cluster.centre);
         let mut around = Vec::from_iter(clusters.iter().enumerate().map(|(at, other)| {
             let distance = dispatch!(Level::new(), simd => centre.squared_distance(simd, Code::new(&other.centre)));
-            // Its own centre comes first, so that equal codes stay where they are. Floats without a sign sort as their bits do.
+            // The cluster's own centroid sorts first, so that ties do not move codes. Non-negative floats sort as their bits do.
             (if at == own { 0 } else { distance.abs().to_bits() + 1 }, at)
         }));
         if around.len() > NEIGHBOURS {

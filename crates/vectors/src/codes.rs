@@ -1,14 +1,15 @@
-//! A *code* is a vector with each element rounded to 8 bits. It gives two bounds of a distance, so that a search reads few true vectors.
+//! Scalar quantization. A *code* is a vector with each element rounded to 8 bits. It gives a lower and an upper bound of the exact distance, so that
+//! a search reads few full-precision vectors.
 //!
 //! ```text
 //!  code = step:f32 | norm:f32 | error:f32 | element:i8 ...      little-endian
 //! ```
 //!
-//! The rounded vector is the elements times the step. It has this norm, and the error is its distance from the true vector. For COSINE,
-//! vectors are first scaled to length 1. The bounds follow from the triangle inequality and that of Cauchy and Schwarz.
+//! The quantized vector is the elements times `step`. `norm` is its length, and `error` is its distance from the original vector. For COSINE, vectors
+//! are first scaled to length 1. The bounds follow from the triangle and Cauchy-Schwarz inequalities.
 //!
-//! The norm is NaN if all distances of the vector are. A *centre* has the same form. It stands for many vectors, and its error
-//! is the root of their mean squared distance from it.
+//! `norm` is NaN if every distance to the vector is NaN. A centroid (*centre*) has the same format; its `error` is the RMS distance of the cluster's
+//! members from it.
 
 use std::ops::RangeInclusive;
 
@@ -18,19 +19,20 @@ use crate::kernels::{dot, sum};
 use crate::metric::Metric;
 
 const HEAD_BYTES: usize = 12;
-/// With another norm, the sums of a true distance may overflow or underflow. Such a vector has an infinite error.
+/// With a norm outside this range, computing an exact distance may overflow or underflow. A non-zero vector with such a norm gets a code with an
+/// infinite error.
 const SAFE_NORMS: RangeInclusive<f64> = 1e-12..=1e15;
-/// More than all underflows of a sum together.
+/// An upper bound on the total underflow error of one sum.
 const UNDERFLOW: f64 = 1e-36;
-/// Adding this rounds a small number to an integer, and leaves that in the lowest bits. Unlike a cast, it has a vector instruction.
+/// Adding this constant rounds a small float to an integer, held in the low mantissa bits. Unlike a cast, the addition vectorizes.
 const ROUNDER: f64 = (3u64 << 51) as f64;
 
-/// What is known of a distance. Both bounds are NaN if it certainly is.
+/// An interval that contains an exact distance. Both bounds are NaN if the distance is known to be NaN.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// It is at least this.
+    /// The lower bound, inclusive.
     pub low: f64,
-    /// It is at most this.
+    /// The upper bound, inclusive.
     pub high: f64,
 }
 
@@ -39,18 +41,19 @@ pub const fn code_bytes(dimensions: usize) -> usize {
     HEAD_BYTES + dimensions
 }
 
-/// Appends the code of a vector.
+/// Quantizes a vector to 8 bits per element, and appends the resulting code to `out`.
 pub fn encode(numbers: &[f64], metric: Metric, out: &mut Vec<u8>) {
     Rounded::of(numbers, metric, i8::MAX.into()).store(out);
 }
 
-/// The rounded vector of a code.
+/// Dequantizes a code into an approximation of its vector.
 pub fn decode(code: &[u8]) -> Vec<f64> {
     let Code { step, elements, .. } = Code::new(code);
     elements.iter().map(|&element| f64::from(element as i8) * step).collect()
 }
 
-/// How far a code is from its vector, or a centre from its members. A code with an infinite error says nothing, and belongs into no list.
+/// A code's quantization error, or a centroid's RMS distance from its members. A code with an infinite error bounds no distance, and must not be
+/// added to an IVF list.
 pub fn error_of(code: &[u8]) -> f64 {
     Code::new(code).error
 }
@@ -92,7 +95,7 @@ pub(crate) struct Rounded {
 }
 
 impl Rounded {
-    /// Rounds to whole steps, of which the largest element has `steps_max`.
+    /// Quantizes a vector so that the element with the largest magnitude becomes `±steps_max`.
     pub(crate) fn of(numbers: &[f64], metric: Metric, steps_max: i16) -> Rounded {
         dispatch!(Level::new(), _simd => Rounded::round(numbers, metric, steps_max))
     }
@@ -121,7 +124,7 @@ impl Rounded {
         Rounded { step, norm: squares.sqrt() * step, error: errors.sqrt(), elements }
     }
 
-    /// Becomes a copy of a stored code.
+    /// Overwrites `self` with a stored code, reusing the allocation.
     #[inline(always)]
     pub(crate) fn load(&mut self, stored: &[u8]) {
         let Code { step, norm, error, elements: narrow } = Code::new(stored);
@@ -133,7 +136,7 @@ impl Rounded {
         *self = Rounded { step, norm, error, elements };
     }
 
-    /// Appends it. Its elements must have 8 bits.
+    /// Appends the stored form to `out`. The elements must fit in 8 bits.
     pub(crate) fn store(&self, out: &mut Vec<u8>) {
         out.extend([self.step, self.norm, self.error].into_iter().flat_map(|number| (number as f32).to_le_bytes()));
         out.extend(self.elements.iter().map(|&element| element as u8));
@@ -150,31 +153,31 @@ impl Rounded {
     }
 }
 
-/// Compares the vector of a query with codes.
+/// Computes bounds on the distance between a query vector and 8-bit codes.
 #[derive(Debug)]
 pub struct Estimator {
     pub(crate) metric: Metric,
-    /// As fine as a sum of 32 bits allows.
+    /// The query vector, quantized as finely as possible without overflowing a 32-bit dot product.
     pub(crate) origin: Rounded,
-    /// The largest relative error of the floats in a true distance and in a code.
+    /// An upper bound on the relative floating-point error of an exact distance and of a code.
     slack: f64,
     level: Level,
 }
 
 impl Estimator {
-    /// For a query with at least one element.
+    /// Creates an estimator for the query vector `numbers`, which must not be empty.
     pub fn new(numbers: &[f64], metric: Metric) -> Estimator {
         let steps_max = i16::try_from(i32::MAX as usize / 128 / numbers.len()).unwrap_or(i16::MAX);
         let slack = (numbers.len() / 8 + 64) as f64 * f64::from(f32::EPSILON);
         Estimator { metric, origin: Rounded::of(numbers, metric, steps_max), slack, level: Level::new() }
     }
 
-    /// The work for one code: about its nanoseconds.
+    /// The cost of comparing one code, roughly in nanoseconds.
     pub fn work(&self) -> usize {
         15 + self.origin.elements.len() / 16
     }
 
-    /// False if codes say nothing about this query, as about a zero vector under COSINE.
+    /// Whether codes can bound the distances to this query. False for a zero vector under COSINE, for example.
     pub fn is_useful(&self) -> bool {
         self.origin.error.is_finite()
     }

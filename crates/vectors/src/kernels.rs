@@ -7,7 +7,7 @@ use std::ops::Add;
 use fearless_simd::prelude::*;
 use fearless_simd::{f32x16, i8x16, i8x32, i16x16, i16x32, i32x16, u8x16, u8x32, u8x64, u16x8, u16x32, u32x16};
 
-/// A rotated vector has a multiple of so many elements.
+/// Vectors are padded to a multiple of this many elements before rotation.
 pub(crate) const STRIDE: usize = 32;
 /// The largest value in a table of [`look_up`]. Two of them fit into a byte.
 pub(crate) const TABLE_MAX: u8 = 127;
@@ -47,7 +47,7 @@ where
         }
     }
     let rest = left_rest.iter().zip(right_rest).map(|(&left, &right)| term(left, right));
-    // Otherwise the compiler arranges the lanes for this last sum, and not for the loop.
+    // Without `black_box`, the compiler lays out the lanes for this final sum instead of for the loop.
     std::hint::black_box(lanes).into_iter().chain(rest).fold(T::default(), T::add)
 }
 
@@ -85,7 +85,7 @@ static SIGNS: [[f32; 16]; 61] = {
     signs
 };
 
-/// A fixed pseudo-random rotation, which spreads each element over all. The length is a multiple of [`STRIDE`].
+/// A fixed pseudo-random rotation, which spreads each element over all dimensions. The vector's length must be a multiple of [`STRIDE`].
 ///
 /// A round interleaves the sums and differences of the two halves. That is the Hadamard transform's butterfly, for any even length.
 #[inline(always)]
@@ -107,17 +107,17 @@ pub(crate) fn rotate<S: Simd>(simd: S, vector: &mut Vec<f32>, spare: &mut Vec<f3
     }
 }
 
-/// For 16 entries at once: the sum of the table's values for all their half bytes.
+/// Fast scan of 16 entries at once: looks up each nibble of an entry in its table, and returns one sum per entry.
 ///
-/// Each 16 bytes of `bits` have one byte of each entry. At the same place, a pair of `tables` has the 16 values for its low and its high half.
-/// See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
+/// Each 16 bytes of `bits` hold one byte of each entry. At the same offset, a pair of `tables` holds the 16 values for that byte's low and high
+/// nibble. See André, Kermarrec and Le Scouarnec, "Cache locality is not enough", VLDB 2015.
 #[inline(always)]
 pub(crate) fn look_up<S: Simd>(simd: S, tables: &[[[u8; 64]; 2]], bits: &[[u8; 64]]) -> u32x16<S> {
-    /// The sums of so many strides fit into 16 bits.
+    /// The maximum number of strides whose sum fits in 16 bits.
     const STRIDES_MAX: usize = u16::MAX as usize / (8 * TABLE_MAX as usize);
     let mut sums = u32x16::splat(simd, 0);
     for (tables, bits) in tables.chunks(STRIDES_MAX).zip(bits.chunks(STRIDES_MAX)) {
-        // Two neighbouring entries share a lane, and the odd one is taken out afterwards.
+        // Two adjacent entries share a 16-bit lane. The odd entry's sum is subtracted afterwards, which leaves the even entry's.
         let (mut both, mut odd) = (u16x32::splat(simd, 0), u16x32::splat(simd, 0));
         for ([low, high], bits) in tables.iter().zip(bits) {
             let bits = u8x64::load_array_ref(simd, bits);

@@ -1,4 +1,7 @@
-//! The parts of a search for neighbours, for indexes and for vector sets. The crate is pure: its callers store the bytes.
+//! Approximate nearest-neighbour search for indexes and vector sets: an inverted file (IVF) with RaBitQ quantization. The crate is pure: its callers
+//! store the bytes.
+//!
+//! A *code* is a vector quantized to 8 bits per element, a *centre* is a cluster's centroid, and a *list* is a cluster's IVF list.
 //!
 //! ```text
 //!  vector ──encode──> code, 8 bits an element ──cluster──> centres ──ListWriter──> lists, 1 bit an element

@@ -1,11 +1,11 @@
-//! A *list* has the vectors around one centre, with one bit for each element.
+//! IVF lists. A *list* holds the vectors of one cluster, quantized to one bit per element.
 //!
 //! ```text
 //!  list  = block ...
 //!  block = id:u32 × 16 | base:f32 × 16 | factor:f32 × 16 | byte 0 of the bits × 16 | byte 1 × 16 | ...      little-endian
 //! ```
 //!
-//! The bits are the signs of the vector's offset from its centre, after a random rotation. With the signs as ±1, and the query rotated too,
+//! The bits are the signs of the residual (vector minus centroid), after a random rotation. With the signs as ±1, and the query rotated too,
 //!
 //! ```text
 //!  distance ≈ distance to the centre + base - factor × <query, signs>
@@ -22,7 +22,7 @@ use crate::kernels::{STRIDE, TABLE_MAX, look_up, rotate, sum};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
 
-/// The entries of a block.
+/// The number of entries in a block.
 pub const BLOCK_ENTRIES: usize = 16;
 const COLUMN_BYTES: usize = 4 * BLOCK_ENTRIES;
 const HEAD_BYTES: usize = 3 * COLUMN_BYTES;
@@ -35,7 +35,7 @@ pub const fn block_bytes(dimensions: usize) -> usize {
     HEAD_BYTES + dimensions.next_multiple_of(STRIDE) / 8 * BLOCK_ENTRIES
 }
 
-/// The id of an entry, if that is used.
+/// The id of an entry; `None` if its slot is unused.
 #[inline(always)]
 pub(crate) fn id_at(block: &[u8], entry: usize) -> Option<u32> {
     Some(block.as_chunks().0[entry]).filter(|id| *id != UNUSED).map(u32::from_le_bytes)
@@ -46,7 +46,7 @@ pub fn list_ids(list: &[u8], dimensions: usize) -> impl Iterator<Item = u32> {
     list.chunks_exact(block_bytes(dimensions)).flat_map(|block| (0..BLOCK_ENTRIES).filter_map(|at| id_at(block, at)))
 }
 
-/// Removes the first entry with this id. The last entry takes its place. False if there is none.
+/// Removes the first entry with this id, and moves the last entry into its slot. Returns false if the id is not in the list.
 pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool {
     let Some(place) = list_ids(list, dimensions).position(|other| other == id) else { return false };
     let (bytes, last) = (block_bytes(dimensions), list_ids(list, dimensions).count() - 1);
@@ -63,14 +63,14 @@ pub fn remove_from_list(list: &mut Vec<u8>, dimensions: usize, id: u32) -> bool 
     true
 }
 
-/// Adds a number to all estimates for an entry.
+/// Adds `amount` to an entry's `base`, and so to every distance estimate for the entry.
 pub(crate) fn raise(list: &mut [u8], dimensions: usize, entry: usize, amount: f32) {
     let bases = &mut list[entry / BLOCK_ENTRIES * block_bytes(dimensions) + COLUMN_BYTES..];
     let base = &mut bases.as_chunks_mut().0[entry % BLOCK_ENTRIES];
     *base = (f32::from_le_bytes(*base) + amount).to_le_bytes();
 }
 
-/// Makes the entries for one centre.
+/// Encodes vectors as entries of one centroid's IVF list.
 #[derive(Debug)]
 pub struct ListWriter {
     metric: Metric,
@@ -81,7 +81,7 @@ pub struct ListWriter {
 }
 
 impl ListWriter {
-    /// Any code with a finite error can be a centre.
+    /// Creates a writer for the centroid `centre`, which may be any code with a finite error.
     pub fn new(centre: &[u8], metric: Metric) -> ListWriter {
         let (centre, mut spare) = (Code::new(centre), Vec::new());
         let [negated_centre, mut rotated_centre] = [-1.0, 1.0].map(|multiple| {
@@ -105,7 +105,7 @@ impl ListWriter {
         dispatch!(Level::new(), simd => self.write(simd, id, Code::new(code), &mut list[start..], free.unwrap_or(0)));
     }
 
-    /// The same, and appends the entry's refinement to those of the list.
+    /// Like `push`, but also appends the entry's second bit per element to `refinements`.
     pub fn push_refined(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
         let ListWriter { metric, rotated_centre, offset, spare, .. } = self;
@@ -135,25 +135,25 @@ impl ListWriter {
     }
 }
 
-/// What a block says of each entry. The offset and the factor of an unused one are NaN.
+/// The distance estimates for the 16 entries of a block. An unused entry's offset and factor are NaN.
 pub(crate) struct BlockEstimates<S: Simd> {
-    /// How much farther than the centre it seems to be.
+    /// Each entry's estimated distance from the query, minus the centroid's.
     pub(crate) offsets: f32x16<S>,
     pub(crate) factors: f32x16<S>,
-    /// The product of the query and its signs.
+    /// The dot product of the query with each entry's signs.
     pub(crate) products: f32x16<S>,
 }
 
-/// A query as lists need it: for each four elements, its product with each of the 16 patterns of signs, rounded to 7 bits.
+/// A query's lookup tables: for each group of four elements, its dot product with all 16 sign patterns, quantized to 7 bits.
 #[derive(Debug)]
 pub(crate) struct Tables {
     values: Vec<[[u8; 64]; 2]>,
-    /// What a value of 1 stands for.
+    /// The quantization step of `values`.
     step: f32,
 }
 
 impl Tables {
-    /// The value for a product of 0.
+    /// The table value that represents a dot product of 0.
     const ZERO: f32 = (TABLE_MAX / 2) as f32;
 
     #[inline(always)]
@@ -179,17 +179,19 @@ impl Tables {
         Tables { values, step: query.step as f32 / factor }
     }
 
-    /// The standard deviation of an estimate over its factor. `squares` is the query's squared distance from the centre; for IP, from zero.
+    /// An estimate's standard deviation, divided by the entry's factor. `squares` is the query's squared distance from the centroid; for IP, the
+    /// query's squared norm.
     pub(crate) fn deviation(&self, squares: f32) -> f32 {
         (VARIANCE * squares + self.rounding()).sqrt()
     }
 
-    /// The variance that the rounded values add to a product.
+    /// The variance that quantizing the tables adds to a dot product.
     fn rounding(&self) -> f32 {
         self.step * self.step / 12.0 * (8 * self.values.len()) as f32
     }
 
-    /// The finer offset of an entry with this product, and its standard deviation. `squares` is that of [`Tables::deviation`].
+    /// An entry's 2-bit distance estimate minus the centroid's distance, and its standard deviation. `product` is the entry's 1-bit dot product.
+    /// `squares` is as in [`Tables::deviation`].
     pub(crate) fn refine(&self, refinement: &Refinement<'_>, product: f32, squares: f32) -> (f32, f32) {
         let mut sum = 0;
         for ([low, high], bytes) in self.values.iter().zip(refinement.signs.as_chunks::<4>().0) {
@@ -201,7 +203,7 @@ impl Tables {
         (refinement.offset(product, second), refinement.deviation(squares, self.rounding()))
     }
 
-    /// The sum of values for a product of 0.
+    /// The sum of table values that represents a dot product of 0.
     #[inline(always)]
     fn zero_sum(&self) -> f32 {
         Tables::ZERO * (8 * self.values.len()) as f32

@@ -1,4 +1,4 @@
-//! [`Metric`]: what the distance of two vectors is.
+//! [`Metric`]: the distance functions for vectors.
 
 /// A distance, as Redis's search defines it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,10 +12,10 @@ pub enum Metric {
 }
 
 impl Metric {
-    /// All of them.
+    /// All metrics.
     pub const ALL: [Metric; 3] = [Metric::L2, Metric::InnerProduct, Metric::Cosine];
 
-    /// Its name in FT.CREATE.
+    /// The metric's name in FT.CREATE.
     pub fn name(self) -> &'static str {
         match self {
             Metric::L2 => "L2",
@@ -24,8 +24,8 @@ impl Metric {
         }
     }
 
-    /// The two numbers of an estimate, for an offset from a centre that was rounded to a few bits. They follow from its squared length, and
-    /// from the products of the rounded offset with the true one and with the centre.
+    /// The coefficients `base` and `factor` of the distance estimate for a residual (vector minus centroid). `squares` is the residual's squared
+    /// norm. `with_offset` and `with_centre` are the dot products of the quantized residual with the exact one and with the centroid.
     #[inline(always)]
     pub(crate) fn base_and_factor(self, squares: f32, with_offset: f32, with_centre: f32) -> [f32; 2] {
         let factor = squares / with_offset.max(f32::MIN_POSITIVE);

@@ -1,4 +1,5 @@
-//! An *outline* is a list of centres, around their mean. With it, a scan need not compare its query with the code of every centre.
+//! An *outline* is a 1-bit quantized index of centroids, stored as an IVF list around their mean. With it, a scan need not compare its query with the
+//! 8-bit code of every centroid.
 //!
 //! ```text
 //!  outline = the code of the mean | list      an entry for each centre, in order; it estimates the rank of that list
@@ -14,12 +15,12 @@ use crate::list::{BLOCK_ENTRIES, ListWriter, block_bytes, raise};
 use crate::metric::Metric;
 use crate::scan::{BLOCKS_AHEAD, ListId, Scan, spread_of};
 
-/// A scan chooses its next list among so many centres, plus a third of those that it has used.
+/// A scan chooses its next list among at least this many unread centroids, plus a third of the number of lists that it has read.
 const LEAD_MIN: usize = 32;
-/// It gets about so many centres at a time, or a quarter of those that it has if that is more.
+/// The approximate number of centroids handed to a scan per batch, or a quarter of the total handed over so far if that is more.
 const PORTION_MIN: usize = 80;
 
-/// The outline of the centres that follow each other in these bytes.
+/// Builds the outline (1-bit index) of `centres`, the concatenated codes of centroids.
 pub fn outline(centres: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
     let centres = Vec::from_iter(centres.chunks_exact(code_bytes(dimensions)));
     let Some(all) = gather(&centres, Vec::from_iter(0..centres.len() as u32)) else { return Vec::new() };
@@ -31,22 +32,22 @@ pub fn outline(centres: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
     [all.centre, list].concat()
 }
 
-/// Gives a [`Scan`] its centres as it needs them, in the order of their outlines' estimates.
+/// Feeds centroids to a [`Scan`] on demand, roughly in the order of their 1-bit distance estimates.
 ///
-/// Sorting all estimates would take longer than making them. So a sample gives a bar, and the scan gets the centres below that.
+/// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
 pub struct Outlined<'a> {
     /// The centres of each source.
     sources: Vec<&'a [u8]>,
     blocks: Vec<Estimates>,
-    /// One estimate of each block, without those that a bar has passed.
+    /// The first estimate of each block, for choosing thresholds. Estimates up to the last threshold have been removed.
     sample: Vec<f32>,
     waiting: usize,
     given: usize,
     used: usize,
 }
 
-/// What one block of an outline says.
+/// The estimated ranks of the centroids in one block of an outline.
 #[derive(Debug)]
 struct Estimates {
     ranks: [f32; BLOCK_ENTRIES],
@@ -56,7 +57,7 @@ struct Estimates {
 }
 
 impl<'a> Outlined<'a> {
-    /// Adds the next source, counted from 0. All must be added before the first list is read.
+    /// Adds the centroids and outline of one source. Sources are numbered from 0, and must all be added before the first list is read.
     pub fn add(&mut self, scan: &mut Scan, centres: &'a [u8], outline: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
         let (mean, list) = outline.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
@@ -79,7 +80,7 @@ impl<'a> Outlined<'a> {
         scan.expect_lists(count);
     }
 
-    /// Replaces [`Scan::next_list`].
+    /// Like [`Scan::next_list`], but first gives the scan more centroids if it needs them.
     pub fn next_list(&mut self, scan: &mut Scan) -> Option<ListId> {
         while self.waiting > 0 && self.given < self.used + LEAD_MIN + self.used / 3 && !scan.is_satisfied() {
             let bar = self.next_bar();
@@ -100,7 +101,7 @@ impl<'a> Outlined<'a> {
         bar
     }
 
-    /// The waiting centres whose estimates do not exceed the bar. Each has so many bytes.
+    /// Takes the waiting centroids whose estimates do not exceed the threshold `bar`. `bytes` is the size of a centroid's code.
     #[inline(always)]
     fn take_below<S: Simd>(&mut self, simd: S, bar: f32, bytes: usize) -> Vec<(ListId, &'a [u8])> {
         let mut portion = Vec::with_capacity(2 * PORTION_MIN);

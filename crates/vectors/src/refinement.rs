@@ -1,4 +1,4 @@
-//! A *refinement* has a second bit for each element of an entry. With it, the entry's estimate has half the deviation.
+//! A *refinement* is a second quantization bit for each element of an IVF list entry. It halves the standard deviation of the distance estimate.
 //!
 //! ```text
 //!  refinement = base:f32 | factor:f32 | bits      little-endian; those of a list follow each other in the order of its entries
@@ -34,7 +34,7 @@ pub(crate) struct Refinement<'a> {
 }
 
 impl Refinement<'_> {
-    /// Appends the refinement for a vector's offset from its centre. Both are rotated. `rounded` is spare room.
+    /// Appends the refinement of the residual `offset`. `offset` and `centre` must be rotated already. `rounded` is a scratch buffer.
     #[inline(always)]
     pub(crate) fn write<S: Simd>(
         simd: S,
@@ -65,12 +65,12 @@ impl Refinement<'_> {
         Some(Refinement { base, factor, signs })
     }
 
-    /// How much farther than the centre the vector seems to be, from the query's products with both kinds of signs.
+    /// The vector's estimated distance minus the centroid's, given the query's dot products with the first and second signs.
     pub(crate) fn offset(&self, first: f32, second: f32) -> f32 {
         self.base - self.factor * (first + SECOND_WEIGHT * second)
     }
 
-    /// The standard deviation of that. `squares` is as for an entry, and `rounding` is the variance that tables add to a product.
+    /// The standard deviation of `offset`. `squares` is as in `Tables::deviation`; `rounding` is the variance that lookup tables add to a product.
     pub(crate) fn deviation(&self, squares: f32, rounding: f32) -> f32 {
         self.factor * (VARIANCE * squares + (1.0 + SECOND_WEIGHT * SECOND_WEIGHT) * rounding).sqrt()
     }

@@ -1,7 +1,7 @@
-//! [`Scan`]: reads lists in the order of their centres, until further ones are unlikely to matter.
+//! [`Scan`]: probes IVF lists, nearest centroid first, until further lists are unlikely to improve the result.
 //!
-//! No number of lists is set. A scan goes on while it finds better entries, and ends after a *dry run* without any, whose length the
-//! caller's effort decides. So it reads more by itself if the data is hard, if a filter rejects much, or if the lists have many sources.
+//! There is no fixed `nprobe`. A scan ends after a *dry run*: a stretch of blocks without a better entry, whose length grows with the caller's
+//! effort. So it automatically reads more if the data clusters badly, if a filter is selective, or if the lists have many sources.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -17,22 +17,23 @@ use crate::list::{BLOCK_ENTRIES, BlockEstimates, Tables, block_bytes, id_at};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
 
-/// A scan follows at least so many of the best entries. Fewer change too rarely to show whether it makes progress.
+/// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
 const FOLLOWED_MIN: usize = 10;
-/// For each unit of effort, the dry run has as many blocks as the root of the number of lists, which counts as at least this.
+/// A scan reads at least `effort * sqrt(max(lists, LISTS_MIN))` blocks without improvement before it stops early.
 const LISTS_MIN: usize = 64;
-/// The dry run is longer by this share of the blocks before it, times the root of the effort.
+/// The required run without improvement grows by `DRY_SHARE * sqrt(effort)` blocks for each block read before the run.
 const DRY_SHARE: f32 = 0.15;
-/// One entry in so many blocks is put to the filter, to learn what share it admits.
+/// One entry every N blocks is sampled to estimate the filter's selectivity.
 const SAMPLED_BLOCKS: usize = 4;
-/// The members of a wide list are farther than its centre. This share of its squared radius gave the best order for texts and images.
+/// The fraction of a cluster's squared radius that is added to its rank, since a wide cluster's members are farther away than its centroid. This
+/// value gave the best probe order for text and image embeddings.
 const SPREAD: f64 = 0.35;
 /// For IP, the best member of a list is taken to reach this share of the list's radius towards the query.
 const REACH: f64 = 0.35;
 /// The effort that an epsilon of 1 stands for.
 const EPSILON_EFFORT: f64 = 3000.0;
 const EFFORT_MAX: f32 = 1e9;
-/// The processor is asked for so many blocks or centres before they are needed. A large index is not in its cache.
+/// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
 pub(crate) const BLOCKS_AHEAD: usize = 3;
 const CENTRES_AHEAD: usize = 6;
 
@@ -41,14 +42,14 @@ const CENTRES_AHEAD: usize = 6;
 pub enum Goal {
     /// The nearest entries.
     Nearest {
-        /// How many, with different ids.
+        /// The number of neighbours (k), counting distinct ids.
         count: usize,
         /// Trades time for recall, like the `ef` of HNSW.
         effort: usize,
     },
     /// All entries up to a distance.
     Within {
-        /// That distance.
+        /// The maximum distance.
         radius: f64,
         /// Trades time for recall, like the epsilon of HNSW. 0.01 is usual.
         epsilon: f64,
@@ -58,28 +59,28 @@ pub enum Goal {
 /// A list that a scan wants to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListId {
-    /// What its centre was added with.
+    /// The caller's number for the set of centroids that the list belongs to, as passed to `add_centres`.
     pub source: u32,
-    /// The place of its centre in that call.
+    /// The index of the list's centroid within the source.
     pub number: u32,
 }
 
-/// An entry that may meet the goal.
+/// A list entry that may belong in the result. The caller checks its exact distance.
 #[derive(Clone, Copy, Debug)]
 pub struct Candidate {
     /// The source of its list.
     pub source: u32,
-    /// Its id.
+    /// The id that the entry was written with.
     pub id: u32,
-    /// Its true distance is rarely less.
+    /// A probabilistic lower bound: the exact distance is rarely less.
     pub low: f32,
 }
 
-/// A candidate, with what its refinement needs.
+/// A candidate, with the data needed to refine its estimate.
 #[derive(Clone, Copy, Debug)]
 struct NearEntry {
     candidate: Candidate,
-    /// The place of its centre in the scan, and its own in the list.
+    /// The index of the entry's centroid in `Scan::centres`. `place` is the entry's index in its list.
     centre: u32,
     place: u32,
     product: f32,
@@ -89,12 +90,12 @@ struct NearEntry {
 struct Centre {
     list: ListId,
     distance: f32,
-    /// Those of its code.
+    /// The centroid's quantization step. `error` is the cluster's RMS radius.
     step: f32,
     error: f32,
 }
 
-/// What the rank of a list adds to the distance of its centre, for any query.
+/// The query-independent penalty for a cluster's width, added to its centroid's distance to rank its list.
 #[inline(always)]
 pub(crate) fn spread_of(centre: Code<'_>, metric: Metric) -> f64 {
     let spread = SPREAD * centre.error * centre.error;
@@ -115,10 +116,10 @@ fn deviations_for(effort: f32) -> f32 {
 struct Patience {
     effort: f32,
     lists: usize,
-    /// The blocks that were read, and how many of them up to the last better entry.
+    /// The number of blocks read. `fruitful_blocks` is its value at the last improvement.
     blocks: usize,
     fruitful_blocks: usize,
-    /// About how many blocks the entries of the dry run would fill that the filter admits.
+    /// The estimated number of entries that pass the filter among those read since the last improvement, in blocks.
     admitted_blocks: usize,
 }
 
@@ -132,22 +133,22 @@ impl Patience {
     }
 }
 
-/// One search of lists. See the example of the [crate].
+/// One approximate search over IVF lists. See the example of the [crate].
 #[derive(Debug)]
 pub struct Scan {
     estimator: Estimator,
     pub(crate) tables: Tables,
     centres: Vec<Centre>,
-    /// For each unread list: its rank in the upper half, and its place in `centres` in the lower.
+    /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centres` in the low 32 bits.
     unread: BinaryHeap<Reverse<u64>>,
-    /// The place of the centre whose list is read.
+    /// The index in `centres` of the list being read.
     current: u32,
     patience: Patience,
-    /// An entry is a candidate if its estimate exceeds the bar by at most so many standard deviations.
+    /// An entry is a candidate if its estimate exceeds the pruning threshold by at most this many standard deviations.
     deviations: f32,
-    /// The bar of [`Goal::Within`].
+    /// The pruning threshold for [`Goal::Within`].
     radius: Option<f32>,
-    /// The best estimates, each with its rounding and half a deviation added. The worst of them is the bar of [`Goal::Nearest`].
+    /// The top-k estimates, each plus its quantization error and half a standard deviation. The largest is the threshold for [`Goal::Nearest`].
     best: Best,
     /// How many neighbours [`Goal::Nearest`] asks for.
     count: usize,
@@ -181,12 +182,12 @@ impl Scan {
         }
     }
 
-    /// Makes entries candidates that are up to so many standard deviations farther. That pays if a candidate is cheap to check.
+    /// Widens the margin for candidates by `deviations` standard deviations. Worthwhile if candidates are cheap to check.
     pub fn widen(&mut self, deviations: f32) {
         self.deviations += deviations;
     }
 
-    /// The work for so many bytes of centres or lists: about its nanoseconds.
+    /// The cost of scanning `bytes` bytes of centroids or lists, roughly in nanoseconds.
     pub fn work(bytes: usize) -> usize {
         50 + bytes / 12
     }
@@ -198,7 +199,7 @@ impl Scan {
             + self.best.bytes_len()
     }
 
-    /// Adds the lists whose centres follow each other in these bytes. More may be added while the scan runs.
+    /// Adds one list for each centroid code in `centres`. More may be added while the scan runs.
     pub fn add_centres(&mut self, source: u32, centres: &[u8]) {
         let codes = centres.chunks_exact(code_bytes(self.dimensions()));
         self.expect_lists(codes.len());
@@ -225,7 +226,7 @@ impl Scan {
         self.unread.extend(added);
     }
 
-    /// The distance of a centre, and the rank of its list.
+    /// The query's distance to a centroid, and the rank of the centroid's list. Lists with lower ranks are read first.
     #[inline(always)]
     pub(crate) fn measure<S: Simd>(&self, simd: S, centre: Code<'_>) -> (f32, f32) {
         let Estimator { metric, origin, .. } = &self.estimator;
@@ -238,7 +239,7 @@ impl Scan {
         (distance as f32, (distance + handicap) as f32)
     }
 
-    /// Whether it has enough entries, and has found no better one for long enough.
+    /// Whether the scan can stop: it has enough entries, and has found no better one for long enough.
     pub fn is_satisfied(&self) -> bool {
         (self.radius.is_some() || self.best.is_full()) && self.patience.is_over()
     }
@@ -252,18 +253,18 @@ impl Scan {
         Some(self.centres[self.current as usize].list)
     }
 
-    /// The list that comes behind that one, unless the scan ends or gets a better centre.
+    /// Peeks at the list that `next_list` will return, unless the scan ends or gets a better centroid first.
     pub fn following_list(&self) -> Option<ListId> {
         self.unread.peek().map(|rank| self.centres[rank.0 as u32 as usize].list)
     }
 
-    /// Reads the list that [`Scan::next_list`] has named, or a piece of it. `admits` is the filter.
-    /// It is asked about the near entries, and about one in 64 of the others.
+    /// Reads the list that [`Scan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
+    /// pruning threshold, and for a sample of one entry in 64.
     pub fn read(&mut self, list: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         self.read_before(list, &[], admits);
     }
 
-    /// The same, and faster if `following` is read next.
+    /// Like `read`, but also prefetches the start of `following`, the list expected next.
     pub fn read_before(&mut self, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
         dispatch!(Level::new(), simd => self.read_blocks(simd, list, following, admits));
     }
@@ -304,12 +305,12 @@ impl Scan {
         }
     }
 
-    /// For a list: the `squares` of [`Tables::deviation`], and how far an estimate is off because entries are made from 8-bit codes.
-    /// The second matters only in a dense list, whose members have about the step of its centre.
+    /// Returns a list's `squares` for [`Tables::deviation`], and the error of its estimates due to building entries from 8-bit codes. This error
+    /// matters only in a dense cluster, whose members have about the same quantization step as the centroid.
     fn uncertainty(&self, Centre { distance, step, error: radius, .. }: Centre) -> (f32, f32) {
         let Estimator { metric, origin, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
-        // The length of a code's error, and the most of it that is likely to point in one direction.
+        // The norm of a code's quantization error, and the largest likely component of that error in one direction.
         let (error, directed) = (step * (0.3 * root + 0.5), 0.75 * step);
         let scale = match metric {
             Metric::L2 => 1.0,
@@ -334,19 +335,20 @@ impl Scan {
         }
     }
 
-    /// The candidates, each id of a source once, with the least `low` first. For [`Goal::Nearest`] there are at least `count`, if the filter
-    /// admits so many. The caller checks them in this order, until `low` exceeds the true distance of its last neighbour.
+    /// The candidates by ascending `low`, each `(source, id)` once. For [`Goal::Nearest`] there are at least `count`, if enough entries pass the
+    /// filter. The caller checks them in this order, until `low` exceeds the exact distance of its k-th neighbour.
     pub fn into_candidates(self) -> Vec<Candidate> {
         let bar = self.bar();
         in_order(self.near.iter().map(|entry| entry.candidate).filter(|candidate| candidate.low <= bar).collect())
     }
 
-    /// The same with tighter bounds, so that the caller checks fewer. It is for [`Goal::Nearest`], and lists that were read in one piece.
-    /// [`Scan::widen`] decides which entries are refined, and does not loosen their new bounds. One without a refinement keeps its bound.
+    /// Like `into_candidates`, but tightens the bounds with 2-bit estimates, so that the caller checks fewer candidates. Only for [`Goal::Nearest`],
+    /// with lists that were read in one piece. [`Scan::widen`] decides which entries are refined, and does not loosen their new bounds. An entry
+    /// without a refinement keeps its bound.
     ///
     /// # Errors
     ///
-    /// Those of `refinements_of`, which returns what [`ListWriter::push_refined`](crate::ListWriter::push_refined) has written for a list.
+    /// If `refinements_of` fails. It loads the refinements that [`ListWriter::push_refined`](crate::ListWriter::push_refined) wrote for a list.
     pub fn into_refined<B: Deref<Target = [u8]>, E>(
         mut self,
         mut refinements_of: impl FnMut(ListId) -> Result<B, E>,
@@ -372,7 +374,7 @@ impl Scan {
     }
 }
 
-/// Keeps the least bound of each id, and sorts by that.
+/// Keeps the candidate with the smallest `low` for each `(source, id)`, and sorts by `low`.
 fn in_order(mut candidates: Vec<Candidate>) -> Vec<Candidate> {
     candidates.sort_unstable_by_key(|candidate| (candidate.source, candidate.id, Ordered::of(candidate.low)));
     candidates.dedup_by_key(|candidate| (candidate.source, candidate.id));

@@ -5,7 +5,8 @@ use std::cell::Cell;
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
 
-/// About a second. Without it, a short request could run for years in little memory: a GROUPBY of lists visits all their combinations.
+/// The work limit per row: about a second. Without it, a short request could run for years in little memory, since a GROUPBY of lists visits all
+/// their combinations.
 pub(super) const ROW_WORK_MAX: usize = 1 << 30;
 
 /// A budget that also counts down the work that is left for a row.

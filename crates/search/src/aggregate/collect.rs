@@ -57,7 +57,7 @@ impl Collect {
     }
 
     pub(super) fn start(&self) -> Collected<'_> {
-        // Any number of duplicates may come before the window.
+        // With DISTINCT all rows are kept, since any number of duplicates may precede the LIMIT window.
         let count = if self.is_distinct { usize::MAX } else { self.window.end() };
         Collected { collect: self, sorter: Sorter::new(&self.order, Window { offset: 0, count }) }
     }

@@ -11,19 +11,19 @@ use crate::error::{Error, excerpt, refuse};
 use crate::expression::{KEY, MATCHED_TERMS};
 use crate::schema::{Field, Locator, Schema, Source};
 
-/// The default has no properties, and is for the rows of groups.
+/// Maps property names to row slots. The default value has no properties, and is the starting point for the output of a GROUPBY.
 #[derive(Default)]
 pub(super) struct Columns<'s> {
-    /// The index's schema, while rows still stand for documents.
+    /// The index's schema; `None` after a GROUPBY, when rows no longer represent documents.
     schema: Option<&'s Schema>,
-    /// In the order of replies.
+    /// Each property's name and slot, in reply order.
     properties: Vec<(Bytes, Slot)>,
     /// The position in `properties` for each name.
     positions: BTreeMap<Bytes, usize>,
-    /// The properties that hold a value for sorting. A LOAD replaces it with the document's own.
+    /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces it with the document's original value.
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, Input<'s>)>,
-    /// The scores of a ranking, which can be loaded like fields. Each has its position in the subject's numbers.
+    /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `Subject::numbers`.
     pub(super) scores: BTreeMap<Bytes, usize>,
     loads_whole_hash: bool,
     /// Whether KNN or SORTBY has ordered the rows.
@@ -44,7 +44,7 @@ impl<'s> Columns<'s> {
         self.positions.contains_key(name)
     }
 
-    /// Takes what must be read of each document, in the order of the slots.
+    /// Takes the list of values to read from each document, in slot order.
     pub(super) fn take_inputs(&mut self) -> Vec<(Slot, Input<'s>)> {
         std::mem::take(&mut self.inputs)
     }
@@ -75,7 +75,7 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    /// A slot without a property. It stays empty in the rows of groups.
+    /// Allocates a slot that has no property name, and so is not in replies. It stays empty after a GROUPBY.
     fn hidden_input(&mut self, input: Input<'s>) -> Slot {
         let slot = self.new_slot();
         if self.schema.is_some() {
@@ -84,7 +84,7 @@ impl<'s> Columns<'s> {
         slot
     }
 
-    /// The order in which Redis would have the rows, if they come in another one.
+    /// A sort key that reproduces Redis's default row order, by last write. `None` if the rows are explicitly ordered.
     pub(super) fn order_of_writes(&mut self) -> Option<(Slot, Direction)> {
         (!self.is_ordered).then(|| (self.hidden_input(Input::Version), Direction::Ascending))
     }
@@ -141,7 +141,7 @@ impl<'s> Columns<'s> {
         Some(self.define_input(name, input))
     }
 
-    /// The same, or an error that ends with `complaint`.
+    /// Like `resolve`, but fails for an unknown property, with a message that ends in `complaint`.
     pub(super) fn require(&mut self, name: &Bytes, complaint: &str) -> Result<Slot, Error> {
         self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {complaint}", excerpt(name))), Ok)
     }

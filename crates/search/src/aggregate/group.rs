@@ -23,7 +23,7 @@ pub(super) struct Grouping {
 }
 
 impl Grouping {
-    /// Also returns the columns of the groups: first the keys, and then the reducers.
+    /// Resolves a GROUPBY clause. Also returns its output columns: first the group keys, then the reducers.
     pub(super) fn new<'s>(
         properties: &[Bytes],
         reducers: &[Reduce<'_>],
@@ -79,7 +79,7 @@ impl<'p> Groups<'p> {
             Some(value) => std::slice::from_ref(value),
         };
         let choices: Vec<&[Value]> = self.grouping.keys.iter().map(choices_of).collect();
-        // These count through the combinations like the digits of a number.
+        // `chosen` enumerates the combinations like the digits of a mixed-radix counter.
         let mut chosen = vec![0; choices.len()];
         loop {
             self.add(choices.iter().zip(&chosen).map(|(items, &at)| items[at].clone()).collect(), row, budget)?;

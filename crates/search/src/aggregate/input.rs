@@ -1,6 +1,6 @@
 //! Makes the row of a matching document.
 //!
-//! All that any step needs of a document is read here, wherever its LOAD stands. So no document is kept.
+//! Every value that any step needs is read here, wherever its LOAD appears in the pipeline. So no document stays in memory.
 
 use bytes::Bytes;
 
@@ -24,11 +24,11 @@ pub(super) enum Input<'s> {
     Version,
     Score,
     MatchedTerms,
-    /// A position in the subject's numbers.
+    /// A distance or score, by its index in `Subject::numbers`.
     Number(usize),
     /// A field of the schema.
     Field(&'s Field),
-    /// The same, but a number keeps its spelling, as after `LOAD *`.
+    /// A field of the schema whose numeric value keeps its original text, as after `LOAD *`.
     Verbatim(&'s Field),
     /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF.
     Sortable(&'s Field),
@@ -38,12 +38,12 @@ pub(super) enum Input<'s> {
     Hash,
 }
 
-/// What a row is made from.
+/// The source of a row: a matching document with its distances or scores.
 pub(super) struct Subject<'a> {
     pub(super) document: Document<'a>,
-    /// The distances of a query, or the scores of a ranking.
+    /// The vector distances of a query, or the scores of FT.HYBRID.
     pub(super) numbers: &'a [Option<f64>],
-    /// None in a ranking.
+    /// The match's score and terms; `None` for FT.HYBRID.
     pub(super) found: Option<&'a Match<'a>>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
     fields
 }
 
-/// The budget holds the row's memory.
+/// Builds the row for a document, and charges its memory to `budget`.
 pub(super) fn read_row(
     inputs: &[(Slot, Input<'_>)],
     subject: &Subject<'_>,

@@ -14,7 +14,7 @@ use super::sort::{Sorter, Window};
 use crate::budget::{Budget, Scope};
 use crate::error::Error;
 
-/// A step with its state. A scope holds the memory of the state.
+/// A pipeline step with its runtime state. The state's memory is charged to the stage's `Scope`.
 enum Stage<'p> {
     Apply(&'p Formula, Slot),
     Filter(&'p Formula),
@@ -89,7 +89,7 @@ impl<'p> Pipeline<'p> {
         Ok(is_last)
     }
 
-    /// Empties each stage into the following ones. Returns the total, and a map for each row.
+    /// Flushes each stage into the following ones. Returns the total, and a map for each row.
     pub(super) fn finish(mut self) -> Result<(usize, Vec<Reply>), Error> {
         while let Some(stage) = self.stages.pop_front() {
             match stage {

@@ -18,7 +18,7 @@ use crate::schema::Schema;
 pub(crate) struct Ranked<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
-    /// Its scores in the rankings that were fused.
+    /// The document's scores in the text and the vector ranking; `None` where it is absent.
     pub(crate) parts: [Option<f64>; 2],
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct RankedPlan<'s> {
 }
 
 impl<'s> RankedPlan<'s> {
-    /// Named scores are always properties. Without LOAD, so are the key and the whole score.
+    /// Plans the steps. Scores named by YIELD_SCORE_AS are always properties. Without LOAD, so are the key and the fused score.
     pub(crate) fn new(
         schema: &'s Schema,
         request: &Request<'_>,
@@ -64,7 +64,7 @@ impl<'s> RankedPlan<'s> {
         if plan.inputs.iter().any(|(_, input)| matches!(input, Input::MatchedTerms)) {
             return refuse("matched_terms is not supported on FT.HYBRID");
         }
-        // Without such a step the total is known, and no document behind the page is read.
+        // Without FILTER or GROUPBY the total is known in advance, so no document after the requested page is read.
         plan.counts_all = plan.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Group(_)));
         Ok(RankedPlan { plan, dialect: request.options.dialect })
     }

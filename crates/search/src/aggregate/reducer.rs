@@ -95,7 +95,7 @@ fn parse_quantile(args: &mut Arguments<'_>, name: &str) -> Result<f64, Error> {
     if !(0.0..=1.0).contains(&quantile) {
         return refuse("Percentage must be between 0.0 and 1.0");
     }
-    // Redis takes the resolution of its estimate here.
+    // Redis's optional resolution argument is validated but ignored, since the quantile is exact here.
     if args.peek().is_some() && args.positive().is_err() {
         return refuse("Invalid resolution");
     }
@@ -188,7 +188,8 @@ impl Accumulator<'_> {
     }
 }
 
-/// Output number `bound` of SplitMix64, reduced. A command may be evaluated twice, so a sample must depend only on the rows.
+/// A deterministic number below `bound`: SplitMix64's output number `bound`, modulo `bound`. A command may be evaluated twice, so a sample must
+/// depend only on the rows.
 fn pseudorandom_below(bound: usize) -> usize {
     let mut bits = (bound as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);

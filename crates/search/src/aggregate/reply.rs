@@ -10,10 +10,10 @@ use crate::error::Error;
 use crate::expression::Value;
 use crate::numbers::shown;
 
-/// The memory around a row: its place in a list that grows, and its frame in RESP3.
+/// The per-row memory overhead: a slot in a growing vector, and the RESP3 wrapper map.
 const ROW_BYTES: usize = 6 * size_of::<Reply>();
 
-/// The map of a row's properties. The budget holds its memory.
+/// Converts a row to a map of its properties, and charges the memory to `budget`.
 pub(super) fn of_row(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
     let mut pairs = row.project(plan.columns.properties(), budget)?;
     if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {

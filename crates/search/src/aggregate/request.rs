@@ -11,13 +11,13 @@ use crate::query::QueryOptions;
 pub const AGGREGATION_ARGUMENTS_MAX: usize = 16_384;
 /// The most GROUPBY clauses. Each can wrap values in lists, so this bounds the depth of values and replies.
 pub const GROUPINGS_MAX: usize = 8;
-/// Redis's defaults. The idle time is also its limit.
+/// Redis's cursor defaults. The default idle time is also the maximum.
 const CURSOR_DEFAULTS: CursorOptions = CursorOptions { count: 1000, idle_ms_max: 300_000 };
 
 /// The options of WITHCURSOR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CursorOptions {
-    /// The rows of a page; at least 1.
+    /// The number of rows per page; at least 1.
     pub count: usize,
     /// How long the cursor lives without being read; at most five minutes.
     pub idle_ms_max: u64,
@@ -32,7 +32,7 @@ pub(crate) struct Request<'a> {
     pub(super) adds_scores: bool,
     /// WITHCOUNT: the total also counts the rows after a LIMIT.
     pub(super) counts_all: bool,
-    /// The position in `clauses` of the arrangement after the last GROUPBY.
+    /// The index in `clauses` of the SORTBY/LIMIT step that follows the last GROUPBY.
     arrangement_at: Option<usize>,
     groupings: usize,
 }
@@ -131,7 +131,7 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
-    /// Reads the rest of a clause that both commands have. The command has `count` arguments in all.
+    /// Parses the rest of a clause that FT.AGGREGATE and FT.HYBRID share. `count` is the command's total number of arguments.
     fn common_clause(
         &mut self,
         command: &str,

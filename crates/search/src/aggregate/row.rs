@@ -6,7 +6,7 @@ use crate::budget::Budget;
 use crate::error::Error;
 use crate::expression::Value;
 
-/// The place of a value in a row. Each is written at most once: a property that changes gets a new slot.
+/// The index of a value in a row. Each slot is written at most once: a property that changes gets a new slot.
 pub(super) type Slot = usize;
 
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Row {
         self.0.capacity() * size_of::<Value>() + self.0.iter().flatten().map(Value::bytes_len).sum::<usize>()
     }
 
-    /// Copies the properties that have a value, and holds their memory.
+    /// Copies the properties that have a value, and charges their memory to `budget`.
     pub(super) fn project(
         &self,
         properties: &[(Bytes, Slot)],

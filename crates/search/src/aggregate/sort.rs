@@ -11,7 +11,7 @@ use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 
-/// The most properties of an order, as in Redis.
+/// The maximum number of SORTBY keys, as in Redis.
 const SORT_KEYS_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Tests of aggregations. The recorded replies of the oracle cover more of what is the same as in Redis.
+//! Tests of aggregations. Compatibility with Redis is covered further by the recorded replies in `tests/oracle`.
 
 use std::collections::BTreeMap;
 

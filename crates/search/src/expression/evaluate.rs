@@ -11,7 +11,7 @@ use crate::error::{Error, excerpt, refuse};
 type Properties<'p, 'v> = &'p dyn Fn(usize) -> Option<&'v Value>;
 
 impl Expression {
-    /// The caller must hold the memory of the result.
+    /// Evaluates the expression. The caller must charge the result's memory to its budget.
     pub(crate) fn evaluate(&self, properties: Properties<'_, '_>, budget: &dyn Budget) -> Result<Value, Error> {
         Evaluator { expression: self, properties, budget }.value_of(&self.root)
     }
@@ -114,8 +114,8 @@ fn operate(operator: Operator, left: &Value, right: &Value) -> Result<Value, Err
     }
 }
 
-/// Compares as Redis's operators do: NaN equals every number, and a list counts by its first item. Fails with the value that is compared
-/// with a number, and is none.
+/// Compares as Redis's operators do: NaN equals every number, and lists compare by their first items. If one side is a number and the other cannot be
+/// converted to one, returns that other value as the error.
 fn compare<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
     Ok(match (left, right) {
         (Value::Null, _) | (_, Value::Null) => left.cmp(right),

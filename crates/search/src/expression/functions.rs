@@ -67,7 +67,7 @@ static FUNCTIONS: &[Function] = &[
 ];
 
 impl Function {
-    /// The function with this name, if it takes so many arguments.
+    /// Looks up a function by name, and checks the number of arguments.
     pub(super) fn find(name: &[u8], arguments: usize) -> Result<&'static Function, Error> {
         match FUNCTIONS.iter().find(|function| name.eq_ignore_ascii_case(function.name.as_bytes())) {
             Some(function) if function.arity.contains(&arguments) => Ok(function),
@@ -77,11 +77,11 @@ impl Function {
     }
 }
 
-/// The arguments of a function. One quick pass over them is already paid for.
+/// The evaluated arguments of a function call. The budget has already been charged for one linear pass over them.
 pub(super) struct Call<'a> {
     pub(super) name: &'static str,
     pub(super) values: &'a [Value],
-    /// Holds memory until the function returns.
+    /// Memory charged to this budget is released when the function returns.
     pub(super) budget: &'a dyn Budget,
 }
 
@@ -107,7 +107,7 @@ impl Call<'_> {
     }
 }
 
-/// A value that is no number, as errors show it.
+/// Quotes a non-numeric value for an error message.
 pub(super) fn quoted(value: &Value) -> String {
     format!("'{}'", excerpt(value.as_text().map_or(b"(null)", |text| text)))
 }

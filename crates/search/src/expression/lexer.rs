@@ -16,7 +16,7 @@ pub(super) enum Token<'a> {
     End,
 }
 
-/// An operator stands before those that are its prefixes.
+/// The operator tokens. Each precedes its prefixes, so that the longest match wins.
 const OPERATORS: [(&[u8], Operator); 14] = [
     (b"&&", Operator::And),
     (b"||", Operator::Or),
@@ -38,7 +38,7 @@ pub(super) struct Lexer<'a> {
     text: &'a [u8],
     /// The next token for the parser.
     pub(super) token: Token<'a>,
-    /// The bounds of that token; at the end, those of the last one.
+    /// `start..end` is the byte range of `token`; at the end of the input, of the last token.
     start: usize,
     end: usize,
     /// The last name or literal, which errors quote.

@@ -21,7 +21,7 @@ pub(crate) use value::Value;
 
 /// The longest expression. It bounds the time to parse one.
 pub const EXPRESSION_BYTES_MAX: usize = 128 << 10;
-/// The most operands inside each other. It bounds the stack; a sequence such as `a || b || c` counts once.
+/// The maximum nesting depth of an expression, which bounds the stack. A chain such as `a || b || c` counts as one level.
 pub const EXPRESSION_DEPTH_MAX: usize = 128;
 
 /// The property that holds a document's key.

@@ -65,7 +65,7 @@ pub(super) fn format(call: &Call<'_>) -> Result<Value, Error> {
     Ok(Value::Text(Bytes::from(text.into_boxed_slice())))
 }
 
-/// Splits at any of some bytes, strips others from both ends of each piece, and drops empty pieces.
+/// `split(text, separators, strip)`: splits at any separator byte, trims the `strip` bytes from each piece, and drops empty pieces.
 pub(super) fn split(call: &Call<'_>) -> Result<Value, Error> {
     let text = call.text(0)?;
     let (is_separator, is_stripped) = (any_of(call.text_or(1, ",")?), any_of(call.text_or(2, " ")?));
@@ -79,7 +79,7 @@ pub(super) fn split(call: &Call<'_>) -> Result<Value, Error> {
     Ok(Value::List(pieces))
 }
 
-/// A test for some bytes that takes constant time.
+/// A constant-time membership test for a set of bytes.
 fn any_of(bytes: &[u8]) -> impl Fn(&u8) -> bool {
     let mut table = [false; 256];
     for &byte in bytes {

@@ -1,4 +1,4 @@
-//! Tests of expressions. The recorded replies of the oracle cover more of what is the same as in Redis.
+//! Tests of expressions. Compatibility with Redis is covered further by the recorded replies in `tests/oracle`.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -10,7 +10,7 @@ use super::functions::Call;
 use crate::error::{Error, refuse};
 
 const DEFAULT_FORMAT: &str = "%FT%TZ";
-/// It bounds the result too, although a specifier may ask for padding.
+/// The maximum length of a time format. It also bounds the output, although a specifier may ask for padding.
 pub(super) const FORMAT_BYTES_MAX: usize = 1024;
 const DAY_S: i64 = 86_400;
 
@@ -54,7 +54,7 @@ pub(super) fn parse(call: &Call<'_>) -> Result<Value, Error> {
     Ok(seconds.map_or(Value::Null, |seconds| Value::Number(seconds as f64)))
 }
 
-/// As C's `timegm` does, this ignores an offset, and takes missing parts from day 0 of January 1900.
+/// Converts a parsed time to Unix seconds. Like C's `timegm`, it ignores a UTC offset, and takes missing parts from day 0 of January 1900.
 fn seconds_of(time: &BrokenDownTime) -> Option<i64> {
     if let Some(timestamp) = time.timestamp() {
         return Some(timestamp.as_second());

@@ -13,7 +13,8 @@ use crate::numbers::{parse_float, shown};
 use crate::schema::Locator;
 use crate::values::{first_element, load, show_json};
 
-/// Its `Ord` is the total order of sorting and grouping: null, numbers, texts, lists, maps. Operators compare in another way.
+/// A dynamically typed value. `Ord` is the total order for sorting and grouping: null, numbers, texts, lists, maps. The comparison operators of
+/// expressions follow different rules.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
@@ -21,7 +22,7 @@ pub(crate) enum Value {
     Text(Bytes),
     List(Vec<Value>),
     Map(Vec<(Bytes, Value)>),
-    /// A scalar that replies show as another text, such as the array of all values at a path.
+    /// A scalar for computing, paired with the text that replies show instead, such as the array of all values at a path.
     Printed(Box<Value>, Bytes),
 }
 
@@ -57,7 +58,7 @@ impl Value {
         Value::Text(Bytes::copy_from_slice(text))
     }
 
-    /// The value to compute with.
+    /// The value without its `Printed` wrapper.
     pub(crate) fn plain(&self) -> &Value {
         if let Value::Printed(value, _) = self { value } else { self }
     }
@@ -78,7 +79,7 @@ impl Value {
         }
     }
 
-    /// Empty for all but numbers and texts.
+    /// Converts a number or a text to a string. Any other value gives the empty string.
     pub(super) fn to_text(&self) -> Bytes {
         match self {
             Value::Number(number) => shown(*number).into(),
@@ -99,7 +100,7 @@ impl Value {
         }
     }
 
-    /// About its memory. This also bounds the work to copy it, compare it, or read it once.
+    /// The value's approximate memory size. This also bounds the work to copy it, compare it, or read it once.
     pub(crate) fn bytes_len(&self) -> usize {
         let inside = match self {
             Value::Null | Value::Number(_) => 0,

@@ -19,7 +19,7 @@ pub(super) struct Halves {
     pub(super) text: Query,
     vector: Query,
     metric: Metric,
-    /// The most keys of a ranking.
+    /// WINDOW: the maximum number of keys in each ranking.
     window: usize,
 }
 
@@ -57,7 +57,7 @@ impl Halves {
             })?;
             Ok::<_, Error>(best.into_sorted().map(|((_, key), cost)| (key, cost)))
         };
-        // The text comes first, since only the first exchange with other ranges carries counts.
+        // The text query runs first, since only the first exchange with remote ranges carries scoring statistics.
         let with_scores = Wanted { scores: true, best: Some(self.window), ..Wanted::default() };
         let text = lowest(&self.text, with_scores, |matched| -matched.score)?;
         let vector = lowest(&self.vector, Wanted::default(), |matched| matched.distances[0].unwrap_or(f64::NAN))?;
@@ -68,7 +68,7 @@ impl Halves {
     }
 }
 
-/// From 0 to 1, except for the inner product of vectors that are longer than 1.
+/// Converts a distance to a similarity from 0 to 1. The inner product of vectors longer than 1 can fall outside that range.
 fn similarity(metric: Metric, distance: f64) -> f64 {
     match metric {
         Metric::L2 => 1.0 / (1.0 + distance),
@@ -76,7 +76,7 @@ fn similarity(metric: Metric, distance: f64) -> f64 {
     }
 }
 
-/// As in Redis, a tag only filters. It keeps a weight that the query has changed.
+/// Sets the weight of tag conditions to 0: as in Redis, they filter but do not score. A weight other than 1 is kept.
 fn clear_weights_of_tags(node: &mut Node, probes: &[Probe]) {
     let children = match &mut node.condition {
         Condition::Probe(probe) if probes[*probe].tag_field.is_some() && node.weight == 1.0 => {

@@ -5,7 +5,8 @@
 //!  VSIM ────> nearest vectors ───┴──> fusion ──> the steps of an aggregation
 //! ```
 //!
-//! Both *halves* read the same documents. Another range answers one survey for both, with its best keys of either half.
+//! Both *halves* (the text and the vector query) read the same documents. A remote range answers one shard request for both, with its top keys of
+//! each half.
 
 mod fusion;
 mod halves;
@@ -28,7 +29,7 @@ use crate::matcher::Detail;
 use crate::matches::count_terms;
 use crate::score;
 
-/// Evaluation has no clock, but clients expect a positive time.
+/// The constant reported as `execution_time`. This crate has no clock, but clients expect a positive time.
 const EXECUTION_MS: f64 = 0.001;
 
 /// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that half, and the cursor 0.
@@ -69,7 +70,7 @@ pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     Request::parse(args).ok()?.steps.cursor
 }
 
-/// The keys among some documents that may be in a ranking of the whole index.
+/// One range's partial result for FT.HYBRID: the keys that may be in either ranking of the whole index.
 pub(crate) fn shortlist(
     index: &Index,
     args: &[Bytes],

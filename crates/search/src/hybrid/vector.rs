@@ -21,7 +21,7 @@ pub(super) struct VectorHalf<'a> {
     parameter: &'a [u8],
     /// The query of FILTER.
     pub(super) filter: Option<&'a Bytes>,
-    /// They have a RADIUS exactly after RANGE.
+    /// The clause's options. They contain RADIUS if and only if the clause uses RANGE.
     settings: Settings<'a>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> VectorHalf<'a> {
         }
     }
 
-    /// A query that yields one distance. `filter` must yield none.
+    /// Builds the vector query, which yields exactly one named distance. `filter` must yield none.
     pub(super) fn query(
         &self,
         index: &Index,
@@ -101,7 +101,7 @@ impl<'a> VectorHalf<'a> {
             }
             return Ok([field, format!(":[VECTOR_RANGE {radius} $vector]=>{{{attributes}}}").into()].concat());
         }
-        // The parser allows a policy only after a filter.
+        // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `query` substitutes the real filter.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
         let count = self.settings.count("K")?.unwrap_or(NEIGHBOURS).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())

@@ -1,6 +1,6 @@
 //! [`Analyzer`]: turns the words of documents into postings.
 //!
-//! Stems, sounds and patterns cost far more than a lookup, and texts repeat their words. So the result for each word is cached.
+//! Stemming, phonetic encoding and pattern matching cost far more than a lookup, and texts repeat their words. So each word's terms are cached.
 
 use std::ops::Range;
 
@@ -12,7 +12,7 @@ use crate::schema::{FieldMask, Kind, TextOptions};
 use crate::summary::Summary;
 use crate::text::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
 
-/// A full cache starts again. This is about 50,000 words.
+/// The word cache is cleared when it exceeds this size: about 50,000 words.
 const CACHE_BYTES_MAX: usize = 4 << 20;
 const CACHE_ENTRY_BYTES: usize = 72;
 /// Redis's MINSTEMLEN.
@@ -21,10 +21,10 @@ const STEMMED_BYTES_MIN: usize = 4;
 const SOUNDED_BYTES_MIN: usize = 3;
 /// The distance between the strings of a JSON array, so that no phrase spans two: Redis's MULTI_TEXT_SLOP.
 const VALUE_DISTANCE: u32 = 100;
-/// A stem counts for this part of its field's weight, but for at least 1.
+/// The fraction of its field's weight that a stem gets. The resulting weight is at least 1.
 const STEM_WEIGHT: f64 = 0.2;
 
-/// A term of a word.
+/// One of the terms that a word produces: the word itself, its stem, its phonetic code or a synonym group.
 #[derive(Clone, Copy)]
 pub(super) struct Form {
     pub(super) term: TermId,
@@ -35,13 +35,13 @@ pub(crate) struct Analyzer<'a> {
     index: &'a Index,
     /// The fields whose words are needed.
     fields: Vec<(usize, TextOptions)>,
-    /// Holds the memory of the cache.
+    /// Accounts for the memory of the cache.
     scope: Scope<'a>,
-    /// From a word with its language, epoch and its field's options to a part of `forms`.
+    /// Maps a word, with its language, field options and epoch appended, to a range of `forms`.
     cache: Table<Range<usize>>,
     forms: Vec<Form>,
     word: Vec<u8>,
-    /// That of the current document.
+    /// The current document's `Summary::epoch`, which decides which synonyms apply.
     epoch: u64,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Analyzer<'a> {
         }
     }
 
-    /// Posts the words of a document. Returns their number, with their weights.
+    /// Tokenizes a document's TEXT fields, and records their postings in `terms`. Returns the word count, weighted by field.
     pub(crate) fn read(&mut self, summary: &Summary<'_>, terms: &mut Terms<'_>) -> Result<u32, Error> {
         self.epoch = summary.epoch;
         let (mut position, mut length) = (0u32, 0u32);
@@ -109,7 +109,7 @@ impl<'a> Analyzer<'a> {
         if self.word.is_empty() && !raw.is_empty() || self.index.options.stop_words.contains(&self.word) {
             return Ok(None);
         }
-        // An English stem begins as its word does. That spares most words of a loose document the stemmer and the cache.
+        // An English stem has the same first letter as its word. Testing that letter lets most words skip the stemmer and the cache.
         let initial = self.word.first().filter(|byte| byte.is_ascii_alphanumeric() && language == Language::default());
         if !terms.wants_words(initial.copied()) {
             return Ok(Some(&[]));

@@ -1,4 +1,4 @@
-//! [`Matcher`]: tests one summary against a query.
+//! [`Matcher`]: evaluates a query against one document's field values. Segment rows and unindexed documents share it, so they match alike.
 
 mod analyzer;
 mod proximity;
@@ -28,11 +28,11 @@ pub(crate) enum Hit {
         term: TermId,
         frequency: u32,
     },
-    /// Of `*`.
+    /// A match of `*`.
     Everything,
-    /// Of a number or a point.
+    /// A match of a NUMERIC or GEO condition.
     Value,
-    /// Of a condition that adds nothing to any score.
+    /// A match of a condition that adds nothing to any score.
     Unscored,
     Group {
         kind: GroupKind,
@@ -64,18 +64,18 @@ impl Hit {
     }
 }
 
-/// What a scorer needs to know of each document. Each level costs more, and includes those before it.
+/// How much term information is collected for each document. Each level costs more, and includes the earlier levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Detail {
-    /// Only whether it matches.
+    /// Only whether the document matches.
     Verdict,
-    /// Its length, and how often it has the terms of the query.
+    /// The document's length, and the frequencies of the query's terms.
     Frequencies,
-    /// Where it has them.
+    /// The positions of the query's terms.
     Positions,
-    /// How often it has any other term.
+    /// The frequencies of all terms.
     AllTerms,
-    /// Where it has those. Only a segment needs that.
+    /// The positions of all terms. Only needed to build a segment.
     AllPositions,
 }
 
@@ -104,14 +104,14 @@ impl<'a> Matcher<'a> {
             }
             _ => {}
         });
-        // As in Redis, frequencies and positions count through all fields.
+        // As in Redis, frequencies and positions are counted across all TEXT fields, not only the searched ones.
         let needed = if detail == Detail::Verdict { searched } else { FieldMask::MAX };
         let terms = Terms::new(&query.probes, detail, budget)?;
         let tag_fields = terms.tag_fields().collect();
         Ok(Matcher { index, query, budget, analyzer: Analyzer::new(index, needed, budget), terms, tag_fields })
     }
 
-    /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: its words, with their weights.
+    /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: the word count, weighted by field.
     pub(crate) fn read(&mut self, summary: &Summary<'_>) -> Result<u32, Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
@@ -131,7 +131,7 @@ impl<'a> Matcher<'a> {
         Ok(forms.map(|forms| forms.iter().map(|form| form.term)))
     }
 
-    /// Tests the current document. With KNN, a match is only a candidate. `scope` holds the memory of the hit.
+    /// Tests the current document. With KNN, a match is only a candidate. The hit's memory is charged to `scope`.
     pub(crate) fn test(&self, summary: &Summary<'_>, scope: &dyn Budget) -> Result<Option<(Hit, Distances)>, Error> {
         let Some((hit, distances)) = self.test_filter(summary, scope)? else { return Ok(None) };
         let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
@@ -140,7 +140,7 @@ impl<'a> Matcher<'a> {
         Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
 
-    /// The same without KNN.
+    /// Like `test`, but ignores the KNN clause.
     pub(crate) fn test_filter(
         &self,
         summary: &Summary<'_>,
@@ -158,12 +158,12 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// The limit of a phrase, or of another intersection that needs the positions of its words.
+/// The slop and order constraint of a node, if it is a phrase or another intersection that needs word positions.
 pub(crate) fn limit_of(node: &Node, query: &Query) -> Option<Limit> {
     if let Condition::And(_, own) = node.condition { proximity::limit(own, query.options.proximity) } else { None }
 }
 
-/// The test of one document.
+/// The state of evaluating the query tree against one document.
 struct Test<'a, 'd> {
     query: &'a Query,
     terms: &'a Terms<'a>,
@@ -205,7 +205,7 @@ impl Test<'_, '_> {
         })
     }
 
-    /// The hits of all children, or none.
+    /// The hits of all children; empty if a child does not match or the proximity constraint fails.
     fn all(&mut self, children: &[Node], proximity: Proximity) -> Result<Vec<Hit>, Error> {
         let distances = self.distances.clone();
         let mut hits = Vec::new();
@@ -237,7 +237,7 @@ impl Test<'_, '_> {
         Ok(items.iter().any(test).then_some(Hit::Value))
     }
 
-    /// Whether the field has a vector within the radius. If so, it yields the distance of the nearest one.
+    /// Whether the field has a vector within the radius. Records the nearest one's distance if the clause names it.
     fn is_near(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
         let items = self.summary.items(clause.field);
         self.budget.spend(clause.origin.work() * items.len())?;

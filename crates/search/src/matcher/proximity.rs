@@ -11,7 +11,7 @@ pub(crate) struct Limit {
     in_order: bool,
 }
 
-/// The limit of an intersection, from its own attributes and the options of the query.
+/// An intersection's slop and order constraint, from its own attributes or else the query's options. `None` if it has no constraint.
 pub(super) fn limit(own: Proximity, default: Proximity) -> Option<Limit> {
     if own.is_phrase {
         return Some(Limit { slop: 0, in_order: true });
@@ -27,7 +27,7 @@ impl Limit {
         self.admits_positions(&positions(hits, terms, &scope)?, budget)
     }
 
-    /// The same for the ascending positions of each part. No list is empty.
+    /// Like `admits`, given the ascending positions of each operand. No list may be empty.
     pub(crate) fn admits_positions(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         if lists.len() < 2 {
             return Ok(true);
@@ -35,7 +35,7 @@ impl Limit {
         if self.in_order { self.admits_in_order(lists, budget) } else { self.admits_any_order(lists, budget) }
     }
 
-    /// As in Redis, one word of the document may serve two neighbouring parts.
+    /// The INORDER check. As in Redis, one word of the document may satisfy two adjacent operands.
     fn admits_in_order(self, lists: &[Vec<i64>], budget: &dyn Budget) -> Result<bool, Error> {
         for &first in &lists[0] {
             budget.spend(10 * lists.len())?;

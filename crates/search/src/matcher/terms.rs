@@ -13,7 +13,7 @@ use crate::schema::FieldMask;
 use crate::segment::format::Details;
 use crate::text::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
-/// Clients choose the keys, so the hash has a random seed. Nothing depends on the order of such a table, so the seed never shows.
+/// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
 pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,19 +22,19 @@ pub(crate) struct TermId(usize);
 #[derive(Default)]
 pub(crate) struct Term {
     pub(crate) text: Vec<u8>,
-    /// How many of the counted documents have it.
+    /// The term's document frequency among the documents counted so far.
     pub(crate) documents: u64,
-    /// The probes that look for it.
+    /// The query leaves that match this term, as indices into `Query::probes`.
     pub(crate) probes: Vec<usize>,
     posting: Posting,
 }
 
 #[derive(Default)]
 pub(crate) struct Posting {
-    /// Its occurrences, with their weights. 0 if the document lacks the term.
+    /// The term frequency, weighted by field. 0 if the document lacks the term.
     pub(crate) frequency: u32,
     pub(crate) fields: FieldMask,
-    /// Ascending. Empty for a tag, or if positions are not needed.
+    /// The term's word positions, ascending. Empty for a tag, or if positions are not needed.
     pub(crate) positions: SmallVec<[u32; 4]>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Posting {
 #[derive(Default)]
 struct Dictionary<'a> {
     ids: Table<TermId>,
-    /// The patterns that are not exact, each with its probe.
+    /// The affix, wildcard and fuzzy patterns, each with its index in `Query::probes`.
     patterns: Vec<(usize, &'a Pattern)>,
 }
 
@@ -50,18 +50,18 @@ pub(crate) struct Terms<'a> {
     probes: &'a [Probe],
     detail: Detail,
     budget: &'a dyn Budget,
-    /// Holds the memory of the postings.
+    /// Accounts for the memory of the current document's postings.
     postings: Scope<'a>,
-    /// By TAG field.
+    /// One dictionary per TAG field, and one under `None` for all TEXT fields.
     dictionaries: BTreeMap<Option<usize>, Dictionary<'a>>,
     terms: Vec<Term>,
-    /// How many of them the query spells out. They come first.
+    /// The number of leading `terms` that come from the query's exact patterns. The rest were added as they were encountered.
     spelled: usize,
-    /// A bit for each byte that a word or stem which matters may begin with.
+    /// A bit set of the ASCII bytes that a relevant word or stem can begin with.
     initials: u128,
     /// The terms of the current document.
     present: Vec<TermId>,
-    /// The same for each probe.
+    /// For each query leaf, the terms of the current document that it matches.
     found: Vec<Vec<TermId>>,
     frequency_max: u32,
 }
@@ -120,7 +120,7 @@ impl<'a> Terms<'a> {
         self.initials & initial.map_or(u128::MAX, |byte| 1 << byte) != 0
     }
 
-    /// The id of a term of a TEXT field, if it matters.
+    /// The id of a TEXT term, if the query looks for it or `detail` requires all terms.
     pub(super) fn find(&mut self, text: &[u8]) -> Result<Option<TermId>, Error> {
         self.intern(None, text, self.detail >= Detail::AllTerms)
     }
@@ -165,7 +165,7 @@ impl<'a> Terms<'a> {
         self.postings.release_all();
     }
 
-    /// The posting of a term that occurs in the current document. The caller gives it a frequency.
+    /// Marks a term as present in the current document, and returns its posting. The caller must set a non-zero frequency.
     #[inline]
     fn posting(&mut self, id: TermId) -> Result<&mut Posting, Error> {
         let term = &mut self.terms[id.0];
@@ -217,12 +217,12 @@ impl<'a> Terms<'a> {
         self.present.iter().map(|id| (id.0, &self.terms[id.0].posting))
     }
 
-    /// Adds documents to the count of a term.
+    /// Adds `documents` to a term's document frequency.
     pub(crate) fn count(&mut self, id: TermId, documents: u64) {
         self.terms[id.0].documents += documents;
     }
 
-    /// The counts of the terms that the query looks for, in order.
+    /// The non-zero document frequencies of the query's terms, sorted by field and term.
     pub(crate) fn counts(&self) -> Vec<TermCount> {
         let mut counts = Vec::new();
         for (tag_field, dictionary) in &self.dictionaries {
@@ -237,7 +237,7 @@ impl<'a> Terms<'a> {
         counts
     }
 
-    /// Replaces the count of a term, if the query looks for it.
+    /// Replaces a term's document frequency, if the query looks for the term.
     pub(crate) fn set_count(&mut self, count: &TermCount) -> Result<(), Error> {
         if let Some(id) = self.sought(count.tag_field.map(|field| field as usize), &count.text)? {
             self.terms[id.0].documents = count.documents;
@@ -245,7 +245,7 @@ impl<'a> Terms<'a> {
         Ok(())
     }
 
-    /// Adds the current document to the counts of its terms.
+    /// Increments the document frequency of each term in the current document.
     pub(crate) fn count_document(&mut self) {
         for id in &self.present {
             self.terms[id.0].documents += 1;
@@ -261,7 +261,7 @@ impl<'a> Terms<'a> {
         &self.terms[id.0].posting.positions
     }
 
-    /// What a probe finds in these fields of the current document.
+    /// The term hits of one query leaf in these fields of the current document.
     pub(super) fn hits(&self, probe: usize, fields: FieldMask, scope: &dyn Budget) -> Result<Vec<Hit>, Error> {
         let found = &self.found[probe];
         if found.is_empty() {

@@ -19,23 +19,23 @@ use crate::segment::postings::{Cursor, add_rows};
 use crate::segment::{Pages, Segment};
 use crate::text::PatternKind;
 
-/// So few rows are tested one by one, whatever the number of terms.
+/// Up to this many rows are always tested by their column values instead of through postings, whatever the number of terms.
 const FEW_ROWS: u64 = 16;
 /// The work to reach and decode a posting. One with many positions counts for more.
 pub(super) const POSTING_WORK: usize = 20;
 const MANY_POSITIONS: usize = 32;
-/// The matcher tests longer phrases. It has one cursor for a word that is repeated.
+/// The longest phrase that is checked here, with one cursor per word. Longer ones go to the matcher, where repeated words share a cursor.
 const PHRASE_WORDS_MAX: usize = 32;
 
 /// A term of the query that a segment has.
 pub(super) struct StoredTerm {
     pub(super) id: TermId,
-    /// Its row in the tables of terms and postings.
+    /// The term's ordinal: its row in the segment's tables of terms and postings.
     pub(super) place: u32,
     pub(super) rows: RoaringBitmap,
 }
 
-/// Looks up the terms of a query, and expands its patterns. `scope` holds their memory.
+/// Looks up a query's terms in a segment, and expands its patterns. The result's memory is charged to `scope`.
 pub(super) fn find_terms(
     segment: &Segment,
     query: &Query,
@@ -76,7 +76,7 @@ pub(super) fn find_terms(
 /// All rows that match, and perhaps others. Only an approximate VECTOR_RANGE may leave out a match.
 pub(super) struct Candidates {
     pub(super) rows: RoaringBitmap,
-    /// Whether all of them match.
+    /// Whether every row is known to match.
     pub(super) are_exact: bool,
 }
 
@@ -92,7 +92,7 @@ pub(super) struct Sieve<'a> {
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Documents,
-    /// The terms of each probe.
+    /// For each entry of `Query::probes`, the segment's terms that it matches.
     pub(super) probes: Vec<Vec<&'a StoredTerm>>,
 }
 
@@ -151,7 +151,7 @@ impl Sieve<'_> {
         })
     }
 
-    /// Each child looks only among the rows that the earlier ones have left. So those come last that cost time for each row.
+    /// Intersects the children. Each is evaluated only on the rows that the earlier ones have left, so conditions with a per-row cost run last.
     fn intersection(&self, children: &[Node], among: &RoaringBitmap) -> Result<Candidates, Error> {
         let mut children = Vec::from_iter(children);
         children.sort_by_key(|child| match child.condition {
@@ -183,8 +183,8 @@ impl Sieve<'_> {
         })
     }
 
-    /// Of the rows that have all children, those in which these are near enough. Unless each child is one term, as in a phrase, that is
-    /// left to the matcher.
+    /// Filters `rows`, which match all children, by the slop and order constraint. Unless each child is a single term, as in a phrase, the rows are
+    /// returned unfiltered for the matcher to check.
     fn within_limit(&self, children: &[Node], limit: Limit, rows: RoaringBitmap) -> Result<Candidates, Error> {
         let mut cursors = Vec::new();
         for child in children {
@@ -214,7 +214,7 @@ impl Sieve<'_> {
         near.map(Candidates::exact)
     }
 
-    /// The rows that may be within a radius. With lists, a few that are may be missing.
+    /// The rows that may be within a vector radius. An approximate IVF scan may miss a few matches.
     fn near(&self, clause: &VectorClause, radius: f64, among: &RoaringBitmap) -> Result<RoaringBitmap, Error> {
         let (estimator, scope, mut rows) = (clause.origin.estimator(), Scope::new(self.pages), among.clone());
         let goal = Goal::Within { radius, epsilon: clause.epsilon };
@@ -234,7 +234,8 @@ impl Sieve<'_> {
         self.with_value(field, terms, among, in_term, |items| numbers(items).any(|number| interval.contains(number)))
     }
 
-    /// The rows with one of these terms that passes a test. If there are fewer rows than terms, their items are tested instead.
+    /// The rows that have one of `terms` that passes `in_term`. If `among` is small relative to `terms`, its rows' column values are tested with
+    /// `in_items` instead.
     fn with_value(
         &self,
         field: usize,
@@ -258,7 +259,7 @@ impl Sieve<'_> {
         Ok(rows & among)
     }
 
-    /// The rows that have a field, with items that pass a test.
+    /// The rows of `among` in which the field is present, and whose column values pass `test`.
     fn with_items(
         &self,
         field: usize,

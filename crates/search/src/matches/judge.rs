@@ -1,4 +1,4 @@
-//! [`Judge`]: tests whole documents, and keeps the counts that scores need.
+//! [`Judge`]: matches whole documents against a query, and accumulates the corpus statistics for scoring.
 
 use std::collections::BTreeSet;
 
@@ -17,14 +17,14 @@ use crate::segment::Segment;
 use crate::segment::format::Norms;
 use crate::summary::{Admission, Summary, summarized_fields};
 
-/// What is known of a match before its score.
+/// A match that is not yet scored: its scoring inputs and vector distances.
 pub(super) struct Found {
     pub(super) evidence: Evidence,
     pub(super) distances: Distances,
 }
 
 impl Found {
-    /// A match about which nothing is asked.
+    /// A placeholder for a match whose score and terms are not needed.
     pub(super) fn unexplained() -> Found {
         let evidence = Evidence { hit: Hit::Unscored, prior: 0.0, length: 0, frequency_max: 0, spread: 1 };
         Found { evidence, distances: Distances::new() }
@@ -42,12 +42,12 @@ pub(super) struct Judge<'a> {
     pub(super) detail: Detail,
     pub(super) matcher: Matcher<'a>,
     pub(super) totals: Totals,
-    /// See [`tested_fields`]. They are found at their first use.
+    /// The result of [`tested_fields`], computed on first use.
     fields: Option<Fields>,
 }
 
 impl<'a> Judge<'a> {
-    /// `scope` holds its memory.
+    /// Creates a document matcher, whose memory is charged to `scope`.
     pub(super) fn new(
         index: &'a Index,
         query: &'a Query,
@@ -59,7 +59,7 @@ impl<'a> Judge<'a> {
         Ok(Judge { index, query, documents, detail, matcher, totals: Totals::default(), fields: None })
     }
 
-    /// Finds the query's terms in a segment, and adds the segment to the counts.
+    /// Finds the query's terms in a segment, and adds the segment to the scoring statistics.
     pub(super) fn count_segment(&mut self, segment: &Segment, scope: &dyn Budget) -> Result<Vec<StoredTerm>, Error> {
         let found = find_terms(segment, self.query, &mut self.matcher.terms, self.documents, scope)?;
         if self.detail > Detail::Verdict {
@@ -73,7 +73,8 @@ impl<'a> Judge<'a> {
         Ok(found)
     }
 
-    /// All own documents are counted. Takes the counts of the whole index instead, and returns what its other parts have found.
+    /// Replaces the local scoring statistics with those of the whole index, and returns the partial results of remote ranges. All local documents
+    /// must have been counted.
     pub(super) fn exchange(&mut self) -> Result<Findings, Error> {
         let Totals { documents, length } = self.totals;
         let own = || match self.detail {
@@ -98,7 +99,7 @@ impl<'a> Judge<'a> {
         Scoring { options: &self.query.options, terms: &self.matcher.terms, totals: self.totals }
     }
 
-    /// Tests a document. If it `is_new`, it is added to the counts.
+    /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
     pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<Found>, Error> {
         let scope = Scope::new(self.documents);
         let Admission::Indexed(summary) = Summary::of(self.index, document, &scope)? else { return Ok(None) };
@@ -115,7 +116,7 @@ impl<'a> Judge<'a> {
         self.matcher.test(&summary, &scope)?.map(|matched| self.found(matched, norms, summary.payload)).transpose()
     }
 
-    /// Loads and tests a document that is in the index, and is counted already.
+    /// Loads and matches an indexed document that the scoring statistics already include.
     pub(super) fn test_key(&mut self, key: &[u8]) -> Result<Option<Found>, Error> {
         let (documents, mut found) = (self.documents, None);
         let fields = self.fields.take().unwrap_or_else(|| tested_fields(self.index, self.query, self.reads_texts()));
@@ -124,7 +125,7 @@ impl<'a> Judge<'a> {
         Ok(found)
     }
 
-    /// The match of the matcher's current document.
+    /// Collects the scoring inputs for the matcher's current document, which has matched.
     #[inline]
     pub(super) fn found(
         &self,

@@ -1,7 +1,7 @@
-//! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the lists.
+//! The approximate part of KNN and VECTOR_RANGE: the choice of the plan, and the scan of the IVF lists.
 //!
-//! Either way the filter has become a bitmap before. *Filter first* compares the codes of all its rows, and is exact. *Lists first* reads
-//! the lists around the nearest centres, and tests their near entries against the bitmap.
+//! Both plans start with the filter as a bitmap of rows. *Filter first* compares the 8-bit codes of all these rows, and is exact. *Lists first* reads
+//! the lists of the nearest centroids, and tests their closest entries against the bitmap.
 
 use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_bytes, code_bytes, refinement_bytes};
 use roaring::RoaringBitmap;
@@ -16,18 +16,18 @@ use crate::segment::{Group, Segment};
 /// The plan is exact for up to `EXACT_ROWS + EXACT_ROWS_FOR_EACH * max(K, effort)` matches. Lists would save no time there.
 const EXACT_ROWS: u64 = 2_000;
 const EXACT_ROWS_FOR_EACH: u64 = 8;
-/// The blocks in a list of the usual length.
+/// The number of blocks in a typical IVF list.
 const USUAL_BLOCKS: usize = 7;
 /// If all lists together exceed this size, they miss the processor's cache, and their work counts `MEMORY_SLOWNESS` times.
 const PROCESSOR_CACHE_BYTES: usize = 16 << 20;
 const MEMORY_SLOWNESS: usize = 3;
-/// A cached refinement costs far less than a document, so entries that are so many standard deviations farther get a second look.
+/// The extra margin, in standard deviations, within which entries get a 2-bit estimate. A cached refinement costs far less than a document.
 const REFINED_DEVIATIONS: f32 = 0.8;
 /// The work for each byte of a refinement, which is read without vector instructions.
 const REFINEMENT_BYTE_WORK: usize = 2;
 
-/// If lists are the better plan, takes the rows that they have out of the bitmaps, and returns those that may meet the goal. The source of
-/// a candidate is the place of its segment. `scope` holds their memory.
+/// If an IVF scan is the better plan, runs it and returns its candidates. Rows covered by IVF lists are then removed from the bitmaps, which keep
+/// only the rows to compare directly. A candidate's `source` is an index into `segments`. The result's memory is charged to `scope`.
 pub(super) fn take_candidates(
     segments: &mut [(&Segment, &mut RoaringBitmap)],
     (clause, estimator): (&VectorClause, &Estimator),
@@ -69,7 +69,7 @@ pub(super) fn take_candidates(
     Ok(candidates)
 }
 
-/// Scans the lists of all groups in one order. Each group comes with the place of its segment.
+/// Runs a single scan over the IVF lists of all groups. Each group is paired with its index into `segments`.
 fn scan(
     groups: &[(usize, Group<'_>)],
     segments: &[(&Segment, &mut RoaringBitmap)],
@@ -82,12 +82,12 @@ fn scan(
     let lists: usize = sizes.clone().sum();
     let mut blocks = 0;
     if let Goal::Nearest { count, effort } = &mut goal {
-        // Segments cover the same space, so their lists are wider than those of one segment would be.
+        // Segments overlap in vector space, so their clusters are wider than those of one merged segment. More effort makes up for that.
         let overlap = lists as f64 / sizes.fold(1, usize::max) as f64;
         *effort = (*effort as f64 * overlap.sqrt().sqrt()).round() as usize;
         blocks = effort.saturating_mul(3 * lists.isqrt()).saturating_add(*count).min(USUAL_BLOCKS * lists);
     }
-    // The expected work is paid in advance, so that a long search moves to another thread before it has held up the loop.
+    // The expected work is charged in advance, so that a long search moves to another thread before it has blocked the event loop.
     let block_bytes = block_bytes(numbers.len());
     let slowness = if lists * USUAL_BLOCKS * block_bytes > PROCESSOR_CACHE_BYTES { MEMORY_SLOWNESS } else { 1 };
     let mut prepaid = slowness * Scan::work(blocks * block_bytes);

@@ -5,10 +5,10 @@
 //!  loose document ──> summary ──> its terms ───┴──> matcher ──> score
 //! ```
 //!
-//! Most scores depend on counts over all documents, which are known only after the walk over the loose ones. Until then its matches wait in
-//! memory, without their documents. If they are too many, they are dropped, and a second walk finds them again.
+//! Most scores depend on corpus statistics, which are complete only after a pass over the unindexed (*loose*) documents. Until then the matches of
+//! that pass are buffered, without their documents. If the buffer overflows, it is dropped, and a second pass finds them again.
 //!
-//! Other ranges count their own documents, and name a shortlist of their matches. These are tested here like loose documents.
+//! Remote ranges count their own documents, and return the keys of their best matches. These are matched again here, like unindexed documents.
 
 mod candidates;
 mod judge;
@@ -47,7 +47,7 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Match<'a> {
     pub(crate) document: Document<'a>,
     pub(crate) score: f64,
-    /// In the order of the query's names.
+    /// The vector distances, in the order of `Query::distance_names`.
     pub(crate) distances: &'a [Option<f64>],
     hit: &'a Hit,
     terms: &'a Terms<'a>,
@@ -69,14 +69,14 @@ pub(crate) struct MatchedKey<'a> {
     pub(crate) distances: &'a [Option<f64>],
     /// The value of [`Wanted::sort_field`], if a segment has it.
     pub(crate) sort_value: SortValue<'a>,
-    /// The covered fields of the document, during a walk.
+    /// The document with its indexed fields, if it is already loaded.
     document: Option<Document<'a>>,
     hit: &'a Hit,
     terms: &'a Terms<'a>,
 }
 
 impl MatchedKey<'_> {
-    /// Shows the document with these fields, which the index must cover.
+    /// Calls `each` with the document, loading it if needed. `fields` must be among the fields that the index uses.
     pub(crate) fn with_document(
         &self,
         fields: &Fields,
@@ -90,7 +90,8 @@ impl MatchedKey<'_> {
     }
 }
 
-/// Shows these fields of the matches, in the order of their keys, or after KNN the nearest first. Without scores, which cost more, each score is 0.
+/// Calls `each` for every match, with `fields` loaded: in key order, or nearest first for KNN. Scoring costs extra, so every score is 0 unless
+/// `with_scores` is set.
 pub(crate) fn for_each_match(
     index: &Index,
     query: &Query,
@@ -117,16 +118,16 @@ pub(crate) fn for_each_match(
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Wanted {
     pub(crate) scores: bool,
-    /// In the order of their keys, and with their terms.
+    /// Whether matches must arrive in key order, and with their matched terms.
     pub(crate) in_order: bool,
     pub(crate) sort_field: Option<usize>,
-    /// Only so many with the highest scores are needed. The others may just be counted.
+    /// If set, only the top-k matches by score are needed. The others may just be counted.
     pub(crate) best: Option<usize>,
 }
 
 type Receiver<'r> = dyn FnMut(MatchedKey<'_>) -> Result<(), Error> + 'r;
 
-/// As [`for_each_match`], for a caller that needs few of the documents. Returns the number of matches that it has not shown.
+/// Like [`for_each_match`], but leaves loading the documents to the caller. Returns the number of matches that were not passed to `each`.
 pub(crate) fn for_each_key(
     index: &Index,
     query: &Query,
@@ -158,7 +159,7 @@ pub(crate) fn for_each_key(
     Ok(unshown)
 }
 
-/// A shortlist of all matches. `with_scores`, it also exchanges the counts that these need.
+/// A partial result with the sorted keys of all matches. If `with_scores` is set, also exchanges the scoring statistics.
 pub(crate) fn list_matches(
     index: &Index,
     query: &Query,
@@ -209,7 +210,7 @@ pub(crate) fn count_terms<'a>(
 ///
 /// # Errors
 ///
-/// If the budget ends.
+/// If the budget runs out.
 pub fn indexed_keys(index: &Index, documents: &dyn Documents) -> Result<Vec<Bytes>, Error> {
     let mut keys = listed_elsewhere(documents)?;
     let mut keep = |key: &[u8]| {
@@ -231,18 +232,18 @@ pub fn indexed_keys(index: &Index, documents: &dyn Documents) -> Result<Vec<Byte
 /// A match with its key.
 type Kept = (Vec<u8>, Found);
 
-/// A search whose counts are complete.
+/// A search that has its scoring statistics, and is ready to emit matches.
 struct Scan<'a> {
     judge: Judge<'a>,
     selections: Vec<Selection<'a>>,
-    /// The loose matches, or all after KNN; none if a walk must find them.
+    /// The buffered matches among unindexed documents, or all results of KNN. `None` if `deliver` must visit the unindexed documents itself.
     kept: Option<Vec<Kept>>,
     /// The matches in other ranges.
     elsewhere: Findings,
 }
 
 impl<'a> Scan<'a> {
-    /// `scope` holds its memory.
+    /// Selects each segment's candidates, runs KNN if any, and completes the scoring statistics. Memory is charged to `scope`.
     fn new(mut judge: Judge<'a>, scope: &dyn Budget) -> Result<Scan<'a>, Error> {
         let mut selections = Vec::new();
         for segment in if named_keys(&judge).is_some() { &[] } else { judge.documents.segments()? } {
@@ -269,7 +270,7 @@ impl<'a> Scan<'a> {
         let mut delivery =
             Delivery { wanted, each, listed: &elsewhere.items, streams: Vec::new(), ahead: BinaryHeap::new() };
         if !wanted.in_order {
-            // A search that is too long for the loop should end before it has used its time there.
+            // Charged in advance, so that a search too costly for the event loop stops before it has spent its time there.
             judge.documents.spend(selections.iter().map(|it| 40 * it.candidates.rows.len() as usize).sum())?;
         }
         selections.iter().try_for_each(|selection| delivery.add(selection, judge))?;
@@ -284,17 +285,18 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// The keys of INKEYS, if no other document matters.
+/// The keys of INKEYS, unless scoring needs statistics over all documents.
 fn named_keys<'a>(judge: &Judge<'a>) -> Option<&'a std::collections::BTreeSet<Bytes>> {
     judge.query.options.in_keys.as_ref().filter(|_| judge.detail == Detail::Verdict)
 }
 
-/// See [`Judge::exchange`]. Named keys are loaded wherever they are.
+/// Calls [`Judge::exchange`], unless only the keys of INKEYS matter: these are loaded directly, in whichever range they are.
 fn exchange(judge: &mut Judge<'_>) -> Result<Findings, Error> {
     if named_keys(judge).is_some() { Ok(Findings::default()) } else { judge.exchange() }
 }
 
-/// Shows the matches among the loose documents. The first walk counts them all.
+/// Calls `each` for every match among the unindexed documents, or among `named_keys` if set. If `is_first`, also adds every visited document to the
+/// scoring statistics.
 fn walk<'a>(
     judge: &mut Judge<'a>,
     is_first: bool,
@@ -309,7 +311,7 @@ fn walk<'a>(
     }
 }
 
-/// The matches of a first walk, unless they are too many.
+/// Runs the first pass over the unindexed documents, and buffers its matches. `None` if they exceed `WAITING_BYTES_MAX`.
 fn keep_all(judge: &mut Judge<'_>, budget: &dyn Budget) -> Result<Option<Vec<Kept>>, Error> {
     let (mut kept, mut held_bytes) = (Some(Vec::new()), 0);
     walk(judge, true, |_, document, found| {
@@ -328,13 +330,13 @@ fn keep_all(judge: &mut Judge<'_>, budget: &dyn Budget) -> Result<Option<Vec<Kep
     Ok(kept)
 }
 
-/// Passes matches to their receiver. If their order is wanted, it merges the rows of all segments with the loose documents.
+/// Emits matches to the callback. If key order is required, it merges the rows of all segments with the unindexed and remote documents.
 struct Delivery<'a, 'r> {
     wanted: Wanted,
     each: &'a mut Receiver<'r>,
-    /// The rest of the other ranges' shortlists.
+    /// The keys from remote ranges that are still to be emitted.
     listed: &'a [Bytes],
-    /// For each segment: its reader, its keys, and its candidates behind the next one.
+    /// For each segment: its reader, its key column, and its candidates after the one in `ahead`.
     streams: Vec<(RowReader<'a>, Column<'a>, roaring::bitmap::Iter<'a>)>,
     /// The next key and row of each stream.
     ahead: BinaryHeap<Reverse<(Vec<u8>, u32, usize)>>,

@@ -1,5 +1,5 @@
-//! KNN. Each match in a segment gets a lower bound of its distance: a certain one from its code, or a likely one from a list. Documents are
-//! then read in the order of these bounds, until no other can be nearer.
+//! KNN. Each match in a segment gets a lower bound on its distance: a guaranteed one from its 8-bit code, or a probabilistic one from an IVF list.
+//! Documents are then read in the order of these bounds, until no other can be nearer.
 
 use dstore_vectors::{Bounds, Estimator, Goal};
 
@@ -18,9 +18,9 @@ use crate::segment::format::{KEYS, item_table};
 pub(super) struct Neighbours<'a> {
     nearest: &'a Nearest,
     prefers_short_keys: bool,
-    /// By distance, by the length of the key if that counts, and by key.
+    /// The top-k, ordered by distance, then by key length if `prefers_short_keys`, then by key.
     best: Best<(u64, (usize, Vec<u8>)), Found>,
-    /// Holds their memory.
+    /// Accounts for the memory of `best`.
     budget: &'a dyn Budget,
 }
 
@@ -36,7 +36,7 @@ impl<'a> Neighbours<'a> {
         self.best.offer((distance, (length, key.to_vec())), found, bytes, self.budget)
     }
 
-    /// Offers the matches in segments.
+    /// Finds the nearest matches in the segments, and adds them to the top-k.
     pub(super) fn offer_rows<'s>(
         &mut self,
         mut selections: Vec<Selection<'s>>,
@@ -48,7 +48,8 @@ impl<'a> Neighbours<'a> {
         selections.iter_mut().try_for_each(|selection| selection.make_exact(judge))?;
         let (scope, documents) = (Scope::new(self.budget), judge.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.estimator());
-        // One field of a hash costs no more than a code, and leaves the cache to the lists. Parsing JSON or text costs far more.
+        // Checking the 8-bit code first pays only if testing a document means parsing JSON or text. One hash field costs no more to load than a code,
+        // and leaves the segment cache to the IVF lists.
         let tries_codes = judge.index.source() == Source::Json || judge.reads_texts();
         for Hopeful { low, at, row, is_from_list } in
             find_hopefuls((self.nearest, &estimator), &mut selections, judge, &scope)?
@@ -71,7 +72,7 @@ impl<'a> Neighbours<'a> {
         Ok(())
     }
 
-    /// With their keys, the nearest first.
+    /// The neighbours with their keys, nearest first.
     pub(super) fn into_sorted(self) -> Vec<(Vec<u8>, Found)> {
         self.best.into_sorted().map(|((_, (_, key)), found)| (key, found)).collect()
     }
@@ -80,9 +81,9 @@ impl<'a> Neighbours<'a> {
 /// A row that may be among the nearest.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Hopeful {
-    /// The rank of its lower bound.
+    /// The lower bound on the row's distance, as a sortable integer (`rank_of`).
     low: u64,
-    /// The place of its segment.
+    /// The index of the row's segment in the selections.
     at: usize,
     row: u32,
     is_from_list: bool,
@@ -92,7 +93,7 @@ fn bounds_of(items: &[u8], estimator: &Estimator) -> Option<Bounds> {
     estimator.bounds(items.get(1..)?)
 }
 
-/// The rows that neither lists nor codes rule out, in the order of their bounds. `scope` holds their memory.
+/// The rows that neither IVF lists nor 8-bit codes rule out, by ascending lower bound. Their memory is charged to `scope`.
 fn find_hopefuls(
     (nearest, estimator): (&Nearest, &Estimator),
     selections: &mut [Selection<'_>],

@@ -22,12 +22,12 @@ pub(super) struct Selection<'a> {
     pub(super) segment: &'a Segment,
     pub(super) documents: &'a dyn Documents,
     pub(super) candidates: Candidates,
-    /// The query's terms, each with its place in the segment.
+    /// The query's terms, each with its ordinal in the segment's term table.
     pub(super) terms: Vec<(TermId, u32)>,
 }
 
 impl<'a> Selection<'a> {
-    /// Adds a segment to the judge's counts, and returns its candidates if it has any. `kept` holds their memory.
+    /// Adds a segment to the scoring statistics, and returns its candidates if it has any. Their memory is charged to `kept`.
     pub(super) fn of(
         segment: &'a Segment,
         judge: &mut Judge<'a>,
@@ -68,10 +68,10 @@ impl<'a> Selection<'a> {
 
 /// Tests the candidates of a segment, in ascending order.
 pub(super) enum RowReader<'a> {
-    /// All match, and nobody asks why.
+    /// Every candidate matches, and neither scores nor matched terms are needed.
     Certain,
     Postings(Box<PostingReader<'a>>),
-    /// The segment lacks something that the query needs. This is its table of keys.
+    /// Loads each document, because the segment lacks the shapes, exact vectors or payloads that the query needs. Holds the key column.
     Documents(Column<'a>),
 }
 
@@ -129,12 +129,12 @@ impl<'a> RowReader<'a> {
     }
 }
 
-/// Shows the matcher a row as if it had read the document.
+/// Feeds the matcher from a row's postings and columns, so that the document need not be loaded.
 pub(super) struct PostingReader<'a> {
-    /// Holds the memory of the cursors.
+    /// Accounts for the memory of the cursors.
     scope: Scope<'a>,
     cursors: Vec<(TermId, Cursor<'a>)>,
-    /// The row of each cursor that has one, the lowest first.
+    /// A min-heap of `(current row, cursor index)` for the cursors that are not exhausted.
     ahead: BinaryHeap<Reverse<(u32, usize)>>,
     /// The fields whose values the query tests.
     items: Vec<(usize, Column<'a>)>,

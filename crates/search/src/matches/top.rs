@@ -1,7 +1,7 @@
-//! Finds the rows of a segment with the best scores of BM25STD, without giving all its matches to the matcher.
+//! Top-k pruning for BM25STD: finds the best rows of a segment without running the matcher on all its matches.
 //!
-//! A score is at most the sum of what each term of the row could add, whether or not its part of the query matches. These *ceilings* take
-//! one pass over the postings of each term. Only a row whose ceiling is above the best scores so far gets its true score.
+//! A row's score is at most the sum of its terms' contributions, whether or not their subqueries match. These upper bounds (*ceilings*) take one pass
+//! over each term's postings. Only a row whose bound reaches the top-k threshold is scored exactly.
 
 use super::candidates::POSTING_WORK;
 use super::judge::Judge;
@@ -14,14 +14,14 @@ use crate::score::bm25;
 use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS};
 use crate::segment::postings::Cursor;
 
-/// A ceiling with several parts is summed in another order than the score, and may be too low by less than this factor.
+/// A safety factor for upper bounds. A bound is summed in a different order than the score, so rounding may leave it slightly too low.
 const ROUNDING: f64 = 1.0 + 1e-9;
 
-/// The weights of the leaves of a query, with those of the nodes above them.
+/// The effective weights of a query's leaves: each multiplied by the weights of its ancestors.
 #[derive(Default)]
 struct Weights {
     probes: Vec<f64>,
-    /// Of `*`.
+    /// The total weight of `*` leaves.
     everything: f64,
     /// Whether any node has a weight other than 1.
     are_uneven: bool,
@@ -40,7 +40,7 @@ impl Weights {
     }
 }
 
-/// A match while its ceiling is summed.
+/// Accumulates the upper bound on one row's score.
 struct Ceiling {
     row: u32,
     prior: f32,
@@ -48,7 +48,7 @@ struct Ceiling {
     sum: f64,
 }
 
-/// Removes candidates that match, but are not among the `count` best of their segment. Returns how many. The judge's counts must be complete.
+/// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many. The scoring statistics must be complete.
 pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut Judge<'_>) -> Result<u64, Error> {
     let matches = selection.candidates.rows.len();
     if judge.query.options.scorer != Scorer::Bm25Std || !selection.candidates.are_exact || matches <= 3 * count as u64 {
@@ -63,7 +63,7 @@ pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut
         .prefers_short_keys
         .then(|| selection.segment.column(KEYS, selection.documents))
         .transpose()?;
-    // Among equal scores and lengths the first key wins, and so the first row.
+    // Ties in score and key length go to the lowest key, which is the lowest row.
     for Ceiling { row, prior, sum, .. } in ceilings {
         let ceiling = f64::from(prior.abs()) * sum * margin;
         let highest = if ceiling.is_nan() { 0 } else { rank_of(-ceiling) };
@@ -81,7 +81,7 @@ pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut
     Ok(matches - selection.candidates.rows.len())
 }
 
-/// The ceilings of the candidates, and the factor that covers their errors of rounding.
+/// The upper bounds on the candidates' scores, and the safety factor that covers their rounding errors.
 fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> Result<(Vec<Ceiling>, f64), Error> {
     let (Selection { segment, documents, candidates, terms }, scoring) = (selection, judge.scoring());
     let mut weights = Weights { probes: vec![0.0; judge.query.probes.len()], ..Weights::default() };
@@ -106,7 +106,7 @@ fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> 
         while let Some(next) = rest.first().filter(|_| weight != 0.0)
             && let Some(row) = cursor.advance(next.row)?
         {
-            // Rows are distinct, so the one at this distance is not below `row`.
+            // Rows ascend strictly, so `row` is at most `row - next.row` entries ahead. That limits the binary search.
             let near = rest.len().min((row - next.row) as usize);
             let skipped = rest[..near].partition_point(|ceiling| ceiling.row < row);
             let found = rest.get_mut(skipped).filter(|ceiling| ceiling.row == row);
@@ -119,6 +119,6 @@ fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> 
         }
         scope.spend(POSTING_WORK * steps)?;
     }
-    // A sum of two numbers has only one order.
+    // A sum of at most two unweighted terms is the same in any order, so it needs no safety factor.
     Ok((ceilings, if parts <= 2.0 && !weights.are_uneven { 1.0 } else { ROUNDING }))
 }

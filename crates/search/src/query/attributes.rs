@@ -11,9 +11,9 @@ use crate::findings::VectorSearch;
 use crate::numbers::{parse_float, parse_integer};
 use crate::schema::{Algorithm, Kind};
 
-/// Each match carries all named distances.
+/// The maximum number of named distances in a query, since each match carries all of them.
 const DISTANCES_MAX: usize = 64;
-/// Redis's limit for K. The memory of a search limits the neighbours that it really keeps.
+/// Redis's limit for K. In practice, the search's memory budget limits the number of neighbours.
 const NEIGHBOURS_MAX: usize = 1 << 58;
 
 #[derive(Clone, Copy)]
@@ -104,7 +104,7 @@ impl<'a> Parser<'a> {
         Ok(Nearest { count, clause })
     }
 
-    /// Attributes that only a graph or a shard needs are just checked.
+    /// Applies one attribute to a vector clause. Attributes that only tune Redis's graphs or shards are validated and ignored.
     fn vector_attribute(
         &mut self,
         clause: &mut VectorClause,

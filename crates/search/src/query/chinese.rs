@@ -1,4 +1,4 @@
-//! Turns the Chinese words of a query into the pairs of characters under which documents are found.
+//! Turns the Chinese words of a query into the character bigrams under which documents are indexed.
 
 use super::lexer::{Token, unescaped};
 use super::parser::{Operator, Parsed, Parser, join, phrase_of};
@@ -15,9 +15,9 @@ impl Parser<'_> {
         self.options.language.unwrap_or(self.index.options.language) == Language::Chinese
     }
 
-    /// The words of a text, cut like a document.
+    /// Tokenizes a text in the same way as a Chinese document.
     fn cut<'t>(&self, text: &'t [u8]) -> Result<Vec<&'t [u8]>, Error> {
-        // A pair may become two leaves.
+        // Each bigram may become two leaves, so it is charged twice.
         words(text, Language::Chinese).map(|word| self.pay(0).and(self.pay(0)).map(|()| &text[word])).collect()
     }
 
@@ -33,7 +33,8 @@ impl Parser<'_> {
         leaves
     }
 
-    /// A document must have each character beside one of its neighbours in the query. So it may have the real words apart.
+    /// Builds the query for unquoted Chinese text. Each character must occur in the document next to one of its neighbours in the query. So the
+    /// text's actual words may occur apart.
     pub(super) fn chinese_words(&mut self, text: &[u8]) -> Parsed {
         let mut parts = Vec::new();
         for run in self.cut(text)?.split_inclusive(|word| han_count(word) < 2) {
@@ -68,7 +69,7 @@ impl Parser<'_> {
         self.chinese_phrase(&texts.join(&b' '))
     }
 
-    /// A pattern in any language. Chinese words have no known ends, so a prefix or suffix is found anywhere.
+    /// Builds the node for a pattern in any language. Chinese word boundaries are unknown, so a Chinese prefix or suffix matches anywhere.
     pub(super) fn pattern(&mut self, kind: PatternKind, text: Vec<u8>) -> Result<Node, Error> {
         if !self.is_chinese() || han_count(&text) == 0 {
             return Ok(self.term(kind, text, false));

@@ -1,4 +1,4 @@
-//! Finishes a parsed query: passes fields down to the leaves, and adds the synonyms, the sound and the stem of each word.
+//! Query expansion: pushes field masks down to the leaves, and adds each word's synonyms, phonetic code and stem.
 
 use super::parser::LEAF_COST;
 use super::{Condition, Node, Probe, Query};
@@ -72,7 +72,7 @@ impl Expander<'_> {
         let synonyms = self.index.groups_of(&word).map(|group| marked(SYNONYM_MARK, group));
         let sound =
             node.phonetic.unwrap_or(has_sounds).then(|| sound(&word)).flatten().map(|sound| marked(SOUND_MARK, &sound));
-        // A word that is its own stem has no marked term in a document.
+        // A document word that is its own stem is indexed without `STEM_MARK`, so the unmarked stem is searched too.
         let stem = self.language.stem(&word);
         let stems = [Some(marked(STEM_MARK, &stem)), (*stem != word).then(|| stem.to_vec())];
         for term in synonyms.chain(sound).chain(stems.into_iter().flatten()) {

@@ -52,7 +52,7 @@ impl<'a> Parser<'a> {
             [name] if self.lexer.accept(b'{') => self.tags(name).map(Some),
             [name] if self.lexer.accept(b'[') => self.range(name).map(Some),
             _ => {
-                // An error of syntax comes before one of types.
+                // A syntax error takes precedence over a wrong field type, so the latter is returned only after parsing the operand.
                 let mask =
                     |name| Ok(self.resolve(name, "TEXT")?.map_or(0, |field| self.index.schema.fields[field].mask));
                 let fields = names.into_iter().try_fold(0, |fields, name| mask(name).map(|mask| fields | mask));
@@ -109,7 +109,7 @@ impl<'a> Parser<'a> {
         Ok(Pattern { kind, text })
     }
 
-    /// What stands between square brackets.
+    /// Parses a clause in square brackets: a numeric range, a geo radius, a shape relation or VECTOR_RANGE.
     fn range(&mut self, name: Place<'_>) -> Result<Node, Error> {
         let condition = if self.lexer.is_at("VECTOR_RANGE") && !self.is_dialect_1() {
             self.lexer.advance();

@@ -3,14 +3,14 @@
 use crate::error::{Error, excerpt};
 use crate::text::PatternKind;
 
-/// Something that stands for a text or a number. Escapes are still in it.
+/// A literal or a parameter reference. Its escapes are not yet removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Atom<'a> {
     Word(&'a [u8]),
     Number(&'a [u8]),
     /// `$name`
     Parameter(&'a [u8]),
-    /// What stands between quotes, from dialect 2 on.
+    /// The text between quotes, from dialect 2 on.
     Quoted(&'a [u8]),
 }
 
@@ -39,9 +39,9 @@ pub(super) struct Lexer<'a> {
     end: usize,
     /// The last word so far, for errors.
     near: &'a [u8],
-    /// Between square brackets, where `.5` is a number.
+    /// Whether the lexer is inside square brackets, where `.5` is a number.
     in_range: bool,
-    /// For `"` and `'`: whether one was not closed. No later one is, and looking each time would take quadratic time.
+    /// For `"` and `'`: whether an unclosed quote was seen. No later one can be closed, and rescanning for each would take quadratic time.
     unclosed: [bool; 2],
 }
 
@@ -155,7 +155,7 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// What stands between the quote at the start of `rest` and the next such quote.
+    /// The text between the quote at the start of `rest` and its closing quote.
     fn quoted(&mut self, rest: &'a [u8]) -> Option<&'a [u8]> {
         let unclosed = &mut self.unclosed[usize::from(rest[0] == b'\'')];
         if self.is_dialect_1 || *unclosed {
@@ -193,7 +193,7 @@ impl<'a> Lexer<'a> {
     }
 }
 
-/// Where a token is, with the last word up to there.
+/// A location for error messages: a token's offset, and the last word read.
 #[derive(Clone, Copy)]
 pub(super) struct Place<'a> {
     offset: usize,

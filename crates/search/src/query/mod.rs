@@ -20,15 +20,15 @@ use crate::index::Index;
 
 /// The longest text of a query: enough for 20,000 UUIDs as tags.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
-/// The most parentheses and operators inside each other. Functions on queries recurse.
+/// The maximum nesting depth of a query. It bounds the stack, since functions on queries recurse.
 pub const QUERY_DEPTH_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(crate) struct Query {
     pub(crate) root: Node,
-    /// KNN: it chooses among the documents that match the root.
+    /// The KNN clause, which selects among the documents that match `root`.
     pub(crate) nearest: Option<Nearest>,
-    /// What the leaves of the tree look for in texts and tags.
+    /// The term sets of the tree's TEXT and TAG leaves, indexed by `Condition::Probe`.
     pub(crate) probes: Vec<Probe>,
     pub(crate) options: QueryOptions,
     distance_names: Vec<Bytes>,

@@ -45,12 +45,12 @@ pub(crate) struct QueryOptions {
     pub(crate) dialect: u8,
     pub(crate) scorer: Scorer,
     pub(crate) tanh_factor: f64,
-    /// What the scorer HAMMING compares with.
+    /// PAYLOAD: the bytes that the HAMMING scorer compares with each document's payload.
     pub(crate) payload: Option<Bytes>,
     pub(crate) in_keys: Option<BTreeSet<Bytes>>,
-    /// For intersections without such attributes.
+    /// SLOP and INORDER: the defaults for intersections without their own attributes.
     pub(crate) proximity: Proximity,
-    /// Whether the shorter key wins a tie. Keys with a counter then have the order of their writes, as in Redis.
+    /// Whether the shorter key wins a tie. Keys such as `doc:9` and `doc:10` then sort in the order of their writes, as in Redis.
     pub(crate) prefers_short_keys: bool,
     parameters: BTreeMap<Bytes, Bytes>,
     pub(super) verbatim: bool,
@@ -87,7 +87,7 @@ impl QueryOptions {
         self.parameters.get(name)
     }
 
-    /// About the memory of a copy.
+    /// The approximate memory that a clone of the options allocates.
     pub(super) fn bytes_len(&self) -> usize {
         size_of::<Bytes>()
             * (2 * self.parameters.len() + self.in_fields.len() + self.in_keys.as_ref().map_or(0, BTreeSet::len))
@@ -105,7 +105,7 @@ impl QueryOptions {
                 Err(Bad::Missing) => return refuse("Need an argument for DIALECT"),
                 _ => return refuse("DIALECT requires a non negative integer >=1 and <= 4"),
             },
-            // The budget bounds the time, and no answer is partial.
+            // TIMEOUT is validated but ignored: the budget bounds the time, and results are never partial.
             "TIMEOUT" => match rest.unsigned() {
                 Ok(_) => {}
                 Err(Bad::Missing) => return refuse("Need argument for TIMEOUT"),

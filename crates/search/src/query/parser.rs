@@ -32,7 +32,7 @@ pub(super) struct Parser<'a> {
     pub(super) budget: &'a dyn Budget,
     probes: Vec<Probe>,
     depth: usize,
-    /// After `@field:` of a TEXT field. From dialect 2 on, no other field may be named there.
+    /// Whether the parser is inside `@field:` of a TEXT field. From dialect 2 on, no other field may be named there.
     in_text_field: bool,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Parser<'a> {
         self.options.dialect == 1
     }
 
-    /// Pays for a leaf with a text of this length.
+    /// Charges the budget for a query leaf with `bytes` bytes of text.
     pub(super) fn pay(&self, bytes: usize) -> Result<(), Error> {
         self.budget.spend(LEAF_COST + 4 * bytes)?;
         self.budget.hold(LEAF_COST + 3 * bytes)
@@ -197,7 +197,7 @@ impl<'a> Parser<'a> {
         Ok(child.map(|child| condition(Box::new(child)).into()))
     }
 
-    /// What follows `@field:` for TEXT fields.
+    /// Parses the operand after `@field:`, and restricts it to these TEXT fields.
     pub(super) fn in_fields(&mut self, fields: FieldMask) -> Parsed {
         self.in_text_field = true;
         let node = if self.is_dialect_1() { self.union() } else { self.operand() }?;

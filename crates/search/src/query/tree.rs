@@ -1,4 +1,4 @@
-//! The parts of a query.
+//! The syntax tree of a query.
 
 use bytes::Bytes;
 
@@ -13,22 +13,22 @@ use crate::vector::Origin;
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) condition: Condition,
-    /// The factor of its score.
+    /// The multiplier of the node's score.
     pub(crate) weight: f64,
-    /// Where words are looked for. In a finished query, a subset of the parent's fields.
+    /// The TEXT fields to search. After expansion, a subset of the parent's fields.
     pub(crate) fields: FieldMask,
     /// The attribute `$phonetic`.
     pub(super) phonetic: Option<bool>,
-    /// The levels of nodes below it.
+    /// The height of the subtree; 0 for a leaf.
     pub(super) height: usize,
 }
 
-/// A `field` is a position in the schema, and has the type that the condition needs.
+/// The predicate of a query node. A `field` is a position in the schema, and has the type that the condition needs.
 #[derive(Debug)]
 pub(crate) enum Condition {
     Everything,
     Nothing,
-    /// A position in the query's probes.
+    /// A TEXT or TAG leaf, as an index into `Query::probes`.
     Probe(usize),
     Numeric {
         field: usize,
@@ -73,7 +73,7 @@ impl Node {
         }
     }
 
-    /// Visits it and all nodes below it.
+    /// Visits this node and all its descendants, in pre-order.
     pub(crate) fn walk(&self, visit: &mut impl FnMut(&Node)) {
         visit(self);
         for child in self.children() {
@@ -87,19 +87,19 @@ impl Node {
 pub(crate) struct Proximity {
     /// In quotes: in order, and with no word between them.
     pub(crate) is_phrase: bool,
-    /// The most other words between them.
+    /// The maximum number of other words between the operands.
     pub(crate) slop: Option<u32>,
     pub(crate) in_order: Option<bool>,
 }
 
-/// A set of terms or tags. A document matches if it has one of them.
+/// A *probe* is a term-set query: one leaf's terms, tags or patterns. A document matches if it has any of them.
 #[derive(Debug)]
 pub(crate) struct Probe {
     /// The TAG field, or none for terms of TEXT fields.
     pub(crate) tag_field: Option<usize>,
     /// For a word: the word itself, and then its expansions.
     pub(crate) patterns: Vec<Pattern>,
-    /// Whether it is a word that also finds its stem, sound and synonyms.
+    /// Whether query expansion adds the word's stem, phonetic code and synonyms.
     pub(super) expands: bool,
 }
 
@@ -144,13 +144,13 @@ pub(crate) struct VectorClause {
     pub(crate) origin: Origin,
     /// The name of the parameter with the vector.
     pub(crate) parameter: Bytes,
-    /// A position in the query's names of distances.
+    /// The index of the clause's distance in `Query::distance_names`, if it has a name.
     pub(crate) yields: Option<usize>,
     /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for KNN.
     pub(crate) effort: usize,
-    /// For VECTOR_RANGE.
+    /// EPSILON, for VECTOR_RANGE.
     pub(crate) epsilon: f64,
-    /// What HYBRID_POLICY demands.
+    /// The plan that HYBRID_POLICY forces, if any.
     pub(crate) plan: Option<Plan>,
 }
 

@@ -1,4 +1,4 @@
-//! [`Definition`]: the words of an index that comes from Redis, and the commands that they make.
+//! [`Definition`]: an index imported from Redis, held as command arguments, and the commands that recreate it.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ const OPTION_WORDS: &str =
 #[derive(Default)]
 pub(super) struct Definition {
     pub(super) name: Bytes,
-    /// The words before SCHEMA.
+    /// The arguments of FT.CREATE before SCHEMA.
     pub(super) options: Vec<Bytes>,
-    /// Each begins with its identifier.
+    /// The arguments of each field, starting with its identifier.
     pub(super) fields: Vec<Vec<Bytes>>,
-    /// The words of each group.
+    /// The words of each synonym group.
     pub(super) synonyms: BTreeMap<Bytes, Vec<Bytes>>,
 }
 
@@ -35,7 +35,7 @@ impl Definition {
         }
         commands.push(last);
         for (group, words) in &self.synonyms {
-            // A first word that looks like the option needs the option before it.
+            // A first synonym spelled SKIPINITIALSCAN would be parsed as the option, so the option is written before it.
             let option = words.first().filter(|word| keyword(word) == "SKIPINITIALSCAN");
             commands.push(command(
                 "FT.SYNUPDATE",
@@ -46,12 +46,12 @@ impl Definition {
     }
 }
 
-/// The word, the number of values, and the values.
+/// The arguments `word count value...`.
 pub(super) fn counted(word: impl Into<Bytes>, values: Vec<Bytes>) -> impl Iterator<Item = Bytes> {
     [word.into(), values.len().to_string().into()].into_iter().chain(values)
 }
 
-/// The last words of a field with these flags.
+/// The trailing FT.CREATE options of a field with these RDB flags.
 pub(super) fn field_options(flags: u64) -> impl Iterator<Item = Bytes> {
     let options = field::OPTIONS.into_iter().filter(move |(flag, _)| flags & flag != 0);
     options.flat_map(|(_, words)| words.split(' ')).map(Bytes::from)

@@ -1,4 +1,4 @@
-//! From a reply of FT.INFO to commands, for a server whose saved form is unknown.
+//! Rebuilds an index's commands from its FT.INFO reply, for a Redis version whose RDB encoding is unknown.
 
 use bytes::Bytes;
 use dstore_resp::Reply;

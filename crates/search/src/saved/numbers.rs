@@ -1,4 +1,4 @@
-//! The numbers of the saved form. In a list of names, the position is the number.
+//! The constants of Redis's RDB encoding of indexes. In a list of names, a name's position is its encoded value.
 
 pub(super) const INDEXES_VERSION: u16 = 23;
 pub(super) const DICTIONARIES_VERSION: u16 = 1;
@@ -10,7 +10,7 @@ pub(super) const LANGUAGES: &str = "english arabic basque catalan chinese danish
 pub(super) const ELEMENTS: &str = "FLOAT32 FLOAT64 BFLOAT16 FLOAT16";
 pub(super) const METRICS: &str = "L2 IP COSINE";
 pub(super) const COORDINATES: &str = "FLAT SPHERICAL";
-/// A field has the bit at the position of its type.
+/// The field types. A type is encoded as `1 << position`.
 pub(super) const TYPES: &str = "TEXT NUMERIC GEO TAG VECTOR GEOSHAPE";
 
 pub(super) const FLAT: u64 = 0;
@@ -35,7 +35,7 @@ pub(super) mod index {
     pub(crate) const SHAPE: u64 = 1 << 18;
     /// A TEXT or TAG field lacks INDEXEMPTY.
     pub(crate) const SKIPS_EMPTY: u64 = 1 << 19;
-    /// These and bits 11 and 12, which are ASYNC and SKIPINITIALSCAN. Redis indexes all keys of a file despite those two.
+    /// The flags above, plus bits 11 and 12: ASYNC and SKIPINITIALSCAN. Redis indexes all keys of an RDB file despite those two.
     pub(crate) const KNOWN: u64 = 0b1101_1101_1111_1101_1011;
 }
 
@@ -50,7 +50,7 @@ pub(super) mod field {
     pub(crate) const INDEXEMPTY: u64 = 1 << 8;
     pub(crate) const INDEXMISSING: u64 = 1 << 9;
 
-    /// In the order that FT.CREATE needs. Redis does not save the language of PHONETIC.
+    /// Each flag with its option, in the order that FT.CREATE needs. Redis does not save the language of PHONETIC.
     pub(crate) const OPTIONS: [(u64, &str); 8] = [
         (NOSTEM, "NOSTEM"),
         (PHONETIC, "PHONETIC dm:en"),

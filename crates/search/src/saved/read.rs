@@ -1,4 +1,4 @@
-//! From the saved form to commands. The server that executes them checks the definitions.
+//! Decodes the indexes and dictionaries of an RDB file into commands. The server that executes these validates the definitions.
 
 use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};

@@ -1,4 +1,4 @@
-//! From definitions to the saved form.
+//! Encodes index definitions and dictionaries for an RDB file.
 
 use bytes::Bytes;
 use dstore_json::Path;
@@ -12,7 +12,7 @@ use crate::index::Index;
 use crate::schema::{Algorithm, Field, Kind, Source, VectorOptions};
 use crate::text::StopWords;
 
-/// What Redis saves where a value does not apply.
+/// The sentinels that Redis saves where a value does not apply.
 const NO_LIFETIME: u64 = (-1000i64).cast_unsigned();
 const NO_SORT_POSITION: u64 = u64::MAX;
 const NO_TEXT_NUMBER: u64 = 0xFFFF;
@@ -21,16 +21,16 @@ const VECTOR_CAPACITY: u64 = 1024;
 /// With more TEXT fields, Redis sets MAXTEXTFIELDS itself.
 const FEW_TEXT_FIELDS: u32 = 32;
 
-/// Checks that an index with these aliases has a saved form.
+/// Checks that an index with these aliases can be written to an RDB file.
 ///
 /// # Errors
 ///
-/// If it uses something that Redis Stack 7.4 lacks.
+/// If the index uses a feature that Redis Stack 7.4 lacks.
 pub fn check_savable(index: &Index, aliases: &[Bytes]) -> Result<(), Error> {
     Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION)).index(index, aliases)
 }
 
-/// The saved form of indexes, each with its aliases. It belongs before the keys.
+/// Encodes indexes, each with its aliases. The result belongs before the keys of the RDB file.
 ///
 /// # Errors
 ///
@@ -44,7 +44,7 @@ pub fn save_indexes(indexes: &[(Index, Vec<Bytes>)]) -> Result<ModuleWriter, Err
     Ok(writer.0)
 }
 
-/// The saved form of dictionaries, each with its name. It belongs behind the keys.
+/// Encodes dictionaries, each with its name. The result belongs after the keys of the RDB file.
 ///
 /// # Errors
 ///
@@ -84,7 +84,7 @@ fn index_flags(Index { options, schema, synonyms, .. }: &Index) -> u64 {
         (index::STOP_WORDS, matches!(options.stop_words, StopWords::Custom(_))),
         (index::FREQUENCIES, !options.no_frequencies),
         (index::HIGHLIGHTS, !options.no_highlights),
-        // Redis Stack 7.4 crashes on an index with both options.
+        // Redis Stack 7.4 crashes on an index with both NOFIELDS and MAXTEXTFIELDS.
         (index::MANY_TEXT_FIELDS, !options.no_fields && has_many_texts),
         (index::SYNONYMS, !synonyms.is_empty()),
         (index::PHONETIC, any(|it| field_flags(it) & field::PHONETIC != 0)),

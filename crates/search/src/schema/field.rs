@@ -9,11 +9,11 @@ use crate::shape::Coordinates;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {
-    /// What queries call it: its alias, or else its identifier.
+    /// The field's name in queries: its alias, or else its identifier.
     pub(crate) name: Bytes,
     pub(crate) locator: Locator,
     pub(crate) kind: Kind,
-    /// Its bit, if it is an indexed TEXT field, or else 0.
+    /// The field's bit in a `FieldMask` if it is an indexed TEXT field; otherwise 0.
     pub(crate) mask: FieldMask,
     pub(crate) sortable: bool,
     /// Whether a sortable field keeps its case for sorting: UNF.
@@ -22,7 +22,7 @@ pub(crate) struct Field {
     pub(crate) indexed: bool,
     pub(crate) indexes_empty: bool,
     pub(crate) indexes_missing: bool,
-    /// Only FT.INFO uses it.
+    /// WITHSUFFIXTRIE. It has no effect on searches, and is only kept for FT.INFO and RDB export.
     pub(crate) has_suffix_trie: bool,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct TextOptions {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TagOptions {
-    /// None makes each string one tag, with its spaces.
+    /// The byte that separates tags. With `None`, each string is one tag, and is not trimmed.
     pub(crate) separator: Option<u8>,
     pub(crate) case_sensitive: bool,
 }

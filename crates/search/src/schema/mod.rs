@@ -41,7 +41,7 @@ pub enum Source {
 #[derive(Clone, Debug)]
 pub(crate) struct Locator {
     pub(crate) identifier: Bytes,
-    /// None for a hash, and for an invalid path, which selects nothing.
+    /// The parsed JSONPath. `None` for a hash, and for an invalid path, which selects nothing.
     path: Option<Arc<Path>>,
 }
 

@@ -1,4 +1,5 @@
-//! The options of a VECTOR field. There is no graph, so those that shape one are only checked, and shown by FT.INFO.
+//! The options of a VECTOR field. The index uses IVF lists and no graph, so options for building a graph are validated but have no effect. FT.INFO
+//! shows some of them.
 
 use dstore_resp::Reply;
 use dstore_vectors::Metric;
@@ -7,7 +8,7 @@ use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::vector::Element;
 
-/// The most elements of a vector: eight times those of large embeddings.
+/// The maximum dimension of a vector: eight times that of large embeddings.
 pub const DIMENSIONS_MAX: usize = 32_768;
 
 /// Redis's defaults.
@@ -70,7 +71,7 @@ pub(crate) struct VectorOptions {
     pub(crate) tuning: Vec<(&'static str, Reply)>,
     /// EF_RUNTIME or SEARCH_WINDOW_SIZE, for a query that has none.
     pub(crate) effort: usize,
-    /// The same for EPSILON.
+    /// EPSILON, for a query that has none.
     pub(crate) epsilon: f64,
 }
 

@@ -105,7 +105,7 @@ pub(super) struct Highlighter<'a> {
 }
 
 impl<'a> Highlighter<'a> {
-    /// None if the request has neither option. `returned` are the names of RETURN.
+    /// Returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` are the names of RETURN.
     pub(super) fn new(
         index: &'a Index,
         markup: &'a Markup<'a>,
@@ -182,7 +182,7 @@ impl<'a> Highlighter<'a> {
             if let Some(term) = terms.find(|term| self.matched.contains(term)) {
                 scope.hold(2 * size_of::<Occurrence>())?;
                 match occurrences.last_mut() {
-                    // Pairs of Chinese characters overlap or touch.
+                    // Chinese bigrams overlap or touch, so adjacent matches are joined.
                     Some(last) if bytes.start <= last.bytes.end => last.bytes.end = bytes.end,
                     _ => occurrences.push(Occurrence { bytes, position, term }),
                 }

@@ -75,7 +75,7 @@ pub fn search(
     Ok(Reply::Map(entries.map(entry).into()))
 }
 
-/// The matches among some documents that may be on the page of the whole index, or before it.
+/// One range's partial result for FT.SEARCH: the keys that may be among the first `offset + count` matches of the whole index.
 pub(crate) fn shortlist(
     index: &Index,
     args: &[Bytes],
@@ -90,7 +90,7 @@ pub(crate) fn shortlist(
         return list_matches(index, &query, with_scores, documents);
     }
     let needs_counts = with_scores && score::detail(&query) > Detail::Verdict;
-    // This scorer divides by the highest score, whose document may be on no page.
+    // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
     let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
     if !has_sums && ((needs_counts && is_by_score) || needs_highest) {
         count_terms(index, &query, documents)?;
@@ -108,7 +108,7 @@ pub(crate) fn shortlist(
 #[derive(Clone, Copy)]
 enum Order<'a> {
     Score,
-    /// With its place in the schema.
+    /// SORTBY a field, with the field's position in the schema.
     Field(usize, &'a Field),
     Distance(usize),
 }
@@ -132,7 +132,7 @@ struct Row {
     distances: Distances,
 }
 
-/// The place of a row: by value, and then by key. A row without a value is last in both directions.
+/// The sort key of a row: by value, and then by key. A row without a value is last in both directions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Rank<T> {
     Ascending { is_missing: bool, value: Option<SortKey<T>>, key: T },
@@ -155,7 +155,7 @@ impl<T> Rank<T> {
         }
     }
 
-    /// The same rank with borrowed texts, or with its own.
+    /// Converts the rank's strings, between borrowed and owned.
     #[inline]
     fn map<'a, U>(&'a self, convert: impl Fn(&'a T) -> U) -> Rank<U> {
         let (Rank::Ascending { value, key, .. } | Rank::Descending(Reverse((value, key)))) = self;

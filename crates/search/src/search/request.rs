@@ -29,7 +29,7 @@ pub(crate) struct Request<'a> {
     pub(super) with_scores: bool,
     pub(super) with_payloads: bool,
     pub(super) with_sort_keys: bool,
-    /// Empty for the whole document.
+    /// The entries of RETURN. Empty if the whole document is returned.
     pub(super) returned: Vec<Returned<'a>>,
     pub(super) markup: Markup<'a>,
 }

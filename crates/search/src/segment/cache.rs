@@ -1,6 +1,6 @@
 //! [`SegmentCache`]: pages and decoded parts of files, for all threads of a node.
 //!
-//! A file is named by the digest of its content. So an item is never stale, whichever term, range or view it came from.
+//! Entries are keyed by the digest of their file's content. So an entry is never stale, whichever Raft term, range or snapshot it came from.
 
 use std::any::Any;
 use std::ops::Range;
@@ -14,31 +14,31 @@ use crate::error::Error;
 
 /// The memory of an item besides its content.
 const ITEM_BYTES: usize = 200;
-/// A bundle is evicted as a whole, so it takes at most about this part of the cache.
+/// A bundle of pages is evicted as a whole, so it may take at most about `1 / BUNDLE_PART` of the cache.
 const BUNDLE_PART: usize = 8;
 
 /// The first half of a SHA-256.
 pub(super) type Digest = [u8; 16];
 
-/// Something of a file that can be cached.
+/// Identifies a cache entry within a file.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Part {
     Page(u32),
-    /// The pages of the divided chunk that begins in this one.
+    /// The concatenated pages of a multi-page chunk, by the number of the first page.
     Pages(u32),
-    /// See [`SegmentCache::bundle`]. It begins with this page.
+    /// Consecutive pages as one entry, by the number of the first page. See [`SegmentCache::bundle`].
     Bundle(u32),
     Root,
-    /// The rows that the rights with this digest do not allow.
+    /// The rows whose keys a user may not read, by the digest of the user's ACL permissions.
     Forbidden(Digest),
-    /// The first term of a deadline that has rows in the mask with this digest.
+    /// The first expiry term that still has live rows, by the digest of the live-row bitmap.
     FirstDeadline(Digest),
 }
 
-/// Pages that follow each other.
+/// Consecutive pages that are cached as one entry.
 pub(super) type Bundle = Vec<Vec<u8>>;
 
-/// With its size.
+/// A cached value with its size in bytes.
 type Item = (Arc<dyn Any + Send + Sync>, usize);
 type Items = Cache<(Digest, Part), Item, BySize, FixedState>;
 
@@ -51,7 +51,7 @@ impl Weighter<(Digest, Part), Item> for BySize {
     }
 }
 
-/// A cache of segments. Clones share it. The default has no room.
+/// A cache of segment pages. Clones share it. The default value caches nothing.
 #[derive(Clone, Debug, Default)]
 pub struct SegmentCache(Option<Arc<Mutex<Items>>>);
 
@@ -62,12 +62,12 @@ impl SegmentCache {
         SegmentCache(Some(Arc::new(Mutex::new(items))))
     }
 
-    /// The memory that it uses.
+    /// The memory that the cached entries use, in bytes.
     pub fn bytes(&self) -> usize {
         self.items().map_or(0, |items| items.weight() as usize)
     }
 
-    /// Changes its size.
+    /// Changes the cache's capacity.
     pub fn resize(&self, bytes_max: usize) {
         if let Some(mut items) = self.items() {
             items.set_capacity(bytes_max as u64);
@@ -78,7 +78,8 @@ impl SegmentCache {
         Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// These pages, if all are cached. From then on they are one item, so a reader of many needs only one lookup.
+    /// Combines these pages into one cache entry and returns it, so that a reader of many pages needs only one lookup. `None` if a page is not
+    /// cached, or the bundle would be too large.
     pub(super) fn bundle(&self, digest: Digest, numbers: Range<u32>) -> Option<Arc<Bundle>> {
         let (mut items, key) = (self.items()?, (digest, Part::Bundle(numbers.start)));
         if let Some((bundle, _)) = items.get(&key) {

@@ -1,6 +1,6 @@
 //! A [`File`] is written once, in *chunks*. These are packed into *pages*, each of which the caller stores as a record.
 //!
-//! Only a chunk that exceeds a page is divided. The last chunk is the *root*, from which a reader finds the others.
+//! A chunk spans several pages only if it would take its page beyond `PAGE_BYTES_MAX`. The last chunk is the *root*, which locates the others.
 
 use std::ops::{Deref, Range};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ const PAGE_BYTES_MAX: usize = 128 << 10;
 /// The work to find a page in the cache.
 const PAGE_WORK: usize = 150;
 
-/// Where files are read from.
+/// The storage from which the pages of segment files are read.
 pub trait Pages: Budget {
     /// The cache in front of [`Pages::page`].
     fn cache(&self) -> &SegmentCache;
@@ -29,24 +29,24 @@ pub trait Pages: Budget {
 /// A page that must be stored.
 #[derive(Clone, Debug)]
 pub struct Page {
-    /// The number of its file.
+    /// The number of the file that the page belongs to.
     pub file: u64,
-    /// Its place there, from 0.
+    /// The page's index in the file, from 0.
     pub number: u32,
-    /// Its content.
+    /// The page's content.
     pub bytes: Bytes,
 }
 
 /// The description of a complete file.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct File {
-    /// The number that its writer was given.
+    /// The file number, as chosen by the caller.
     #[prost(uint64, tag = 1)]
     pub number: u64,
-    /// The number of its pages.
+    /// The number of pages.
     #[prost(uint32, tag = 2)]
     pub pages: u32,
-    /// Their total size.
+    /// The total size of the pages.
     #[prost(uint64, tag = 3)]
     pub bytes: u64,
     #[prost(message, required, tag = 4)]
@@ -98,7 +98,7 @@ impl FileWriter {
         self.append_within(chunk, PAGE_BYTES)
     }
 
-    /// The same with another size at which the page ends.
+    /// Like `append`, but closes the page once it reaches `page_bytes`.
     pub(super) fn append_within(&mut self, mut chunk: &[u8], page_bytes: usize) -> Extent {
         let extent = Extent { page: self.file.pages, start: self.open.len() as u32, len: chunk.len() as u32 };
         while !chunk.is_empty() {

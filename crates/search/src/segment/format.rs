@@ -22,7 +22,7 @@ use crate::best::rank_of;
 use crate::error::{Error, damaged};
 use crate::geo::Point;
 
-/// Changes with this format, and with any rule by which documents become terms. Indexes are then built again.
+/// The format version. Increment it when the layout or any rule that turns documents into terms changes. Indexes are then rebuilt.
 pub(crate) const SEGMENT_FORMAT: u8 = 2;
 
 pub(crate) const TERMS: usize = 0;
@@ -38,31 +38,31 @@ pub(crate) const fn item_table(field: usize) -> usize {
     5 + 2 * field
 }
 
-/// The first byte of the items of a field that is not missing.
+/// The first byte of a field's value column in a row that has the field.
 pub(crate) const PRESENT: u8 = 1;
 
-/// What the caller stores about a segment.
+/// A segment's metadata, which the caller persists.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StoredSegment {
-    /// The file with its tables.
+    /// The file with the segment's tables.
     #[prost(message, required, tag = 1)]
     pub tables: File,
-    /// A file with the bitmap of the rows that are not hidden; none if all are visible.
+    /// The file with the bitmap of live (*visible*) rows; `None` if all rows are live.
     #[prost(message, optional, tag = 2)]
     pub mask: Option<File>,
-    /// The number of its rows.
+    /// The number of rows, including deleted (*hidden*) ones.
     #[prost(uint32, tag = 3)]
     pub rows: u32,
-    /// How many of them are visible.
+    /// The number of live rows.
     #[prost(uint32, tag = 4)]
     pub visible_rows: u32,
-    /// The sum of the lengths of these documents.
+    /// The total length of the live documents, for scoring.
     #[prost(uint64, tag = 5)]
     pub(super) length: u64,
 }
 
 impl StoredSegment {
-    /// Its one or two files.
+    /// The segment's files: its tables, and its live-row bitmap if it has one.
     pub fn files(&self) -> impl Iterator<Item = &File> {
         [&self.tables].into_iter().chain(&self.mask)
     }
@@ -73,7 +73,7 @@ impl StoredSegment {
 pub(super) struct Root {
     #[prost(message, repeated, tag = 1)]
     pub(super) tables: Vec<Table>,
-    /// A bit for each kind that has terms.
+    /// A bit for each `TermKind` that occurs in the segment.
     #[prost(uint32, tag = 2)]
     pub(super) kinds: u32,
     #[prost(message, repeated, tag = 3)]
@@ -82,23 +82,23 @@ pub(super) struct Root {
 
 pub(crate) type Term = SmallVec<[u8; 32]>;
 
-/// In the place of a field, with [`TermKind::Failed`]: the document exceeds the limits for its covered fields. No schema has this
-/// position, so older programs ignore the term.
+/// A pseudo field position for [`TermKind::Failed`]: the document's indexed fields exceed the per-document limits. No schema has this position, so
+/// older versions ignore the term.
 pub(crate) const ALL_FIELDS: usize = 0x7fff;
 
-/// What a term says about its rows.
+/// The type of a term, stored as its first byte.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TermKind {
-    /// They match no query: the filter or a wrong value keeps them out of the index, or they are oversized.
+    /// Marks rows that match no query through the segment: documents that were filtered out, failed to index, or are oversized.
     Unlisted = 0,
     /// The field has a value of the wrong type.
     Failed = 1,
-    /// They are too large for a segment, so each search must read them.
+    /// Marks documents that are too large for a segment, so that each search must load them.
     Oversized = 2,
     /// The key or one of its fields expires at this time.
     Deadline = 3,
     Number = 4,
-    /// The latitude, so that a circle is within one span of terms; then the point as in the table of items.
+    /// A geo point. The value is the latitude, so that a circle lies within one range of terms, followed by the point as in the value column.
     Point = 5,
     Tag = 6,
     /// A term of any TEXT field.
@@ -109,7 +109,7 @@ impl TermKind {
     /// The bytes of a term before its value.
     pub(crate) const HEAD_BYTES: usize = 3;
 
-    /// A kind that belongs to no field has field 0.
+    /// Encodes a term of this kind. `field` is 0 for a kind that belongs to no field.
     pub(crate) fn term(self, field: usize, value: &[u8]) -> Term {
         let [high, low] = (field as u16).to_be_bytes();
         let mut term = Term::from_slice(&[self as u8, high, low]);
@@ -141,7 +141,7 @@ pub(crate) fn points(items: &[u8]) -> impl Iterator<Item = Point> {
     std::iter::from_fn(move || Some(Point { longitude: numbers.next()?, latitude: numbers.next()? }))
 }
 
-/// What scores need to know of a whole document.
+/// The per-document statistics for scoring.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Norms {
     pub(crate) length: u32,
@@ -154,7 +154,7 @@ impl Norms {
         [self.length, self.frequency_max, self.score.to_bits()].into_iter().flat_map(u32::to_le_bytes)
     }
 
-    /// An unlisted row has no bytes here, and so zeros.
+    /// Decodes a row's norms. A row marked `Unlisted` stores none, and decodes to zeros.
     #[inline]
     pub(crate) fn decode(stored: &[u8]) -> Norms {
         let words = stored.as_chunks().0.first_chunk().copied().unwrap_or_default();
@@ -163,13 +163,13 @@ impl Norms {
     }
 }
 
-/// What a document sorts by.
+/// A document's value for SORTBY.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum SortValue<'a> {
     Missing,
     Number(f64),
     Text(&'a [u8]),
-    /// Only the document has it.
+    /// The value is not available from a segment, and must be loaded from the document.
     Unknown,
 }
 
@@ -194,7 +194,7 @@ impl SortValue<'_> {
     }
 }
 
-/// How a document has a term.
+/// The payload of a posting: term frequency, field mask and delta-encoded positions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Details<'a> {
     pub(crate) frequency: u32,
@@ -214,7 +214,7 @@ impl Details<'_> {
         }
     }
 
-    /// A tag has no bytes here.
+    /// Decodes a posting's payload. A tag's payload is empty, and decodes to a frequency of 1.
     #[inline]
     pub(crate) fn decode(mut stored: &[u8]) -> Result<Details<'_>, Error> {
         let Some(frequency) = take_varint(&mut stored) else {

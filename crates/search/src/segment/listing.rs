@@ -1,8 +1,8 @@
-//! [`Listing`]: writes the lists of one field during a merge, a group at a time.
+//! [`Listing`]: rebuilds the IVF lists of one vector field during a merge, in groups that fit in memory.
 //!
-//! The lists of the inputs are not used, so the new centres follow the data as it is now. If the codes exceed one group, a sample divides
-//! the space into *regions*, and each group reads all codes to find those of its region. Groups of arbitrary rows would overlap, and a search
-//! would read twice as much.
+//! The inputs' lists are not reused, so the new centroids follow the current data. If the codes exceed one group, clustering a sample divides the
+//! vector space into *regions*, and each group scans all codes for those of its region. Groups of arbitrary rows would overlap, and a search would
+//! read twice as much.
 
 use dstore_vectors::{cluster, code_bytes, error_of, nearest_centre};
 
@@ -10,7 +10,7 @@ use super::lists::{GroupWriter, ListedField};
 use super::table::Column;
 use crate::error::Error;
 
-/// The sample is meant for at most so many regions, and has about so many rows for each, within the size of a step.
+/// The maximum target number of regions. About `SAMPLE_ROWS` rows per region are sampled, limited by the byte size of a merge step.
 const REGIONS_MAX: usize = 16;
 const SAMPLE_ROWS: usize = 1_000;
 
@@ -19,19 +19,19 @@ const SAMPLE_ROWS: usize = 1_000;
 pub(super) struct KeptRow {
     pub(super) input: usize,
     pub(super) row: u32,
-    /// Its row in the result.
+    /// The row's number in the merged segment.
     pub(super) place: u32,
 }
 
-/// See the [module](self).
+/// The progress of rebuilding one vector field's IVF lists, kept between the steps of a merge.
 #[derive(Debug)]
 pub(super) struct Listing {
     pub(super) listed: ListedField,
     /// The size of the field's codes in the kept rows.
     codes_bytes: usize,
-    /// The centres of the regions, from the first group on. Without any, all is one region.
+    /// The centroids of the regions; `None` until the first group is built. Empty if there is only one region.
     regions: Option<Vec<Vec<u8>>>,
-    /// Where the next group begins: in this region, behind so many kept rows. A region may need several groups.
+    /// The next group resumes in `region`, after `rows_read` kept rows. A region may need several groups.
     region: usize,
     rows_read: usize,
 }
@@ -41,7 +41,7 @@ impl Listing {
         Listing { listed, codes_bytes: 0, regions: None, region: 0, rows_read: 0 }
     }
 
-    /// Counts the string of a kept row in the table of items.
+    /// Adds the size of a kept row's codes to `codes_bytes`. `items` is the row's entry in the field's value column.
     pub(super) fn count(&mut self, items: &[u8]) {
         self.codes_bytes += items.len().saturating_sub(1);
     }
@@ -51,7 +51,7 @@ impl Listing {
             || self.region >= self.regions.as_ref().map_or(0, Vec::len).max(1)
     }
 
-    /// `columns` has the field's items in each input.
+    /// Collects the codes of the next group. `columns` is the field's value column in each input segment.
     pub(super) fn next_group(
         &mut self,
         rows: impl Iterator<Item = KeptRow> + Clone,

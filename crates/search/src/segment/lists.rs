@@ -1,6 +1,6 @@
-//! The lists of a field with an approximate index. They belong to its segment, and never change either.
+//! The IVF lists of a vector field with an approximate index. They are stored in the segment, and are immutable like it.
 //!
-//! Clustering needs its codes in memory. So the vectors of a large segment are divided into *groups*, each with centres of its own.
+//! Clustering needs the 8-bit codes in memory. So the vectors of a large segment are divided into *groups*, each with its own centroids.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -13,19 +13,19 @@ use super::file::{Chunk, Extent, FileReader, FileWriter};
 use super::postings::{encode_bitmap, read_bitmap};
 use crate::error::{Error, damaged};
 
-/// The usual length of a list. Shorter lists fit their vectors better, but have more centres to choose from.
+/// The target length of an IVF list. Shorter lists quantize their vectors better, but leave more centroids to compare.
 const LIST_ENTRIES: usize = 128;
-/// Near lists follow each other, and a search reads hundreds. Larger pages save it lookups.
+/// The page size for IVF lists. Nearby clusters are stored next to each other, and a search reads hundreds, so large pages save cache lookups.
 const LIST_PAGE_BYTES: usize = 96 << 10;
-/// A small group still gets so many lists.
+/// The number of lists that clustering aims for even in a small group.
 const LISTS_MIN: usize = 4;
-/// The limits of a group: its vectors, and its codes as a multiple of the size of a step.
+/// The limits of a group: its number of vectors, and the size of its codes as a multiple of the indexer's `step_bytes`.
 const GROUP_VECTORS_MAX: usize = 1 << 17;
 const GROUP_STEPS_MAX: usize = 8;
-/// A segment gets no lists if the codes of the field are smaller than a step by this factor.
+/// A field gets no IVF lists in a segment where its codes take at most `step_bytes / SMALL_FACTOR` bytes.
 const SMALL_FACTOR: usize = 32;
 
-/// A field whose vectors get lists.
+/// A vector field that is indexed with IVF lists: one declared HNSW or SVS-VAMANA.
 #[derive(Clone, Copy, Debug)]
 pub struct ListedField {
     pub(crate) field: usize,
@@ -34,7 +34,7 @@ pub struct ListedField {
 }
 
 impl ListedField {
-    /// Whether so many bytes of codes are too few for lists.
+    /// Whether `codes_bytes` bytes of codes are too few to be worth IVF lists.
     pub(crate) fn are_few(codes_bytes: usize, step_bytes: usize) -> bool {
         codes_bytes <= step_bytes / SMALL_FACTOR
     }
@@ -43,31 +43,31 @@ impl ListedField {
         step_bytes.saturating_mul(GROUP_STEPS_MAX).clamp(1, GROUP_VECTORS_MAX * code_bytes(self.dimensions))
     }
 
-    /// The codes in a string of the table of items.
+    /// The 8-bit codes in one row of the field's value column.
     pub(super) fn codes(self, items: &[u8]) -> impl Iterator<Item = &[u8]> {
         items.get(1..).unwrap_or_default().chunks_exact(code_bytes(self.dimensions))
     }
 }
 
-/// The directory of a group. If a field has any groups, each row with a vector is in exactly one.
+/// The directory of a group of IVF lists. If a field has any groups, each row with a vector is in exactly one.
 #[derive(Clone, prost::Message)]
 pub(super) struct StoredGroup {
     #[prost(uint32, tag = 1)]
     pub(super) field: u32,
     #[prost(uint32, tag = 2)]
     dimensions: u32,
-    /// The centres of all lists, in one chunk.
+    /// The centroids of all lists, in one chunk.
     #[prost(message, optional, tag = 3)]
     centres: Option<Extent>,
-    /// The id of an entry is its row.
+    /// The location of each IVF list. An entry's id is its row number.
     #[prost(message, repeated, tag = 4)]
     lists: Vec<Extent>,
-    /// A bitmap of the *strays*: rows with a vector that is in no list, since its code says nothing.
+    /// A bitmap of the *strays*: rows with a vector that is in no list, because its quantization error is infinite.
     #[prost(message, optional, tag = 5)]
     strays: Option<Extent>,
     #[prost(message, optional, tag = 6)]
     outline: Option<Extent>,
-    /// A chunk for each list; empty in a group that was written without refinements. A search needs few, so their pages are small.
+    /// The second quantization bits, one chunk per list; empty if the group was written without them. A search needs few, so their pages are small.
     #[prost(message, repeated, tag = 7)]
     refinements: Vec<Extent>,
 }
@@ -82,7 +82,7 @@ pub(crate) struct GroupWriter {
 }
 
 impl GroupWriter {
-    /// With room for so many bytes of codes, and one more code.
+    /// Creates a writer with capacity for `bytes` bytes of codes, plus one code.
     pub(crate) fn new(listed: ListedField, bytes: usize) -> GroupWriter {
         GroupWriter { listed, codes: Vec::with_capacity(bytes + code_bytes(listed.dimensions)), rows: Vec::new() }
     }
@@ -91,7 +91,7 @@ impl GroupWriter {
         self.codes.len()
     }
 
-    /// Adds a row, with its string in the table of items.
+    /// Adds the codes of a row. `items` is the row's entry in the field's value column.
     pub(crate) fn push(&mut self, row: u32, items: &[u8]) {
         for code in self.listed.codes(items) {
             self.codes.extend_from_slice(code);
@@ -131,7 +131,7 @@ impl GroupWriter {
     }
 }
 
-/// A group of an open segment.
+/// A group of IVF lists in an open segment.
 #[derive(Clone, Copy)]
 pub(crate) struct Group<'a> {
     pub(super) file: FileReader<'a>,
@@ -139,12 +139,12 @@ pub(crate) struct Group<'a> {
 }
 
 impl<'a> Group<'a> {
-    /// The number of its lists.
+    /// The number of lists in the group.
     pub(crate) fn lists(self) -> usize {
         self.stored.lists.len()
     }
 
-    /// Its centres, and their outline.
+    /// The 8-bit codes of the group's centroids, and their 1-bit index (*outline*).
     pub(crate) fn centres(self) -> Result<(Chunk, Chunk), Error> {
         let Some((centres, outline)) = self.stored.centres.zip(self.stored.outline) else {
             return Ok(Default::default());
@@ -154,7 +154,7 @@ impl<'a> Group<'a> {
 
     pub(crate) fn open_lists(self) -> Result<Lists<'a>, Error> {
         let (Group { file, .. }, extents) = (self, &self.stored.lists[..]);
-        // The first and the last page have other chunks too.
+        // The first and the last page are left out of the bundle, since they hold other chunks too.
         let pages = extents.first().zip(extents.last()).map_or(0..0, |(first, last)| first.page + 1..last.page);
         let bundle = if pages.len() > 1 { file.pages.cache().bundle(file.file.digest()?, pages.clone()) } else { None };
         Ok(Lists { file, extents, first_page: pages.start, bundle })
@@ -172,7 +172,7 @@ impl<'a> Group<'a> {
         self.stored.strays.map_or_else(|| Ok(RoaringBitmap::new()), |strays| read_bitmap(self.file, strays))
     }
 
-    /// Reads all its parts, and returns its rows.
+    /// Reads every chunk of the group, to detect damage, and returns the rows that the group covers.
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
@@ -192,7 +192,7 @@ pub(crate) struct Lists<'a> {
     file: FileReader<'a>,
     extents: &'a [Extent],
     first_page: u32,
-    /// The pages from that one on, if all are cached.
+    /// The pages from `first_page` on, if all are cached.
     bundle: Option<Arc<Bundle>>,
 }
 

@@ -12,19 +12,19 @@ use super::table::Column;
 use super::writer::SegmentWriter;
 use crate::error::{Error, damaged};
 
-/// The new place of a hidden row.
+/// The entry in `Merge::places` for a deleted row.
 const DROPPED: u32 = u32::MAX;
 
 /// A merge that is under way.
 #[derive(Debug)]
 pub struct Merge {
     inputs: Vec<Segment>,
-    /// For each input: the new place of each row that has been read.
+    /// For each input: the row number in the merged segment of each row read so far.
     places: Vec<Vec<u32>>,
     /// For each input: the number of its terms that have been read.
     terms_read: Vec<u32>,
     rows: u32,
-    /// One for each field with lists.
+    /// The state of rebuilding the IVF lists, for each field that has them.
     listings: Vec<Listing>,
     writer: SegmentWriter,
 }
@@ -44,12 +44,12 @@ impl Merge {
         }
     }
 
-    /// Goes on for about so many bytes, the same in each step, and adds the full pages to `written`.
-    /// True if only [`Merge::finish`] is left.
+    /// Writes about `bytes` more bytes, and appends the completed pages to `written`. `bytes` must be the same in every call. Returns true if only
+    /// [`Merge::finish`] is left.
     ///
     /// # Errors
     ///
-    /// If the pages fail, or if an input is damaged. The merge cannot go on then.
+    /// If a page cannot be read, or an input is damaged. The merge must then be abandoned.
     pub fn step(&mut self, bytes: usize, pages: &dyn Pages, written: &mut Vec<Page>) -> Result<bool, Error> {
         let until = self.writer.bytes().saturating_add(bytes);
         let is_done = self.merge_rows(until, pages)?
@@ -111,7 +111,7 @@ impl Merge {
         Ok(false)
     }
 
-    /// A step writes at most one group of a large field.
+    /// Writes at most one group of IVF lists per field. Returns whether all fields are done.
     fn write_lists(&mut self, until: usize, step_bytes: usize, pages: &dyn Pages) -> Result<bool, Error> {
         let rows = self.places.iter().enumerate().flat_map(|(input, places)| {
             (0..).zip(places).filter(|(_, place)| **place != DROPPED).map(move |(row, &place)| KeptRow {
@@ -166,7 +166,7 @@ fn find_least<'c>(
     Ok(least)
 }
 
-/// Moves a cursor to its next row that is kept, and returns the new place of that; [`DROPPED`] at the end.
+/// Advances a cursor to its next live row, and returns that row's number in the merged segment; [`DROPPED`] at the end.
 #[inline]
 fn next_place(cursor: &mut Cursor<'_>, places: &[u32]) -> Result<u32, Error> {
     while let Some(row) = cursor.advance(0)? {

@@ -5,7 +5,8 @@
 //!  documents ──Builder──> segment ──┴──Merge──> segment
 //! ```
 //!
-//! When a document changes, its row is *hidden*: for one search, or for good by a second file that lists the other rows.
+//! When a document changes, its row is *hidden* (marked deleted): in memory for one search, or durably by a second file with a bitmap of the
+//! *visible* (live) rows.
 //!
 //! | module | owns |
 //! |---|---|

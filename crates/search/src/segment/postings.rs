@@ -1,4 +1,4 @@
-//! The *postings* of a term: the rows that have it, and for a word some details about each.
+//! The *postings* of a term: the rows that have it. For a full-text term, each also has *details*: frequency, field mask and positions.
 //!
 //! ```text
 //!  entry   = 00 | block                                      in the table of postings, for a few rows
@@ -171,7 +171,7 @@ pub(crate) fn add_rows(entries: &mut Column<'_>, term: u32, rows: &mut RoaringBi
 /// Moves forward over the postings of a term. It has copies of its bytes, so that many cursors do not keep many pages in memory.
 pub(crate) struct Cursor<'a> {
     file: FileReader<'a>,
-    /// All rows, if there are no blocks.
+    /// The term's rows, if its postings are stored only as a bitmap.
     bitmap: Option<Box<roaring::bitmap::IntoIter>>,
     skips: Vec<u8>,
     skips_read: usize,
@@ -182,13 +182,13 @@ pub(crate) struct Cursor<'a> {
 }
 
 impl<'a> Cursor<'a> {
-    /// A cursor over no postings, for the terms of this table.
+    /// Creates an empty cursor for the postings table `entries`. `open` positions it on a term.
     pub(crate) fn new(entries: &Column<'a>) -> Cursor<'a> {
         let (skips, block) = Default::default();
         Cursor { file: entries.file, bitmap: None, skips, skips_read: 0, block, block_read: 0, row: 0, details_len: 0 }
     }
 
-    /// Goes before the first posting of a term. Returns the memory that this takes, apart from a bitmap.
+    /// Positions the cursor before a term's first posting. Returns the cursor's memory size, not counting a bitmap.
     pub(crate) fn open(&mut self, entries: &mut Column<'a>, term: u32) -> Result<usize, Error> {
         self.skips.clear();
         self.block.clear();
@@ -230,7 +230,7 @@ impl<'a> Cursor<'a> {
         Ok(None)
     }
 
-    /// Loads the next block that reaches this row. False if there is none.
+    /// Uses the skip list to load the next block whose last row is at least `least`. Returns false if there is none.
     fn load(&mut self, least: u32) -> Result<bool, Error> {
         let mut rest = &self.skips[self.skips_read..];
         while let Some(last) = take_varint(&mut rest) {

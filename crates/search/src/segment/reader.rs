@@ -1,4 +1,4 @@
-//! [`Segment`]: an open segment, and the rows of it that count.
+//! [`Segment`]: a segment reader, with its bitmap of live (*visible*) rows. Hiding rows changes only that bitmap, never the tables.
 
 use std::borrow::Cow;
 use std::hash::BuildHasher;
@@ -21,7 +21,7 @@ use crate::error::{Error, damaged};
 /// A decoded root takes at most about this multiple of its stored size.
 const ROOT_GROWTH: usize = 4;
 
-/// An open segment. Each method that takes [`Pages`] fails if those fail, or if the segment is damaged.
+/// An open segment. Each method that takes [`Pages`] fails if a page cannot be read, the budget runs out, or the segment is damaged.
 #[derive(Clone, Debug)]
 pub struct Segment {
     stored: StoredSegment,
@@ -56,12 +56,12 @@ impl Segment {
         Segment { visible: bitmap_of(0..stored.rows).into(), length: stored.length, stored, section, root }
     }
 
-    /// The segment as it was opened.
+    /// The segment's metadata as it was opened, regardless of rows hidden since.
     pub fn stored(&self) -> &StoredSegment {
         &self.stored
     }
 
-    /// The segment with the rows that are visible now. If that takes a new file, it has the number `file`, and its pages are added.
+    /// Returns the metadata to persist. If rows were hidden since opening, writes a new live-row bitmap as file `file`, appending to `pages`.
     pub fn store(self, file: u64, pages: &mut Vec<Page>) -> StoredSegment {
         let visible_rows = self.visible.len() as u32;
         if visible_rows == self.stored.visible_rows {
@@ -116,7 +116,7 @@ impl Segment {
         Ok(if unlisted.is_empty() { Cow::Borrowed(&*self.visible) } else { Cow::Owned(&*self.visible - unlisted) })
     }
 
-    /// The visible rows with the one term of a kind and a field.
+    /// The live rows that have the marker term (such as `Failed` or `Oversized`) of this kind and field.
     pub(crate) fn marked(&self, kind: TermKind, field: usize, pages: &dyn Pages) -> Result<RoaringBitmap, Error> {
         let mut found = RoaringBitmap::new();
         self.visit_terms(kind, field, pages, |_, rows| {
@@ -126,7 +126,8 @@ impl Segment {
         Ok(found)
     }
 
-    /// Shows the values of a kind and a field that visible rows have, with these rows, in order, while `each` returns true.
+    /// Calls `each` with the value and the live rows of every term of this kind and field, in order, until it returns false. Skips terms without live
+    /// rows.
     pub(crate) fn visit_terms(
         &self,
         kind: TermKind,
@@ -158,7 +159,8 @@ impl Segment {
         Ok(rows & &*self.visible)
     }
 
-    /// The first of these terms that has a row in the stored mask. Keys are removed in the order of their deadlines, so many may have none.
+    /// The first of these expiry terms that has a row in the stored live-row bitmap. The result is cached: keys are removed in expiry order, so many
+    /// leading terms may have no live row.
     fn first_deadline(&self, terms: Range<u32>, pages: &dyn Pages) -> Result<u32, Error> {
         let Some(mask) = &self.stored.mask else { return Ok(0) };
         let first = self.file(pages).cached(Part::FirstDeadline(mask.digest()?), || {
@@ -173,7 +175,7 @@ impl Segment {
         Ok(*first)
     }
 
-    /// The rows of those of these keys that the segment has.
+    /// The rows of `keys`, skipping the keys that the segment lacks.
     pub(crate) fn rows_of<'k>(
         &self,
         keys: impl Iterator<Item = &'k [u8]>,
@@ -193,7 +195,7 @@ impl Segment {
         self.hide(&bitmap_of(self.column(KEYS, pages)?.seek(key)?..self.stored.rows), pages)
     }
 
-    /// Hides the rows whose keys are not allowed. The verdicts are cached under `rights`, so they must depend on nothing else.
+    /// Hides the rows whose keys `allows` rejects. The result is cached under `rights`, the user's permissions, which must fully determine `allows`.
     pub fn hide_forbidden(
         &mut self,
         rights: &[u8],
@@ -219,8 +221,8 @@ impl Segment {
         self.marked(TermKind::Oversized, 0, pages)?.into_iter().map(|row| Ok(keys.get(row)?.to_vec())).collect()
     }
 
-    /// Hides the rows that only their documents can answer for, and shows their keys: those that are oversized, and those of which
-    /// anything has expired at this time. Returns the next deadline, with a key that has it.
+    /// Hides the rows whose documents must be matched directly, and passes their keys to `each`: oversized documents, and documents whose key or any
+    /// field has expired at `time_ms`. Returns the next expiry time, with a key that has it.
     pub fn hide_uncertain(
         &mut self,
         time_ms: u64,

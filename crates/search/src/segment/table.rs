@@ -14,10 +14,10 @@ use crate::error::{Error, damaged};
 const CHUNK_BYTES: usize = 8 << 10;
 const UNEVEN: u16 = u16::MAX;
 
-/// The directory of a table, with an entry in each list for each chunk.
+/// The directory of a table: parallel vectors with one entry per chunk.
 #[derive(Clone, prost::Message)]
 pub(super) struct Table {
-    /// The row behind the chunk.
+    /// The exclusive end row of each chunk.
     #[prost(uint32, repeated, tag = 1)]
     ends: Vec<u32>,
     #[prost(message, repeated, tag = 2)]
@@ -85,7 +85,7 @@ pub(crate) struct Column<'a> {
     pub(super) file: FileReader<'a>,
     table: &'a Table,
     chunk: Chunk,
-    /// The rows of that chunk.
+    /// The rows in `chunk`.
     rows: Range<u32>,
 }
 

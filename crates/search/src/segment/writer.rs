@@ -1,4 +1,4 @@
-//! [`SegmentWriter`]: takes the rows and then the terms of a segment, both in their order; and last its lists.
+//! [`SegmentWriter`]: writes a segment's file. The caller adds the rows in key order, then the terms in sorted order, then the IVF lists.
 
 use prost::Message as _;
 
@@ -30,7 +30,7 @@ impl SegmentWriter {
         }
     }
 
-    /// The size of what it has written.
+    /// The number of bytes written so far.
     pub(crate) fn bytes(&self) -> usize {
         self.file.bytes()
     }
@@ -46,7 +46,7 @@ impl SegmentWriter {
         self.postings.push(row, details, &mut self.file);
     }
 
-    /// Names the term of the last postings. Without any, the term is left out.
+    /// Stores the postings added since the last call under `term`. A term without postings is omitted.
     pub(crate) fn end_term(&mut self, term: &[u8]) {
         if let Some(entry) = self.postings.finish(&mut self.file) {
             self.tables[POSTINGS].push(entry, &mut self.file);
@@ -60,7 +60,7 @@ impl SegmentWriter {
         self.groups.push(group.finish(&mut self.file));
     }
 
-    /// `length` is the sum of the lengths of the documents.
+    /// Completes the segment, and appends its remaining pages to `pages`. `length` is the sum of the documents' lengths.
     pub(crate) fn finish(mut self, length: u64, pages: &mut Vec<Page>) -> Segment {
         let tables = Vec::from_iter(self.tables.into_iter().map(|table| table.finish(&mut self.file)));
         let (rows, root) = (tables[KEYS].rows(), Root { tables, kinds: self.kinds, groups: self.groups });

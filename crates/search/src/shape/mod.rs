@@ -1,7 +1,7 @@
 //! [`Shape`]: the points and polygons of GEOSHAPE fields, and their relations.
 //!
-//! A polygon is an outer ring with holes, so its relations follow from those of single rings. The libraries for this know only the plane,
-//! and cannot count their work.
+//! A polygon is an outer ring with holes, so its relations follow from those of single rings. Existing geometry crates handle only the plane, and
+//! cannot report their work to a budget.
 
 mod ring;
 mod space;
@@ -79,7 +79,7 @@ impl ShapeClause {
             Relation::Disjoint => !shape.intersects(&self.shape, budget)?,
             Relation::Intersects => shape.intersects(&self.shape, budget)?,
         };
-        // Most shapes do not match, and need no check.
+        // Only a matching shape is validated, which saves that cost for most shapes.
         if holds {
             shape.check(budget)?;
         }
@@ -126,7 +126,7 @@ impl Shape {
         Ok(())
     }
 
-    /// A point on the boundary is not within a polygon. As in Redis, nothing is within a point.
+    /// Whether `self` lies within `other`. A point on the boundary is not within a polygon. As in Redis, nothing is within a point.
     fn is_within(&self, other: &Shape, budget: &dyn Budget) -> Result<bool, Error> {
         match (self, other) {
             (_, Shape::Point(_)) => Ok(false),
@@ -166,7 +166,7 @@ impl Polygon {
         self.shell.locate(point, budget)
     }
 
-    /// Whether it has a point of the ring's line.
+    /// Whether the polygon contains or touches any point on the boundary of `ring`.
     fn meets(&self, ring: &Ring, budget: &dyn Budget) -> Result<bool, Error> {
         let course = ring.course(&self.shell, budget)?;
         let surrounds = |hole: &Ring| ring.course(hole, budget).map(|course| course.runs_inside && !course.touches);

@@ -17,7 +17,7 @@ pub(super) enum Place {
     Outside,
 }
 
-/// Where the line of a ring runs, relative to another ring.
+/// Where the boundary of a ring runs, relative to another ring.
 #[derive(Default)]
 pub(super) struct Course {
     pub(super) runs_inside: bool,
@@ -28,9 +28,9 @@ pub(super) struct Course {
 #[derive(Debug)]
 pub(super) struct Ring {
     coordinates: Coordinates,
-    /// At least three, with the inside to their left. Neighbours differ, also the last and the first.
+    /// At least three vertices, with the interior on their left. Consecutive vertices differ, including the last and the first.
     vertices: Vec<Vertex>,
-    /// Around its line. On the sphere, the inside may bulge out of them.
+    /// The bounding box of the edges. On the sphere, the interior may bulge out of it.
     bounds: Bounds,
     zenith: Vertex,
 }
@@ -46,7 +46,7 @@ impl Ring {
         let Some(zenith) = coordinates.zenith(&vertices) else { return invalid("the size of a hemisphere") };
         let mut ring = Ring { coordinates, vertices, bounds: Bounds::of(first), zenith };
         ring.bounds = ring.edges().map(|edge| coordinates.bounds(edge)).fold(ring.bounds, Bounds::with);
-        // The area of its projection onto a plane, which keeps edges straight.
+        // The orientation is the sign of the ring's area under a gnomonic projection, which keeps edges straight.
         let area: f64 = ring.edges().map(|[from, to]| first.turn(from, to) / (from.dot(zenith) * to.dot(zenith))).sum();
         if area < 0.0 {
             ring.vertices.reverse();
@@ -62,11 +62,11 @@ impl Ring {
         (0..self.vertices.len()).map(|at| self.edge(at))
     }
 
-    /// Counts the edges between a point and the outside.
+    /// Locates a point by ray casting: counts the edges crossed between the point and the outside.
     pub(super) fn locate(&self, point: Vertex, budget: &dyn Budget) -> Result<Place, Error> {
         budget.spend(EDGE_WORK)?;
         let space = self.coordinates;
-        // The bounds of the diagonal have room for the bulge of the inside.
+        // Treating the bounding box's diagonal as an edge pads the box enough for the interior's bulge on the sphere.
         if point.dot(self.zenith) <= 0.0 || !space.bounds([self.bounds.low, self.bounds.high]).meets(&Bounds::of(point))
         {
             return Ok(Place::Outside);
@@ -84,7 +84,7 @@ impl Ring {
         Ok(if is_inside { Place::Inside } else { Place::Outside })
     }
 
-    /// The line can change sides only where it meets the other ring. So it is enough to see where it goes on from there.
+    /// Classifies this ring's boundary against `other`. It can change sides only where the rings meet, so only these points are examined.
     pub(super) fn course(&self, other: &Ring, budget: &dyn Budget) -> Result<Course, Error> {
         let (space, mut course) = (self.coordinates, Course::default());
         let has_both_sides = self.any_near_edges(other, budget, |own, at| {
@@ -136,7 +136,7 @@ impl Ring {
         })
     }
 
-    /// Tests each pair of an own edge and an edge of the other ring whose bounds meet. It sweeps along one axis.
+    /// Whether `test` holds for any edge of `self` and edge of `other` whose bounding boxes intersect. Uses a sweep along one axis.
     fn any_near_edges(
         &self,
         other: &Ring,

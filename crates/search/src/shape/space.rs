@@ -4,7 +4,7 @@
 
 use std::ops::Sub;
 
-/// Products of larger coordinates could overflow.
+/// The largest magnitude of a FLAT coordinate. Products of larger ones could overflow.
 const COORDINATE_MAX: f64 = 1e100;
 /// On the sphere, a point this near to an edge lies on it. It covers the rounding of sines, and is about 25 nanometres on Earth.
 const TOLERANCE: f64 = 4e-15;
@@ -40,7 +40,7 @@ impl Vertex {
     }
 }
 
-/// A box along the axes.
+/// An axis-aligned bounding box.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bounds {
     pub(super) low: Vertex,
@@ -87,7 +87,7 @@ impl Coordinates {
         if self == Coordinates::Flat {
             return (x.abs() <= COORDINATE_MAX && y.abs() <= COORDINATE_MAX).then_some(Vertex([x, y, 1.0]));
         }
-        // All names of one place must give the same vector.
+        // Equivalent coordinates (longitudes 360° apart, or any longitude at a pole) must give the same vector.
         let longitude = if y.abs() == 90.0 { 0.0 } else { x - 360.0 * (x / 360.0 + 0.5).floor() };
         let ((east, front), (up, width)) = (longitude.to_radians().sin_cos(), y.to_radians().sin_cos());
         (x.abs() <= 360.0 && y.abs() <= 90.0).then_some(Vertex([width * front, width * east, up]))
@@ -108,7 +108,7 @@ impl Coordinates {
         (edge[0] - point).dot(edge[1] - point) <= 0.0 && self.side(edge, point) == 0
     }
 
-    /// Whether two edges cross between their ends. Lines on a sphere meet twice, and the signs tell at which place.
+    /// Whether two edges cross between their ends. Great circles intersect twice, and the signs tell the two intersections apart.
     pub(super) fn cross(self, one: [Vertex; 2], other: [Vertex; 2]) -> bool {
         let side = self.side(one, other[0]);
         side != 0 && self.side(one, other[1]) == -side && one.map(|end| self.side(other, end)) == [-side, side]
@@ -120,7 +120,7 @@ impl Coordinates {
         Bounds { low: low - Vertex([bulge; 3]), high: high - Vertex([-bulge; 3]) }
     }
 
-    /// A direction that has all vertices in front of it. None if they do not clearly fit into one hemisphere.
+    /// A direction whose dot product with every vertex is positive. `None` if the vertices do not clearly fit in one hemisphere.
     pub(super) fn zenith(self, vertices: &[Vertex]) -> Option<Vertex> {
         if self == Coordinates::Flat {
             return Some(Vertex([0.0, 0.0, 1.0]));

@@ -10,7 +10,7 @@ use crate::numbers::parse_float;
 const POINT_COST: usize = 200;
 
 impl Shape {
-    /// The budget holds the shape's memory.
+    /// Parses a shape from WKT, and charges its memory to `budget`.
     pub(super) fn parse(text: &[u8], coordinates: Coordinates, budget: &dyn Budget) -> Result<Shape, Error> {
         budget.spend(100 + 4 * text.len())?;
         let mut reader = Reader { rest: text, coordinates, budget, points: 0 };

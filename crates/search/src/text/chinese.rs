@@ -1,10 +1,10 @@
-//! Chinese has no spaces, so each Han character begins a "word" that also has the next one: 喜欢编程 becomes 喜欢, 欢编, 编程 and 程.
+//! Chinese has no spaces, so it is tokenized into overlapping bigrams: 喜欢编程 becomes 喜欢, 欢编, 编程 and 程.
 //!
-//! These pairs find any part of a text, also a name that no dictionary has. They need no tables, and never change between versions.
+//! Bigrams find any substring, even a name that no dictionary has. They need no tables, and never change between versions.
 
 use std::ops::Range;
 
-/// The blocks and planes of ideographs.
+/// Whether a character is in one of Unicode's blocks or planes of Han ideographs.
 pub(crate) fn is_han(character: char) -> bool {
     matches!(character, '\u{3007}' | '\u{3400}'..='\u{9FFF}' | '\u{F900}'..='\u{FAFF}' | '\u{20000}'..='\u{3FFFF}')
 }

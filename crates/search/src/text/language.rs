@@ -1,4 +1,4 @@
-//! Stems by Snowball, and sounds by Double Metaphone.
+//! Stemming by Snowball, and phonetic codes (*sounds*) by Double Metaphone.
 
 use std::borrow::Cow;
 
@@ -7,7 +7,7 @@ use rphonetic::{DoubleMetaphone, Encoder};
 
 use crate::error::{Error, refuse};
 
-/// A longer word has neither stem nor sound. No language has such words, and the libraries do not count their work.
+/// A longer word gets neither a stem nor a phonetic code. No language has such words, and the libraries do not report their work to a budget.
 const WORD_BYTES_MAX: usize = 128;
 
 /// One of Redis's languages. The features of `frostem` in the workspace's manifest list the stemmed ones.
@@ -40,14 +40,14 @@ impl Language {
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            // Snowball 3 gave the name to another algorithm than Redis uses.
+            // Redis's "dutch" is the Porter variant. Snowball 3 gave that name to a different algorithm.
             Language::Stemmed(Algorithm::DutchPorter) => "dutch",
             Language::Stemmed(algorithm) => algorithm.name(),
             Language::Chinese => "chinese",
         }
     }
 
-    /// Tells languages apart in memory. It must not be stored.
+    /// An id of the language for in-memory use. It must not be persisted.
     pub(crate) fn number(self) -> u8 {
         match self {
             Language::Stemmed(algorithm) => algorithm as u8,
@@ -67,7 +67,7 @@ impl Language {
     }
 }
 
-/// The primary code of a word, unless it is silent.
+/// The primary Double Metaphone code of a word. `None` if the code is empty or the word is too long.
 pub(crate) fn sound(word: &[u8]) -> Option<Vec<u8>> {
     if word.len() > WORD_BYTES_MAX {
         return None;

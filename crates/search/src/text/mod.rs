@@ -1,6 +1,6 @@
 //! Redis's rules for text: what a word is, and under which *terms* a word is found.
 //!
-//! The terms of a word are the word in lower case, `+` with its stem, `<` with its sound, and `~` with each of its groups of synonyms.
+//! The terms of a word are the word in lower case, `+` with its stem, `<` with its phonetic code, and `~` with each of its synonym groups.
 
 mod chinese;
 mod language;
@@ -37,7 +37,7 @@ pub(crate) fn is_separator(byte: u8) -> bool {
     SEPARATORS[usize::from(byte)]
 }
 
-/// Where the words of a text are. In Chinese they overlap.
+/// The byte ranges of a text's words. Chinese bigrams overlap.
 pub(crate) fn words(text: &[u8], language: Language) -> impl Iterator<Item = Range<usize>> {
     let (mut parts, mut part) = (separated(text), 0..0);
     std::iter::from_fn(move || {
@@ -105,7 +105,7 @@ pub(crate) enum StopWords {
 }
 
 impl StopWords {
-    /// The word must be in lower case.
+    /// Whether `word`, which must be in lower case, is a stop word.
     #[rustfmt::skip]
     pub(crate) fn contains(&self, word: &[u8]) -> bool {
         match self {

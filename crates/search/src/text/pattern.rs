@@ -5,7 +5,7 @@ use crate::error::Error;
 
 /// A shorter prefix, suffix or infix matches nothing: Redis's MINPREFIX.
 const AFFIX_BYTES_MIN: usize = 2;
-/// The longest pattern that is not exact. A fuzzy comparison takes the square of this, and cannot be interrupted.
+/// The maximum length of a non-exact pattern. A fuzzy comparison takes time quadratic in the length, and cannot be interrupted.
 pub(crate) const PATTERN_BYTES_MAX: usize = 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub(crate) enum PatternKind {
     Infix,
     /// `?` is any character, `*` is any text, and a backslash escapes.
     Wildcard,
-    /// With at most this many edits.
+    /// Matches terms within this Levenshtein distance.
     Fuzzy(usize),
 }
 
@@ -31,7 +31,7 @@ impl Pattern {
         Pattern { kind: PatternKind::Exact, text }
     }
 
-    /// What all its terms begin with.
+    /// The prefix that all matching terms share; may be empty.
     pub(crate) fn prefix(&self) -> &[u8] {
         match self.kind {
             PatternKind::Exact | PatternKind::Prefix => &self.text,
@@ -68,7 +68,7 @@ impl Pattern {
     }
 }
 
-/// After a mismatch only the last star takes more text, so the time is at most the product of the lengths.
+/// Glob matching. After a mismatch it backtracks only to the last `*`, so the time is at most the product of the lengths.
 fn wildcard_matches(mut pattern: &[u8], mut text: &[u8], budget: &dyn Budget) -> Result<bool, Error> {
     fn after_character(text: &[u8]) -> &[u8] {
         &text[1 + text[1..].iter().take(3).take_while(|&&byte| byte & 0xC0 == 0x80).count()..]
