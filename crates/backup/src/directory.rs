@@ -63,7 +63,7 @@ impl Files for Directory {
         let written = written.and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_data()));
         let renamed = written.and_then(|()| fs::rename(&beside, &path));
         renamed.map_err(|error| {
-            let _ = fs::remove_file(&beside); // what cannot be removed is ignored later
+            let _ = fs::remove_file(&beside); // listings skip a leftover temporary file
             at("write", &path)(error)
         })
     }

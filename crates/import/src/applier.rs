@@ -1,8 +1,8 @@
-//! [`Applier`]: executes each change exactly once.
+//! [`Applier`]: executes each change of the source exactly once in the target cluster.
 //!
-//! When a connection is lost, nobody knows whether the last commands were executed. So each transaction also writes how far the copy has
-//! come into one key ([`MARK`]), and watches that key. Whatever happens, the key tells what was executed. A transaction that is still on
-//! its way through the cluster when it is repeated fails, because the key has changed by then.
+//! When a connection is lost, the outcome of its last commands is unknown. So each transaction also writes the import's progress to a checkpoint key,
+//! the *mark* ([`MARK`]), and WATCHes that key. After any failure, the key tells which transactions were executed. If a retry races with its delayed
+//! original, only one commits, because that changes the watched key.
 //!
 //! Each run numbers its transactions from a random start, so it never takes another import's mark for its own.
 //!
@@ -26,16 +26,16 @@ use crate::presence::Presence;
 use crate::report::Report;
 use crate::target::{Databases, FIRST_PATIENCE, PATIENCE, RETRY_INTERVAL, Target, is_final};
 
-/// The key in database 0 that says how far the copy has come. It is deleted at the end.
+/// The checkpoint key (the *mark*) in database 0, which stores the import's progress. It is deleted at the end.
 pub const MARK: &str = "dstore:import";
 
 const OVERTAKEN: &str = "another import writes to the same cluster, or somebody has deleted the key dstore:import. Keys of either \
     import may be missing or overwritten: run one import at a time, and begin anew";
-/// The state of a copy that cannot be continued.
+/// The checkpoint state while an RDB or a file is loaded. An import cannot resume from it.
 const LOADING: &str = "loading";
-/// The same with `--existing prefer`. All keys that it has added are complete.
+/// The checkpoint state of an import with `--existing prefer`. It cannot be resumed, but every key that it has added is complete.
 const ADDING: &str = "adding";
-/// Size at which a transaction ends, so that none holds other clients up.
+/// A transaction is sent when it reaches this size, so that no transaction blocks other clients for long.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
 /// The default of the nodes' `value_bytes_max`.
 const VALUE_BYTES_DEFAULT: usize = 64 << 20;
@@ -45,7 +45,7 @@ pub(crate) struct Applier {
     target: Target,
     report: Report,
     client: Client,
-    /// For reads, which leave the watch of `client` alone.
+    /// A separate connection for reads, so that they do not disturb the WATCH on `client`.
     reader: Connection,
     presence: Presence,
     /// The number of the last transaction.
@@ -55,11 +55,11 @@ pub(crate) struct Applier {
     databases: Databases,
     value_bytes_max: usize,
     keeps_keys: bool,
-    /// Whether this import or an earlier one may have left a part of a value. The mark then outlasts a failure.
+    /// Whether this import or an earlier one may have left a part of a value. The checkpoint key is then kept after a failure.
     has_partial_key: bool,
-    /// Whether this import has written the mark, and no other one since.
+    /// Whether this import was the last to write the checkpoint key.
     owns_mark: bool,
-    /// Whether another import has changed the mark. No transaction is sent any more.
+    /// Whether another import has changed the checkpoint key. No transaction is sent any more.
     is_overtaken: bool,
     /// Commands that wait for [`Applier::flush`], and their size.
     queued: Vec<Command>,
@@ -68,19 +68,19 @@ pub(crate) struct Applier {
 
 /// The result of a transaction. Errors come with the position of their command.
 enum Outcome {
-    /// It was executed; some commands may have failed.
+    /// The transaction was executed; some commands may have failed.
     Executed(Vec<(usize, String)>),
     /// Nothing was executed, because of these commands.
     Invalid(Vec<(usize, String)>),
-    /// Nothing was executed: it is refused as a whole, for example for its size.
+    /// Nothing was executed: the transaction is refused as a whole, for example for its size.
     Refused(String),
 }
 
 impl Applier {
-    /// Connects, and reads how far an earlier copy has come.
+    /// Connects, and reads the checkpoint of an earlier import, if there is one.
     pub(crate) fn new(target: &Target, report: &Report) -> anyhow::Result<Applier> {
         let mut client = target.connect_within(FIRST_PATIENCE)?;
-        // What follows may delete all keys there.
+        // Make sure that the target is DSTORE, since the import may delete all its keys.
         if !client.call_text(&["INFO", "server"])?.contains("dstore_version:") {
             bail!("{} is no node of dstore: give the cluster's nodes with --connect", target.addresses.join(","));
         }
@@ -121,7 +121,7 @@ impl Applier {
         self.value_bytes_max.max(VALUE_BYTES_DEFAULT)
     }
 
-    /// How far the copy has come. None if no import has begun.
+    /// The state in the checkpoint key, without the transaction number. None if no import has begun.
     pub(crate) fn state(&self) -> Option<&str> {
         self.mark.as_deref()?.split(" #").next()
     }
@@ -131,7 +131,7 @@ impl Applier {
         self.keeps_keys
     }
 
-    /// Whether everything of the cluster wins over the source.
+    /// Whether the import runs with `--existing prefer`, and so replaces nothing in the cluster.
     pub(crate) fn only_adds(&self) -> bool {
         self.state() == Some(ADDING)
     }
@@ -146,7 +146,7 @@ impl Applier {
         Ok(())
     }
 
-    /// Begins a copy: checks that the cluster is empty, or deletes what it has.
+    /// Begins a new import: applies the `--existing` policy to the cluster's data, and writes the first checkpoint.
     pub(crate) fn begin(&mut self, options: &Options) -> anyhow::Result<()> {
         let existing = options.existing;
         // The source may have taken minutes to prepare its data.
@@ -184,7 +184,7 @@ impl Applier {
         self.apply(Vec::new(), Some(if existing == Existing::Prefer { ADDING } else { LOADING }))
     }
 
-    /// Whether the cluster has more than the mark, which an import leaves that was interrupted at its very beginning.
+    /// Whether the cluster has any key besides the checkpoint key, which an import may leave if it is interrupted at its very beginning.
     fn has_keys(&mut self) -> anyhow::Result<bool> {
         let mut scan = Scan::of_cluster();
         while let Some((database, names)) = scan.next(&mut self.reader)? {
@@ -195,10 +195,11 @@ impl Applier {
         Ok(false)
     }
 
-    /// Fails if somebody else has changed the mark. Transactions check that themselves, but the keys of an RDB are written without one.
+    /// Fails if somebody else has changed the checkpoint key. Transactions check that themselves, but the keys of an RDB are written outside
+    /// transactions.
     pub(crate) fn check_mark(&mut self) -> anyhow::Result<()> {
         let mark = self.reader.run(0, |client| mark_in(&client.call(&["GET", MARK])?))?;
-        // A cluster that evicts may also evict the mark.
+        // A cluster that evicts may also evict the checkpoint key.
         if mark != self.mark && (mark.is_some() || !self.reader.evicts()?) {
             (self.owns_mark, self.is_overtaken) = (false, true);
         }
@@ -232,7 +233,7 @@ impl Applier {
         may_fail: &dyn Fn(&Command) -> bool,
     ) -> anyhow::Result<()> {
         commands.iter().try_for_each(|command| self.databases.check(&self.target, command))?;
-        // A node would close the connection.
+        // Drop oversized commands here: a node would close the connection on receiving one.
         let limit = self.value_bytes_max;
         for command in commands.extract_if(.., |command| command.args.iter().any(|arg| arg.len() > limit)) {
             let why =
@@ -287,7 +288,7 @@ impl Applier {
                             if !commands.is_empty() {
                                 self.report.lose_reply();
                             }
-                            // No comparison would find that one of these was refused.
+                            // The comparison of keys cannot detect a refused index definition, so each counts as refused.
                             for command in commands.iter().filter(|command| is_definition(command)) {
                                 self.report.refuse(command, "its reply was lost when a node failed");
                             }
@@ -342,7 +343,7 @@ impl Applier {
         result
     }
 
-    /// Tries to delete the mark of a failed copy that cannot be continued.
+    /// Tries to delete the checkpoint key after a failed import that cannot be resumed.
     pub(crate) fn abandon(mut self) {
         let is_own = |reply: Reply| mark_in(&reply).is_ok_and(|mark| mark == self.mark);
         if self.owns_mark
@@ -354,7 +355,7 @@ impl Applier {
         }
     }
 
-    /// Deletes the mark: the copy is complete, unless another import has come between.
+    /// Completes the import by deleting the checkpoint key. Fails if another import has changed that key.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
         self.check_mark()?;
         let deleted = self.reader.run(0, |client| client.call(&["DEL", MARK]));
@@ -362,14 +363,14 @@ impl Applier {
     }
 }
 
-/// Sends a transaction that sets the mark to `next`. Returns its outcome, or none if WATCH has failed it; and the mark afterwards.
+/// Sends a transaction that sets the checkpoint key to `next`. Returns its outcome (none after a WATCH conflict), and the key's value afterwards.
 fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Result<(Option<Outcome>, Option<String>)> {
     // For each queued command, its position among `commands`.
     let (mut positions, mut database) = (Vec::new(), 0);
     client.put(&["MULTI"]);
     for (at, command) in commands.iter().enumerate() {
         if command.is(&["SWAPDB"]) {
-            // The mark would move to another database, and stay there.
+            // SWAPDB could move the checkpoint key to another database, where it would stay.
             client.put(&["SELECT", "0"]);
             client.put(&["DEL", MARK]);
             positions.extend([None, None]);
@@ -420,7 +421,7 @@ fn attempt(client: &mut Client, commands: &[Command], next: &str) -> anyhow::Res
     Ok((outcome, watched(client)?))
 }
 
-/// Reads the mark, and watches it.
+/// WATCHes and reads the checkpoint key.
 fn watch(client: &mut Client) -> anyhow::Result<Option<String>> {
     client.put(&["WATCH", MARK]);
     client.put(&["GET", MARK]);
@@ -433,7 +434,7 @@ fn watched(client: &mut Client) -> anyhow::Result<Option<String>> {
     mark_in(&client.reply()?)
 }
 
-/// Reads the reply to GET.
+/// Parses the reply to a GET of the checkpoint key.
 fn mark_in(reply: &Reply) -> anyhow::Result<Option<String>> {
     match reply {
         Reply::Null => Ok(None),

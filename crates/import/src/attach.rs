@@ -2,11 +2,11 @@
 //!
 //! | a primary | what happens |
 //! |---|---|
-//! | has a history that the import has followed, also after a failover | its link continues there |
+//! | has a replication id that the import has followed, also after a failover | its link continues there |
 //! | is new | its RDB is loaded, and the cluster's keys in its slots are compared |
 //! | has left | the cluster's keys in its former slots are compared |
 //!
-//! If one has left and another is new, the second has probably replaced the first without its data. The import does not follow that: the
+//! If one primary has left and another is new, the second has probably replaced the first without its data. The import does not follow that: the
 //! cluster may have the only copy.
 
 use std::io::Read;
@@ -29,7 +29,7 @@ use crate::source::{Begin, DELIMITER_BYTES, End, Link, Position, Server};
 use crate::unverified::Unverified;
 use crate::upstream::Upstream;
 
-/// A link that begins with an RDB.
+/// A replication link in a full resynchronization: it begins with an RDB.
 struct Transfer {
     id: String,
     server: Server,
@@ -38,14 +38,14 @@ struct Transfer {
     position: Position,
 }
 
-/// The links to some primaries.
+/// The replication links to the primaries, split into partial and full resynchronizations.
 #[derive(Default)]
 struct Links {
     continued: Vec<Upstream>,
-    /// For each of those, the number that it had before.
+    /// For each link in `continued`, its position in the previous list of upstreams.
     numbers: Vec<usize>,
     transfers: Vec<Transfer>,
-    /// The earlier cursors that no link continues, with their numbers.
+    /// The earlier cursors that no link continues, with their positions in the previous list.
     unused: Vec<(usize, Cursor)>,
 }
 
@@ -80,14 +80,14 @@ impl Links {
         Ok(())
     }
 
-    /// The unused cursor in a primary's history. A promoted replica also knows that of its former primary.
+    /// Finds the unused cursor with this primary's replication id. A promoted replica also matches the id of its former primary.
     fn find_cursor(&self, primary: &mut Primary) -> anyhow::Result<Option<usize>> {
         let info = primary.connection.info("replication")?;
         let histories = ["master_replid", "master_replid2"].map(|name| field(&info, name));
         Ok(self.unused.iter().position(|(_, cursor)| histories.contains(&Some(&cursor.position.history[..]))))
     }
 
-    /// Whether the copy can go on with these links.
+    /// Whether the import can resume: some link continues, and no new primary appears together with the loss of an old one.
     fn can_continue(&self) -> bool {
         !self.continued.is_empty() && (self.transfers.is_empty() || self.unused.is_empty())
     }
@@ -174,7 +174,7 @@ fn resume<'a>(
     }
     let mut unverified = Unverified::new(&options.directory, moves_of(source))?;
     if let Some(moves) = &mut unverified.moves {
-        // Nobody knows any more which keys were to be compared, nor which slots a primary had that has left.
+        // The checkpoint stores neither the unverified keys nor the slots of a primary that has left.
         moves.doubt(if links.unused.is_empty() { earlier.moved.slots().clone() } else { (0..HASH_SLOTS).collect() });
     }
     let mut follower = Follower::new(links.continued, unverified, earlier.is_switched, applier, deadlines)?;
@@ -182,7 +182,7 @@ fn resume<'a>(
     Ok(follower)
 }
 
-/// Goes on with the primaries that a Redis Cluster has now. The follower cannot be used after an error.
+/// Updates the replication links to the current primaries of a Redis Cluster. The follower cannot be used after an error.
 pub(crate) fn adjust(
     follower: &mut Follower<'_>,
     source: &mut Primaries,
@@ -231,7 +231,7 @@ fn add(
         if let Some(moves) = &mut follower.unverified().moves {
             moves.doubt(source.slots_of(&transfer.id));
         }
-        // An import that continues after a part of this load must know of these slots.
+        // Checkpoint the new primary's slots first: an import that resumes after a partial load must compare them.
         follower.store(Vec::new())?;
         let at = follower.upstreams().len();
         let mut progress = Snapshot { bytes_total: transfer.bytes().unwrap_or(0), ..Snapshot::default() };

@@ -13,13 +13,13 @@ const TRANSACTION_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Change {
     pub(crate) commands: Vec<Command>,
-    /// Bytes of the stream up to its end.
+    /// The stream offset at the end of this change.
     pub(crate) end: u64,
     /// The database of the next command.
     pub(crate) database: u64,
 }
 
-/// Decodes the stream.
+/// An incremental decoder that groups a replication or AOF stream into changes: single commands and transactions.
 pub(crate) struct Changes {
     decoder: RequestDecoder,
     input: BytesMut,
@@ -59,7 +59,7 @@ impl Changes {
         self.input.extend_from_slice(bytes);
     }
 
-    /// Bytes of the stream that belong to complete changes or to no change at all.
+    /// The stream offset up to which input is decoded. It may lie within a command or a transaction: see `is_cut`.
     pub(crate) fn offset(&self) -> u64 {
         self.offset
     }
@@ -69,7 +69,7 @@ impl Changes {
         self.database
     }
 
-    /// The next change. None if that takes more bytes.
+    /// The next change. None if more input is needed.
     ///
     /// # Errors
     ///
@@ -103,7 +103,7 @@ impl Changes {
         }
     }
 
-    /// Skips empty lines, and annotations such as `#TS:1700000000`. Whether a command begins then.
+    /// Skips empty lines, and annotations such as `#TS:1700000000`. Returns whether a command follows.
     fn find_command(&mut self) -> anyhow::Result<bool> {
         loop {
             match self.input.first() {

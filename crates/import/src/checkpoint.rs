@@ -10,28 +10,28 @@ use crate::applier::MARK;
 use crate::slots::{self, Slots};
 use crate::source::Position;
 
-/// How far a copy has come, as the mark stores it.
+/// The progress of an import, as stored in the checkpoint key (`MARK`).
 #[derive(Default)]
 pub(crate) struct Checkpoint {
-    /// One for each server of the source.
+    /// The replication cursor of each source server.
     pub(crate) cursors: Vec<Cursor>,
     /// Whether applications may have moved to the cluster. Then its keys may be newer than the source's.
     pub(crate) is_switched: bool,
-    /// Whether the cluster has kept keys of its own. Marks of earlier versions do not say.
+    /// Whether the cluster has kept keys of its own. None in the checkpoints of earlier releases.
     pub(crate) keeps_keys: Option<bool>,
-    /// Refused commands that a continued import cannot make up for.
+    /// Number of refused commands whose effects a resumed import cannot repair.
     pub(crate) lost: u64,
     pub(crate) moved: Moved,
 }
 
-/// Where the changes of one server go on.
+/// The replication position at which one server's stream resumes, and the database selected there.
 #[derive(Clone)]
 pub(crate) struct Cursor {
     pub(crate) position: Position,
     pub(crate) database: u64,
 }
 
-/// The slots of a Redis Cluster that have moved, and their text, which each transaction stores.
+/// The slots of a Redis Cluster that have moved, and their text form, which is cached because each transaction stores it.
 #[derive(Default)]
 pub(crate) struct Moved {
     slots: Slots,
@@ -43,7 +43,7 @@ impl Moved {
         &self.slots
     }
 
-    /// `slots` has at least the present ones.
+    /// Replaces the set. `slots` must be a superset of the current set, since only the sizes are compared.
     pub(crate) fn update(&mut self, slots: &Slots) {
         if slots.len() != self.slots.len() {
             *self = Moved { slots: slots.clone(), text: slots::text(slots) };
@@ -99,7 +99,7 @@ impl Checkpoint {
     }
 }
 
-/// Fails if the mark's state says that applications may use the cluster, so that no new copy may begin.
+/// Fails if the checkpoint says that applications may use the cluster, so that no new copy may begin.
 pub(crate) fn check_not_switched(state: Option<&str>) -> anyhow::Result<()> {
     ensure!(
         !state.and_then(Checkpoint::parse).is_some_and(|earlier| earlier.is_switched),

@@ -18,7 +18,7 @@ const READ_BYTES: usize = 64 << 10;
 /// The error when the server ends a connection.
 pub(crate) const CLOSED: &str = "the connection was closed";
 
-/// Who logs in.
+/// The credentials for AUTH.
 #[derive(Clone, Default)]
 pub struct Login {
     /// The name of the user; none for the default user.
@@ -36,7 +36,7 @@ impl Login {
     }
 }
 
-/// A connection. Commands are sent together when the first of their replies is asked for.
+/// A pipelining RESP connection. Queued commands are sent together when the first of their replies is requested.
 pub struct Client {
     stream: Box<dyn Stream>,
     decoder: ReplyDecoder,
@@ -52,7 +52,7 @@ pub trait Stream: Read + Write + Send {
     ///
     /// # Errors
     ///
-    /// The system refuses it.
+    /// The operating system rejects the timeout.
     fn set_read_timeout(&self, timeout: Duration) -> io::Result<()>;
 }
 
@@ -68,12 +68,12 @@ impl Stream for UnixStream {
     }
 }
 
-/// The path in an address of the form `unix:path`. It has a slash, which tells it from the port of a host that is called `unix`.
+/// The path in an address of the form `unix:path`. The path must have a slash, which distinguishes it from the port of a host that is called `unix`.
 pub fn socket_path(address: &str) -> Option<&str> {
     address.strip_prefix("unix:").filter(|path| path.contains('/'))
 }
 
-/// A stream that goes on reading when a signal has interrupted it. The system does so itself only without a timeout.
+/// A stream that retries reads after EINTR. The kernel restarts them itself only on sockets without a timeout.
 struct Steady<S>(S);
 
 impl<S: Read> Read for Steady<S> {
@@ -103,7 +103,7 @@ impl<S: Stream> Stream for Steady<S> {
     }
 }
 
-/// Opens connections to a server: `Client::connect`, or something with TLS.
+/// A function that opens a connection: `Client::connect`, or an equivalent with TLS.
 pub type Dial = Arc<dyn Fn(&str, Duration) -> anyhow::Result<Client> + Send + Sync>;
 
 /// Connects to `address`, `host:port`. Connecting, and later each read and write, must complete within `timeout`.
@@ -154,7 +154,7 @@ impl Client {
     ///
     /// # Errors
     ///
-    /// The server refuses it.
+    /// The server rejects the credentials, or the connection fails.
     pub fn log_in(&mut self, login: &Login) -> anyhow::Result<()> {
         if let Some(command) = login.command() {
             self.call(&command)?;

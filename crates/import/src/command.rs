@@ -12,9 +12,9 @@ const SHOWN_BYTES_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Command {
     pub(crate) database: u64,
-    /// Never empty.
+    /// The command's name and arguments. Never empty.
     pub(crate) args: Vec<Bytes>,
-    /// The number of the source's change that it belongs to, if any.
+    /// The sequence number of the source's change (command or transaction) that this command belongs to, if any.
     pub(crate) change: Option<u64>,
 }
 
@@ -30,17 +30,17 @@ impl Command {
         Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(), change: None }
     }
 
-    /// Whether it has one of these names.
+    /// Whether the command has one of these names, ignoring case.
     pub(crate) fn is(&self, names: &[&str]) -> bool {
         is_any(&self.args[0], names)
     }
 
-    /// The memory that it takes.
+    /// The approximate memory size of the command.
     pub(crate) fn bytes(&self) -> usize {
         self.args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum()
     }
 
-    /// The keys that it may change. None if that can be any key.
+    /// The keys that the command may change. None if it may change any key.
     pub(crate) fn written_keys(&self) -> Option<Vec<Key>> {
         if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS", "SFLUSH", "CLUSTER"]) {
             return None;
@@ -69,7 +69,7 @@ impl Key {
     }
 }
 
-/// Name and first argument.
+/// Shows the command's name and first argument.
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.args.iter().take(2).map(|arg| shown(arg)).collect::<Vec<_>>().join(" "))
@@ -87,12 +87,12 @@ pub(crate) fn shown(name: &[u8]) -> String {
     name[..name.len().min(SHOWN_BYTES_MAX)].escape_ascii().to_string()
 }
 
-/// Whether `arg` is one of the words, in any case.
+/// Whether `arg` is one of the words, ignoring case.
 pub(crate) fn is_any(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }
 
-/// Parses an argument or a reply.
+/// Parses a number from an argument or a reply.
 pub(crate) fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }

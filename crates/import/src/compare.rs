@@ -1,7 +1,7 @@
 //! [`Sides`]: reads keys from the source and from the cluster, and says how they differ.
 //!
-//! Both encode values in ways of their own, so values are taken apart as they arrive, and their digests compared. The sides are read at
-//! two moments: whatever has expired after both reads counts as absent on both.
+//! The source and the cluster encode values differently, so values are decoded as they arrive, and their digests are compared. The two sides are read
+//! at different times: a key or field that has expired by the end of both reads counts as absent on both.
 
 use std::fs::File;
 use std::io::{Seek, Write};
@@ -28,12 +28,12 @@ use crate::vector_set::Elements;
 
 /// Deadlines that are computed from PTTL count as equal within this time.
 const TTL_TOLERANCE_MS: u64 = 2_000;
-/// A vector set with more elements is read from the cluster in pages, because DUMP would build a graph.
+/// A vector set with more elements is read from the cluster in pages, because DUMP would build an HNSW graph.
 const DUMPED_VECTORS_MAX: u64 = 64;
 const UNSAVED_ATTRIBUTES: &str =
     "the source does not save its attributes: add an element with SETATTR and without CAS there";
 
-/// Connections to both sides.
+/// Connections to the source and to the target cluster.
 pub(crate) struct Sides {
     pub(crate) source: Primaries,
     pub(crate) cluster: Connection,
@@ -42,7 +42,7 @@ pub(crate) struct Sides {
     string_bytes_max: usize,
 }
 
-/// A key that is not the same on both sides.
+/// A key that differs between the source and the cluster.
 pub(crate) struct Difference {
     pub(crate) key: Key,
     pub(crate) what: &'static str,
@@ -57,20 +57,20 @@ pub(crate) struct Comparison {
     pub(crate) vector_sets: Vec<Key>,
 }
 
-/// A value of the source in a file.
+/// A value that was downloaded from the source into a scratch file.
 pub(crate) struct Fetched {
-    /// The place of its DUMP payload; empty if the source lacks the key.
+    /// The byte range of the DUMP payload in the file; empty if the source lacks the key.
     pub(crate) span: Range<u64>,
     pub(crate) deadline_ms: Option<i64>,
 }
 
-/// The answer to the question when a key expires.
+/// A key's expiry time from PEXPIRETIME or PTTL, or a redirection to another node.
 enum Deadline {
     Read(Option<i64>),
     Redirected,
 }
 
-/// A key on one side.
+/// The digest and expiry time of a key, as read from one server.
 pub(crate) struct Seen {
     digest: Digest,
     deadline_ms: Option<i64>,
@@ -172,7 +172,7 @@ impl Sides {
     }
 }
 
-/// Reads keys in the cluster. Each name comes with whether DUMP is tried; otherwise the value is read in pages.
+/// Reads keys in the cluster. The flag beside each name says whether to try DUMP; otherwise the value is read in pages.
 pub(crate) fn look_at_cluster(
     cluster: &mut Connection,
     database: u64,
@@ -211,7 +211,7 @@ impl Seen {
         self.digest.kind_at(time_ms).filter(|_| self.deadline_ms.is_none_or(|ms| ms > time_ms))
     }
 
-    /// How the cluster's key differs from this one.
+    /// Describes how the cluster's key, `ours`, differs from `self` at `time_ms`. None if they are equal.
     pub(crate) fn differs(&self, ours: &Seen, time_ms: i64, tolerance_ms: u64) -> Option<&'static str> {
         let has_same_deadline = match (self.deadline_ms, ours.deadline_ms) {
             (Some(theirs), Some(ours)) => theirs.abs_diff(ours) <= tolerance_ms,
@@ -233,7 +233,7 @@ impl Seen {
 
 /// An RDB version in which a server's payload of this type can be read. The payload names its version only at its end.
 pub(crate) fn version_for(type_number: u8) -> u16 {
-    // Valkey's hash with deadlines has a number that no release of Redis writes.
+    // Valkey's hash with field expiry has a type number that no release of Redis writes.
     if type_number == 22 { 80 } else { 14 }
 }
 
@@ -246,14 +246,14 @@ fn ask_values(client: &mut Client, lookup: Lookup<'_>, is_exact: bool) -> anyhow
     lookup.names.iter().map(|_| Ok(next_integer(client, lookup)?.map_or(Deadline::Redirected, deadline))).collect()
 }
 
-/// The reply for the next key; none if that is redirected.
+/// The integer reply for the next key; none if the key is redirected.
 fn next_integer(client: &mut Client, lookup: Lookup<'_>) -> anyhow::Result<Option<i64>> {
     lookup.skip_to_reply(client)?;
     let reply = client.reply()?;
     if is_redirect(&reply) { Ok(None) } else { integer(&reply).map(Some) }
 }
 
-/// Reads keys on one side. None for each one that is redirected.
+/// Reads the digests and expiry times of keys from one server. None for each key that is redirected.
 fn look(
     client: &mut Client,
     lookup: Lookup<'_>,
@@ -312,7 +312,7 @@ fn find_unsaved_attributes(client: &mut Client, lookup: Lookup<'_>, seen: &mut [
     }
     for seen in asked {
         lookup.skip_to_reply(client)?;
-        // After an error, the key has changed and is compared again, or the user lacks the right.
+        // An error is ignored: either the key has changed and is compared again, or the user lacks the permission.
         if matches!(strings(&client.reply()?).as_deref(), Ok([_, attributes]) if !attributes.is_empty()) {
             seen.has_unsaved_attributes = true;
             seen.digest.set_foreign();
@@ -321,14 +321,14 @@ fn find_unsaved_attributes(client: &mut Client, lookup: Lookup<'_>, seen: &mut [
     Ok(())
 }
 
-/// A payload that has begun to arrive.
+/// The decoder state of a partly received DUMP payload.
 struct Reading {
     reader: FileReader,
-    /// If it is a vector set.
+    /// The element decoder, if the value is a vector set.
     vectors: Option<Elements>,
 }
 
-/// Adds the next bytes of a payload to its digest. Whether the value is over.
+/// Adds the next bytes of a payload to its digest. Returns whether the digest needs no more bytes.
 fn add_piece(
     digest: &mut Digest,
     reading: &mut Option<Reading>,
@@ -373,7 +373,7 @@ fn add_piece(
             None => digest.set_foreign(),
         }
     } else if !ModuleValue::may_begin(kept, string_bytes_max) {
-        // The bytes of other values are not needed. A zero stays, which is another type.
+        // Only module values need their bytes. Keep one zero as the type byte, so that later bytes are not taken for a module value.
         *kept = vec![0];
     }
     Ok(is_over)

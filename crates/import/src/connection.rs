@@ -1,4 +1,4 @@
-//! [`Connection`]: for commands that can be repeated. It is opened again when it is lost. Also parses their replies.
+//! [`Connection`]: reconnects and retries after failures, so its commands must be idempotent. Also has helpers that parse replies.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
 
 const UNKNOWN_FORM: &str = "ERR a reply has an unknown form";
 
-/// The context of an error that says whose it is.
+/// An error context that says whether the source or the target cluster has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Source,
@@ -34,7 +34,7 @@ pub(crate) struct Connection {
     side: Side,
     open: Box<dyn Fn() -> anyhow::Result<Client> + Send>,
     patience: Duration,
-    /// With its selected database. No reply is pending.
+    /// The open connection and its selected database. No reply is pending.
     client: Option<(Client, u64)>,
 }
 
@@ -105,12 +105,12 @@ impl Connection {
         self.ask(&["FT._LIST"])?.as_ref().map_or(Ok(Vec::new()), strings)
     }
 
-    /// A section of INFO.
+    /// Fetches one section of INFO.
     pub(crate) fn info(&mut self, section: &str) -> anyhow::Result<String> {
         self.run(0, |client| client.call_text(&["INFO", section]))
     }
 
-    /// A value of CONFIG GET.
+    /// Reads a setting with CONFIG GET. None if the setting is unknown, or the server refuses the command.
     pub(crate) fn setting(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
         let reply = self.ask(&["CONFIG", "GET", name])?;
         Ok(reply.and_then(|reply| strings(&reply).ok()?.pop()))
@@ -126,7 +126,7 @@ impl Connection {
         Ok(quotas.any(|(bytes, policy)| bytes != b"0" && policy != b"noeviction"))
     }
 
-    /// The databases of a source that have keys, and how many. A node's figures lag, so a cluster is scanned instead.
+    /// The databases of a source that have keys, and how many. The counts of a DSTORE node lag, so the target cluster is scanned instead.
     pub(crate) fn databases(&mut self) -> anyhow::Result<Vec<(u64, u64)>> {
         let line = |line: &str| {
             let (database, about) = line.trim().strip_prefix("db")?.split_once(":keys=")?;
@@ -136,9 +136,9 @@ impl Connection {
     }
 }
 
-/// A walk over the keys of some databases.
+/// A SCAN over all keys of several databases.
 pub(crate) struct Scan {
-    /// The last one is being scanned.
+    /// The remaining databases. The last of them is being scanned.
     databases: Vec<u64>,
     cursor: Bytes,
 }
@@ -171,7 +171,7 @@ pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
     error.is::<RdbError>() || error.is::<ReplyError>() || is_final(error.root_cause().to_string().as_bytes())
 }
 
-/// Whether a node of a Redis Cluster says that another one has the key.
+/// Whether a reply is a MOVED or ASK redirection of a Redis Cluster.
 pub(crate) fn is_redirect(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK "))
 }

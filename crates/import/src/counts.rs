@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::progress::Summary;
 
-/// Refused changes that are remembered, so that each counts once. A transaction of the import has fewer changes.
+/// Number of refused changes that are remembered, so that each counts once. It exceeds the number of changes in one transaction.
 const RECENT_CHANGES_MAX: usize = 1 << 16;
 
 /// Why a key of an RDB is not loaded, although the cluster does not have it.
@@ -12,13 +12,13 @@ const RECENT_CHANGES_MAX: usize = 1 << 16;
 pub(crate) enum Unloaded {
     /// The value, or a part of it, was refused.
     Refused,
-    /// Its deadline has passed.
+    /// The key has already expired.
     Expired,
-    /// It is a collection without elements.
+    /// The value is a collection without elements.
     Empty,
 }
 
-/// See the [module](self).
+/// Counters of skipped keys and of applied and refused changes, for the final summary.
 #[derive(Default)]
 pub(crate) struct Counts {
     refused_keys: u64,
@@ -38,7 +38,7 @@ impl Counts {
         }
     }
 
-    /// A number for the source's next change.
+    /// Assigns a sequence number to the source's next change.
     pub(crate) fn next_change(&mut self) -> u64 {
         self.last_change += 1;
         self.last_change
@@ -56,7 +56,7 @@ impl Counts {
         self.last_change.saturating_sub(self.refused_changes)
     }
 
-    /// Corrects a summary that counts all keys that were read.
+    /// Subtracts the skipped keys from a summary that counts all keys read, and fills in the applied changes.
     pub(crate) fn correct(&self, summary: Summary) -> Summary {
         Summary {
             keys: summary.keys.saturating_sub(self.refused_keys + self.expired_keys + self.empty_keys),

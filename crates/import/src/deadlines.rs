@@ -1,4 +1,4 @@
-//! [`Deadlines`]: postpones the deadlines of keys and fields, so that only the source decides what has expired.
+//! [`Deadlines`]: postpones the deadlines (expiry times) of keys and fields, so that only the source decides what has expired.
 //!
 //! The copy lags behind its source. If the cluster expired a key by its own clock, a later EXPIRE or PERSIST of the source would find
 //! nothing. So every deadline is moved by [`SHIFT_MS`], and keys go when the source's DEL arrives, as at a Redis replica. The real deadline
@@ -10,12 +10,13 @@ use dstore_rdb::{Dialect, RdbError, has_field_deadlines, rewrite_hash};
 
 use crate::report::Report;
 
-/// About 212 million years, and far from the round numbers that applications use for "never". Clusters store it: do not change it.
+/// The offset that postpones a deadline: about 212 million years, and far from the round numbers that applications use for "never". Stored deadlines
+/// depend on it: do not change it.
 const SHIFT_MS: i64 = 0x5D57 << 48;
-/// Later deadlines, after the year 10,000, are not postponed. Redis allows none of them for fields.
+/// Deadlines from this time on, after the year 10,000, are not postponed. Redis allows none of them for fields.
 const SPAN_MS: i64 = 1 << 48;
 
-/// What may have postponed deadlines in the cluster.
+/// Which expiry times in the cluster may still be postponed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Postponed {
     Nothing,
@@ -23,7 +24,7 @@ pub(crate) enum Postponed {
     KeysAndFields,
 }
 
-/// Chooses the deadlines that the cluster gets.
+/// Maps the source's expiry times to those written to the cluster, and tracks whether any is postponed.
 pub(crate) struct Deadlines {
     report: Report,
     postpones: Cell<bool>,
@@ -55,12 +56,12 @@ impl Deadlines {
         }
     }
 
-    /// What the cluster gets for the deadline of a key, or for the time until then.
+    /// The value to write for a key's expiry time or TTL: shifted by `SHIFT_MS` while deadlines are postponed.
     pub(crate) fn of_key(&self, ms: i64) -> i64 {
         self.choose(ms, Postponed::Keys)
     }
 
-    /// The same for a field of a hash.
+    /// Like `of_key`, for a field of a hash.
     pub(crate) fn of_field(&self, ms: i64) -> i64 {
         self.choose(ms, Postponed::KeysAndFields)
     }
@@ -83,12 +84,12 @@ impl Deadlines {
     }
 }
 
-/// The real deadline, if this one is postponed.
+/// The original expiry time if `stored_ms` is postponed; none otherwise.
 pub(crate) fn real(stored_ms: i64) -> Option<i64> {
     stored_ms.checked_sub(SHIFT_MS).filter(|ms| (0..SPAN_MS).contains(ms))
 }
 
-/// The nearest deadline that is positive and does not look postponed.
+/// Adjusts a deadline so that it is positive, and cannot be mistaken for a postponed deadline.
 pub(crate) fn storable(ms: i64) -> i64 {
     if real(ms).is_some() { SHIFT_MS + SPAN_MS } else { ms.max(1) }
 }

@@ -1,13 +1,13 @@
 //! The commands that define search indexes, aliases, synonyms and dictionaries.
 //!
-//! Each primary of a Redis Cluster sends them, and a source that was asked for its indexes sends some again. So they are made repeatable:
-//! an index or an alias replaces what has its name.
+//! Each primary of a Redis Cluster sends them, and a source that was asked for its indexes sends some again. So they are made idempotent: an index or
+//! an alias replaces an existing one of the same name.
 
 use bytes::Bytes;
 
 use crate::command::{Command, is_any};
 
-/// Our commands, and the names under which a source sends them.
+/// Each definition command of DSTORE, with the other names under which a source replicates it.
 const NAMES: [(&str, &[&str]); 8] = [
     ("FT.CREATE", &["FT._CREATEIFNX"]),
     ("FT.ALTER", &["FT._ALTERIFNX"]),
@@ -19,7 +19,7 @@ const NAMES: [(&str, &[&str]); 8] = [
     ("FT.DICTDEL", &[]),
 ];
 
-/// The commands for the cluster, if this is a definition.
+/// Translates a search definition into idempotent commands for the cluster. None for any other command.
 pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
     let [verb, name, args @ ..] = &command.args[..] else { return None };
     // Between the nodes of a Redis Cluster, the names begin with an underscore.
@@ -32,7 +32,7 @@ pub(crate) fn translate(command: &Command) -> Option<Vec<Command>> {
         change: command.change,
     };
     Some(match (ours, args) {
-        // Without the first command, the second would follow an alias, and drop another index.
+        // Without FT.ALIASDEL, FT.DROPINDEX would follow an alias of this name, and drop another index.
         ("FT.CREATE", _) => vec![with("FT.ALIASDEL", &[]), with("FT.DROPINDEX", &[]), with(ours, args)],
         // The source has sent a DEL for each document that it deleted.
         ("FT.DROPINDEX", [option]) if is_any(option, &["_FORCEKEEPDOCS", "KEEPDOCS"]) => vec![with(ours, &[])],

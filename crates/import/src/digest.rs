@@ -1,4 +1,4 @@
-//! [`Digest`]: a small summary of a value of any size. It is equal for equal values, however they are encoded.
+//! [`Digest`]: a small fingerprint of a value of any size. It is equal for equal values, however they are encoded.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,23 +10,23 @@ use crate::vector_set::Elements;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
-/// Such fields are summed up in steps of this time, which bounds the size of a digest.
+/// Fields that expire within `SOON_MS` are summed in time buckets of this width, which bounds the size of a digest.
 const STEP_MS: i64 = 100;
 
-/// The summary of the elements so far.
+/// An incremental hash of a value's elements.
 #[derive(Clone, Debug)]
 pub(crate) struct Digest {
-    /// None without elements.
+    /// The value's type; none until an element is added.
     kind: Option<Kind>,
-    /// Of elements whose order matters.
+    /// The chained hash of the elements whose order matters.
     sequence: u64,
-    /// Of the others.
+    /// The sum of the hashes of the unordered elements.
     sum: u64,
-    /// Of fields that expire soon, by the start of their step.
+    /// The sums of the hashes of fields that expire soon, by the start of their time bucket.
     expiring: BTreeMap<i64, u64>,
-    /// The same in digests that are compared.
+    /// The reference time for `SOON_MS`. It must be equal in digests that are compared.
     now_ms: i64,
-    /// Gives the deadline that counts for a stored one.
+    /// Maps a field's stored expiry time to the time that is hashed.
     deadline: fn(i64) -> i64,
     /// The hashes of the names of the current group and consumer; none for the empty name.
     group: u64,
@@ -57,7 +57,7 @@ impl Digest {
         self.kind.filter(|kind| *kind != Kind::Hash || self.content_at(time_ms) != (0, 0))
     }
 
-    /// The summary without the fields that have expired at `time_ms`.
+    /// The ordered and the unordered hash, without the fields that have expired at `time_ms`.
     pub(crate) fn content_at(&self, time_ms: i64) -> (u64, u64) {
         let living = self.expiring.range(time_ms.saturating_add(1)..);
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
@@ -103,7 +103,8 @@ impl Digest {
         }
     }
 
-    /// Adds the complete elements of a vector set, and its settings with the first one. It counts as a string too.
+    /// Adds the fully received elements of a vector set, and its header with the first element. The set counts as `Kind::String`, like other module
+    /// values.
     pub(crate) fn add_vectors(&mut self, elements: &mut Elements) -> Result<(), RdbError> {
         while let Some((header, element)) = elements.next()? {
             if self.vectors == 0 {
@@ -135,7 +136,8 @@ impl Digest {
         self.add_next(Kind::Stream, (id, name, value));
     }
 
-    /// A source does not tell its replicas all times, counts of read entries, and consumers that have got nothing: they do not count.
+    /// Adds a part of a stream. Timestamps, counts of read entries and consumers without pending entries are ignored, because a source does not
+    /// replicate them all.
     fn add_stream(&mut self, part: StreamPart<'_>) {
         match part {
             StreamPart::Node(node) => {
@@ -154,7 +156,7 @@ impl Digest {
                 self.add_any(Kind::Stream, (self.group, id.to_bytes(), deliveries))
             }
             StreamPart::Consumers(_) => {}
-            // XPENDING shows the empty name for no consumer too.
+            // XPENDING also shows an empty name for an entry without a consumer, so the two count as equal.
             StreamPart::Consumer { name, .. } => self.consumer = (!name.is(b"")).then(|| hash(&*name.text())),
             StreamPart::Owned(id) => {
                 if let Some(consumer) = self.consumer {
@@ -164,12 +166,12 @@ impl Digest {
         }
     }
 
-    /// Adds an element whose place matters.
+    /// Adds an element whose position matters.
     fn add_next(&mut self, kind: Kind, element: impl Hash) {
         (self.kind, self.sequence) = (Some(kind), hash((self.sequence, element)));
     }
 
-    /// Adds an element whose place does not matter.
+    /// Adds an element whose position does not matter.
     fn add_any(&mut self, kind: Kind, element: impl Hash) {
         (self.kind, self.sum) = (Some(kind), self.sum.wrapping_add(hash(element)));
     }

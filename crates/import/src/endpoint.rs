@@ -1,4 +1,4 @@
-//! [`Endpoint`]: a server as users name it.
+//! [`Endpoint`]: parses a server's address or URL from user input.
 
 use std::net::Ipv6Addr;
 use std::str::FromStr;
@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use crate::client::{Login, socket_path};
 
 const DEFAULT_PORT: u16 = 6379;
-/// Errors never repeat the text, which may contain a password.
+/// The error message for a malformed address. Errors never repeat the input, which may contain a password.
 const FORMS: &str = "write HOST:PORT or redis://[USER[:PASSWORD]@]HOST:PORT, with %2C for a comma in a password; \
     the path of a Unix socket begins with / or ./";
 

@@ -1,4 +1,5 @@
-//! [`Restorer`]: gives the keys and fields in the cluster their real deadlines. See `deadlines`.
+//! [`Restorer`]: resets the expiry times that the import has postponed to their original values. The module `deadlines` explains why they are
+//! postponed.
 
 use anyhow::ensure;
 use bytes::Bytes;
@@ -12,7 +13,7 @@ use crate::pages::{Pages, ask_deadlines};
 use crate::progress::{Operator, Progress};
 use crate::target::Target;
 
-/// A walk over all keys of the cluster. It can be repeated.
+/// A scan of the cluster that restores postponed expiry times. It is idempotent.
 pub(crate) struct Restorer {
     cluster: Connection,
     scan: Scan,
@@ -37,7 +38,7 @@ impl Restorer {
         Restorer { cluster: Connection::to_cluster(target), scan: Scan::of_cluster(), postponed, keys: 0 }
     }
 
-    /// Restores the deadlines of some keys. False if all are done.
+    /// Restores the expiry times in the next page of the scan. False when the scan is complete.
     pub(crate) fn step(&mut self, applier: &mut Applier, operator: &mut dyn Operator) -> anyhow::Result<bool> {
         if self.postponed == Postponed::Nothing {
             return Ok(false);

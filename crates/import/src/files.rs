@@ -1,6 +1,6 @@
-//! Finds and opens the files that a path stands for.
+//! Resolves a path to the RDB and append-only files to import, and opens them.
 //!
-//! From Redis 7 on, an append-only file has several parts, and a manifest lists them. Each part stands for the whole.
+//! From Redis 7 on, an append-only file has several parts, and a manifest lists them. Naming any part imports them all.
 //!
 //! ```text
 //! file appendonly.aof.2.base.rdb seq 2 type b          b: the base, i: later commands, h: outdated
@@ -20,7 +20,7 @@ use flate2::bufread::GzDecoder;
 
 const BOM: &[u8] = b"\xEF\xBB\xBF";
 const GZIP: &[u8] = b"\x1F\x8B";
-/// The first bytes of other packed files, and the command that unpacks each.
+/// The magic numbers of unsupported compression formats, and the command that unpacks each.
 const PACKED: [(&[u8], &str); 5] = [
     (b"\x28\xB5\x2F\xFD", "zstd -dc"),
     (b"\xFD7zXZ", "xz -dc"),
@@ -28,13 +28,13 @@ const PACKED: [(&[u8], &str); 5] = [
     (b"\x04\x22\x4D\x18", "lz4 -dc"),
     (b"PK\x03\x04", "unzip -p"),
 ];
-/// The fields by which an RDB says that it begins an append-only file, and the bytes within which it does.
+/// The AUX fields that mark an RDB as the preamble of an append-only file. They lie within its first `ABOUT_BYTES_MAX` bytes.
 const PREAMBLE_FIELDS: [&[u8]; 2] = [b"aof-base\xC0\x01", b"aof-preamble\xC0\x01"];
 const ABOUT_BYTES_MAX: u64 = 256;
-/// A manifest has a few lines.
+/// Size limit of an AOF manifest, which normally has a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
-/// So many zeros at the end of a file are looked through. With more, deadlines are postponed without need.
+/// Maximum zero padding that is searched for the end of an RDB. With more, commands are assumed to follow, and deadlines are postponed needlessly.
 const PADDING_BYTES_MAX: u64 = 64 << 10;
 
 /// Unpacks all members of a gzip file. Like gzip itself, it ignores zeros after them.
@@ -69,7 +69,7 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Whether it has commands, or says that it is the preamble of some. A dump on standard input does not.
+    /// Whether the file has commands, or is marked as an AOF preamble. False for a plain dump, even on standard input.
     pub(crate) fn expects_commands(&mut self) -> io::Result<bool> {
         let start = read_up_to(&mut self.content, ABOUT_BYTES_MAX)?;
         let is_preamble = PREAMBLE_FIELDS.iter().any(|field| start.windows(field.len()).any(|bytes| bytes == *field));
@@ -92,7 +92,7 @@ pub(crate) fn open(path: &Path) -> anyhow::Result<Vec<Part>> {
         .collect()
 }
 
-/// The manifest that should list the part at `path`, if it is not there.
+/// The manifest that should list the part at `path`, if that manifest does not exist.
 pub(crate) fn missing_manifest(path: &Path) -> Option<PathBuf> {
     let (stem, ..) = parse_name(path)?;
     Some(path.with_file_name(format!("{stem}.manifest"))).filter(|manifest| !manifest.exists())
@@ -133,7 +133,7 @@ fn open_part(path: &Path, may_be_empty: bool) -> anyhow::Result<Part> {
     })
 }
 
-/// An RDB ends with FF, a checksum, and perhaps padding. A command ends with a line break.
+/// Whether a file ends like an RDB: with 0xFF, a checksum, and perhaps padding. A command ends with a line break instead.
 fn has_rdb_end(file: &File, bytes: u64) -> bool {
     let mut end = vec![0; bytes.min(PADDING_BYTES_MAX) as usize];
     let is_read = file.read_exact_at(&mut end, bytes.saturating_sub(PADDING_BYTES_MAX)).is_ok();
@@ -142,7 +142,7 @@ fn has_rdb_end(file: &File, bytes: u64) -> bool {
     end[last] != b'\n' && (last.saturating_sub(8)..=last).any(|at| end[at] == 0xFF && at + 9 <= end.len())
 }
 
-/// What to do with a file of another kind, as the end of a sentence.
+/// Advice for a file of an unsupported format, as the suffix of an error message.
 fn remedy(path: &Path, start: &[u8]) -> String {
     let first_word = start.split(u8::is_ascii_whitespace).next().unwrap_or_default();
     if name_of(path).split('.').any(|part| matches!(part, "tar" | "tgz")) {
@@ -198,7 +198,7 @@ fn is_manifest(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "manifest")
 }
 
-/// The manifest in a directory, or else its only data. If a server has left both a dump and a log, either may be outdated.
+/// Finds the AOF manifest in a directory, or else its only data file. Fails if there are several: of an RDB and an AOF, either may be outdated.
 fn data_in(directory: &Path) -> anyhow::Result<PathBuf> {
     let mut found = list(directory)?;
     found.retain(|path| !name_of(path).starts_with("temp-") && !name_of(path).starts_with('.'));
@@ -209,13 +209,13 @@ fn data_in(directory: &Path) -> anyhow::Result<PathBuf> {
     found.sort();
     match &found[..] {
         [] => bail!("it has no dump and no append-only file"),
-        // Named directly, a part without its manifest gets a warning.
+        // An AOF part without its manifest must be named explicitly, so that the user gets the warning about it.
         [one] if parse_name(one).is_none() => Ok(one.clone()),
         _ => bail!("name the one to import: {}", found.iter().map(|path| name_of(path)).collect::<Vec<_>>().join(", ")),
     }
 }
 
-/// The file, or what gzip has made of it.
+/// Returns `path`, or `path.gz` if only that file exists.
 fn or_gzipped(path: PathBuf) -> PathBuf {
     let packed = path.with_file_name(format!("{}.gz", name_of(&path)));
     if !path.exists() && packed.exists() { packed } else { path }
@@ -229,7 +229,7 @@ fn name_of(path: &Path) -> &str {
     path.file_name().and_then(OsStr::to_str).unwrap_or_default()
 }
 
-/// Reads `stem.sequence.base.rdb` and its relatives: the stem, whether it is an increment, and the sequence number.
+/// Parses the name of an AOF part, such as `stem.sequence.base.rdb`: the stem, whether it is an increment, and the sequence number.
 fn parse_name(path: &Path) -> Option<(&str, bool, u64)> {
     let words: Vec<&str> = name_of(path).trim_end_matches(".gz").rsplitn(4, '.').collect();
     let ["rdb" | "aof", kind @ ("base" | "incr"), sequence, stem] = words[..] else { return None };

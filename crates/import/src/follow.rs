@@ -17,32 +17,32 @@ use crate::translate::{DELETES_KEPT_KEYS, translate};
 use crate::unverified::Unverified;
 use crate::upstream::Upstream;
 
-/// Commands after which a transaction ends, once the source's transaction does.
+/// A batch is sent when it has this many commands, at the next boundary between the source's transactions.
 const BATCH_COMMANDS: usize = 256;
-/// Time between two looks at what the operator wants.
+/// Interval at which the operator's input is polled.
 pub(crate) const LOOK_INTERVAL: Duration = Duration::from_millis(50);
-/// The cluster is close behind the source if no more than this has to be applied: then a comparison finds few differences.
+/// Maximum replication lag at which the cluster counts as close to the source. A comparison then finds few differences.
 const CLOSE_BYTES: u64 = 64 << 10;
-/// A primary of a Redis Cluster that owes changes and is silent for this time may have been replaced.
+/// A primary of a Redis Cluster that has unsent changes and is silent for this time may have been replaced.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// A copy that has everything up to some offset of each server.
+/// Applies the replication streams of all source servers to the cluster, and checkpoints their offsets.
 ///
-/// After an error with [`Side::Source`], every change that was taken is applied, and the follower can go on.
+/// After an error with [`Side::Source`], every change that was decoded is applied, and the follower can go on.
 pub(crate) struct Follower<'a> {
     upstreams: Vec<Upstream>,
-    /// As it was last stored.
+    /// The checkpoint that was last written to the cluster.
     checkpoint: Checkpoint,
     applier: &'a mut Applier,
     deadlines: &'a Deadlines,
     applied: u64,
     unverified: Unverified,
-    /// A command removes the keys that it writes.
+    /// The keys passed to `catch_up` that no replicated command has written since.
     unwritten: BTreeSet<Key>,
 }
 
 impl<'a> Follower<'a> {
-    /// Begins where the upstreams are, and stores that. `is_switched` says whether applications may have moved.
+    /// Starts at the upstreams' cursors, and checkpoints them. `is_switched` says whether applications may have moved to the cluster.
     pub(crate) fn new(
         upstreams: Vec<Upstream>,
         unverified: Unverified,
@@ -65,12 +65,12 @@ impl<'a> Follower<'a> {
         &mut self.unverified
     }
 
-    /// What a load needs.
+    /// Borrows the fields that loading an RDB needs.
     pub(crate) fn parts(&mut self) -> (&mut Applier, &'a Deadlines, &mut Unverified) {
         (self.applier, self.deadlines, &mut self.unverified)
     }
 
-    /// One for each member of `Primaries`, in the same order.
+    /// The replication streams: one for each member of `Primaries`, in the same order.
     pub(crate) fn upstreams(&mut self) -> &mut Vec<Upstream> {
         &mut self.upstreams
     }
@@ -95,13 +95,13 @@ impl<'a> Follower<'a> {
         self.checkpoint.is_switched
     }
 
-    /// Stores that applications may move to the cluster.
+    /// Records in the checkpoint that applications may move to the cluster (the *switch*, or cutover).
     pub(crate) fn set_switched(&mut self) -> anyhow::Result<()> {
         self.checkpoint.is_switched = true;
         self.store(Vec::new())
     }
 
-    /// Applies a part of what has come. Waits for `patience` if nothing has.
+    /// Applies one chunk of the received data of each server. Waits up to `patience` if there is none.
     pub(crate) fn step(&mut self, patience: Duration) -> anyhow::Result<()> {
         self.step_awaiting(0, patience)
     }
@@ -118,7 +118,7 @@ impl<'a> Follower<'a> {
         self.apply_received()
     }
 
-    /// Applies what has come from one server so far, also if its link has ended.
+    /// Applies all data received so far from the server at position `at`, even if its link has ended.
     pub(crate) fn drain(&mut self, at: usize) -> anyhow::Result<()> {
         let mut left = self.upstreams[at].waiting();
         self.apply_received()?;
@@ -157,7 +157,7 @@ impl<'a> Follower<'a> {
     /// Applies everything up to the offset of each server. Returns those of `keys` that were not written on the way.
     pub(crate) fn catch_up(&mut self, offsets: &[u64], keys: BTreeSet<Key>) -> anyhow::Result<BTreeSet<Key>> {
         self.unwritten = keys;
-        // Its link ends soon. Until then, no repair may copy what it has lost.
+        // A primary whose offset is below ours has lost writes, and its link ends soon. Until then, no repair may copy from it.
         if self.unverified.moves.is_some()
             && self.upstreams.iter().zip(offsets).any(|(upstream, sent)| upstream.offset() > *sent)
         {
@@ -176,7 +176,7 @@ impl<'a> Follower<'a> {
         Ok(std::mem::take(&mut self.unwritten))
     }
 
-    /// Reads what has come, and at least up to the offset of each server, without applying it. Returns the first write.
+    /// Reads the received data, and at least up to the offset of each server, without applying it. Returns the first write.
     pub(crate) fn find_write(&mut self, offsets: &[u64]) -> anyhow::Result<Option<Command>> {
         for (upstream, offset) in self.upstreams.iter_mut().zip(offsets) {
             while upstream.offset() < *offset || upstream.waiting() > 0 {
@@ -190,7 +190,7 @@ impl<'a> Follower<'a> {
         Ok(None)
     }
 
-    /// Notes what a server's command writes. Returns the commands for the cluster.
+    /// Notes the keys that a replicated command writes. Returns the commands for the cluster.
     fn adapt(&mut self, at: usize, command: Command) -> anyhow::Result<Vec<Command>> {
         let Some(moves) = &mut self.unverified.moves else {
             if self.unverified.is_switching() || !self.unwritten.is_empty() {
@@ -198,7 +198,7 @@ impl<'a> Follower<'a> {
             }
             return Ok(translate(command, self.deadlines, self.applier));
         };
-        // Its key may be moving, and no repair may follow.
+        // After the cutover, a write is unsafe to apply: its key may be migrating, and repairs are no longer allowed.
         ensure!(
             !self.checkpoint.is_switched,
             "the source has accepted writes since an earlier import was ready, and applications may have moved to the cluster. The \
@@ -236,7 +236,7 @@ impl<'a> Follower<'a> {
         Ok(())
     }
 
-    /// Executes `batch`, which has all changes that were taken, together with the checkpoint.
+    /// Executes `batch` together with the new checkpoint. `batch` must hold all decoded changes that are not applied yet.
     pub(crate) fn store(&mut self, batch: Vec<Command>) -> anyhow::Result<()> {
         self.checkpoint.cursors = self.upstreams.iter().map(Upstream::cursor).collect();
         self.checkpoint.lost = self.applier.report().lost_for_good();
@@ -244,13 +244,13 @@ impl<'a> Follower<'a> {
         if let Some(moves) = &unverified.moves {
             self.checkpoint.moved.update(moves.moved());
         }
-        // A key that moves is missing or outdated at times. It is compared anyway.
+        // Commands on a migrating key may fail, since it can be missing or outdated for a while. It is compared later anyway.
         let may_fail = |command: &Command| {
             let has_moved = |keys: Vec<Key>| keys.iter().any(|key| unverified.has_moved(key));
             unverified.moves.is_some() && (fails_if_repeated(command) || command.written_keys().is_some_and(has_moved))
         };
         self.applier.apply_tolerating(batch, Some(&self.checkpoint.text()), &may_fail)?;
-        // The cluster's refusals are known only afterwards.
+        // Refusals are known only after the transaction, so their count needs another checkpoint.
         if self.checkpoint.lost != self.applier.report().lost_for_good() {
             return self.store(Vec::new());
         }

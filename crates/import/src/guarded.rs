@@ -1,4 +1,4 @@
-//! Writes that the cluster executes only if their keys are as they were seen. None is repeated if it may have been executed.
+//! Conditional writes (compare-and-set): they succeed only if their keys are unchanged. A write with an unknown outcome is never retried here.
 
 use std::time::Instant;
 
@@ -11,19 +11,19 @@ use crate::command::{Command, number};
 use crate::connection::{Connection, string};
 use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
 
-/// What has become of a write.
+/// The outcome of a conditional write.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Attempt {
     Executed,
-    /// Nothing was written. Another look says what to do.
+    /// Nothing was written. The caller must read the key again to decide what to do.
     NotExecuted,
-    /// It may have been executed.
+    /// The write may have been executed: its reply was lost or inconclusive.
     Unknown,
     Refused(String),
 }
 
 impl Attempt {
-    /// Reads the reply to a write. A full cluster ends the program.
+    /// Classifies the reply to a write; `reply` is none if it was lost. Fails on an OOM error.
     pub(crate) fn of(reply: Option<&Reply>) -> anyhow::Result<Attempt> {
         let error = match reply {
             None => return Ok(Attempt::Unknown),
@@ -54,7 +54,7 @@ fn once<T>(
 
 /// The versions of keys; 0 for a missing one.
 pub(crate) fn versions(client: &mut Client, names: &[&Bytes]) -> anyhow::Result<Vec<u64>> {
-    // An older cluster refuses it, or the user may lack the right: that only costs time.
+    // KV.ORDER is only an optimization, so its error from an older cluster or a missing permission is ignored.
     client.put(&["KV.ORDER", "KEY"]);
     for name in names {
         client.put(&[&b"KV.VERSION"[..], name]);
@@ -76,7 +76,7 @@ pub(crate) fn add(cluster: &mut Connection, commands: &[Command]) -> anyhow::Res
     (0..commands.len()).map(|at| Attempt::of(replies.get(at))).collect()
 }
 
-/// Executes each command if its key still has the version at the same place in `seen`.
+/// Executes each command if its key still has the version at the same index in `seen`.
 pub(crate) fn change(cluster: &mut Connection, commands: &[Command], seen: &[u64]) -> anyhow::Result<Vec<Attempt>> {
     if commands.is_empty() {
         return Ok(Vec::new());
@@ -106,7 +106,7 @@ pub(crate) fn transaction(
                 return client.call(&["UNWATCH"]).map(|_| Reply::Null);
             }
         }
-        // Behind a refused MULTI, the commands would run without their condition.
+        // Wait for the reply to MULTI: if it were refused, pipelined commands would run without their condition.
         client.call(&["MULTI"])?;
         for command in commands {
             client.put(&command.args);

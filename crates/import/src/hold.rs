@@ -1,4 +1,4 @@
-//! [`Hold`]: makes all servers of the source hold back writes.
+//! [`Hold`]: pauses writes on all source servers with `CLIENT PAUSE WRITE`, for the cutover.
 
 use std::collections::VecDeque;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -10,16 +10,16 @@ use anyhow::anyhow;
 use crate::connection::Connection;
 use crate::primaries::Primaries;
 
-/// The source holds writes back for this time, and is told so again before it is over: if this program dies, the source serves again.
+/// Duration of one `CLIENT PAUSE`. It is renewed before it ends, so the source accepts writes again if this program dies.
 pub(crate) const HOLD: Duration = Duration::from_secs(20);
-/// Time after which a primary that does not confirm its pause is taken to wait for another one. It doubles with each attempt.
+/// A primary that does not confirm its pause within this time is assumed to be blocked by a paused primary. The time doubles with each attempt.
 const CONFIRMATION: Duration = Duration::from_millis(250);
 
 /// A pause of writes, which threads renew until it is dropped. It lapses if this process is stopped, so only the replication links tell
 /// whether the source has accepted a write.
 pub(crate) struct Hold {
     since: Instant,
-    /// One for each server. Dropping the sender ends the thread.
+    /// A renewal thread for each server. Dropping the sender ends the thread.
     renewers: Vec<(Sender<()>, JoinHandle<Connection>)>,
 }
 
@@ -41,7 +41,7 @@ impl Hold {
         Ok(hold)
     }
 
-    /// Time since writes are held back.
+    /// Time since the pause began.
     pub(crate) fn age(&self) -> Duration {
         self.since.elapsed()
     }
@@ -59,8 +59,8 @@ impl Hold {
 
 /// Pauses all servers, or none.
 ///
-/// A primary that sends a key with MIGRATE does nothing else until the other one has taken it, and a paused primary takes none. So if a
-/// server does not answer, those before it are released, and paused again after it.
+/// A primary that sends a key with MIGRATE blocks until the receiver accepts it, and a paused receiver does not. To avoid this deadlock, if a server
+/// does not answer, the servers paused so far are released, and paused again after it.
 fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection>> {
     let (mut paused, mut patience) = (Vec::new(), CONFIRMATION);
     while let Some(mut server) = waiting.pop_front() {
@@ -87,12 +87,12 @@ fn pause_all(mut waiting: VecDeque<Connection>) -> anyhow::Result<Vec<Connection
     Ok(paused)
 }
 
-/// Holds writes back for [`HOLD`] from now.
+/// Pauses a server's writes for [`HOLD`] from now.
 pub(crate) fn pause(source: &mut Connection) -> anyhow::Result<()> {
     source.run(0, |client| client.call(&["CLIENT", "PAUSE", &HOLD.as_millis().to_string(), "WRITE"]).map(drop))
 }
 
 fn unpause(source: &mut Connection) {
-    // Otherwise the pause lapses by itself.
+    // If UNPAUSE fails, the pause expires by itself.
     let _ = source.ask(&["CLIENT", "UNPAUSE"]);
 }

@@ -1,7 +1,7 @@
-//! What modules keep beside the keys of an RDB. Search indexes and dictionaries are copied, and other data is reported.
+//! The auxiliary data of modules in an RDB. Search indexes and dictionaries are copied, and other data is reported.
 //!
-//! If indexes are saved in an unknown form, a server is asked to describe them. Its answers are newer than its RDB, but the
-//! [commands that follow](crate::definitions) lead to the same end.
+//! If indexes are saved in an unknown form, a server is asked to describe them. Its answers are newer than its RDB, but the [commands that
+//! follow](crate::definitions) converge to the same state.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +19,15 @@ use crate::progress::Listing;
 use crate::source::Server;
 use crate::target::PATIENCE;
 
-/// Indexes in an unknown form.
+/// Search indexes that an RDB stores in an unknown encoding.
 pub(crate) struct Unread {
     version: u16,
-    /// All strings of that form. No command lists the aliases, but they are among these.
+    /// All strings in the encoded data. No command lists the aliases, but their names are among these strings.
     strings: BTreeSet<Bytes>,
 }
 
-/// Copies or reports the data of a module, which is none if it was too long. The caller must act on the result.
+/// Copies or reports a module's auxiliary data; `data` is none if it was too long. Returns indexes in an unknown encoding, which the caller must
+/// query from the source or report.
 pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier) -> anyhow::Result<Option<Unread>> {
     let parts = data.and_then(|data| ModuleParts::new(data, applier.string_bytes_max()).ok());
     if let Some(commands) = parts.clone().and_then(saved_commands) {
@@ -38,7 +39,7 @@ pub(crate) fn copy(name: ModuleName, data: Option<&[u8]>, applier: &mut Applier)
         _ => format!("what the module {name} keeps beside the keys"),
     };
     match parts.and_then(Unread::of) {
-        // An index and a dictionary have names, so there are none.
+        // Indexes and dictionaries have names, so data without strings defines none.
         Some(unread) if unread.strings.is_empty() && matches!(name, ModuleName::INDEXES | ModuleName::DICTIONARIES) => {
         }
         Some(unread) if unread.strings.is_empty() => {
@@ -67,7 +68,7 @@ fn define(commands: Vec<Vec<Bytes>>, applier: &mut Applier) -> anyhow::Result<()
 /// Sends a command to the source. The reply may be an error.
 type Ask<'a> = dyn FnMut(&[&[u8]]) -> anyhow::Result<Reply> + 'a;
 
-/// What a source has said about its indexes.
+/// The commands that recreate a source's indexes, and a message for each thing that cannot be copied.
 #[derive(Default)]
 struct Described {
     commands: Vec<Vec<Bytes>>,
@@ -91,7 +92,7 @@ impl Unread {
         Some(Unread { version: parts.version(), strings })
     }
 
-    /// Reports the indexes of a file.
+    /// Reports the indexes as not copied. A file import has no server to ask for their definitions.
     pub(crate) fn refuse(&self, applier: &Applier) {
         applier.report().lose(&format!(
             "the search indexes: their saved form (version {}) is unknown. Import from a running server, or create them with FT.CREATE",
@@ -152,7 +153,7 @@ impl Unread {
     }
 }
 
-/// Whether a reply is an error with one of these texts, in any case.
+/// Whether a reply is an error with one of these texts, ignoring case.
 fn is_error(reply: &Reply, texts: &[&str]) -> bool {
     let Reply::Error(error) = reply else { return false };
     texts.iter().any(|text| String::from_utf8_lossy(error).to_lowercase().contains(text))

@@ -12,7 +12,7 @@ use crate::records::Records;
 /// Keys move to disk when they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;
 const KEY_OVERHEAD_BYTES: usize = 96;
-/// Keys that are read from a server at once.
+/// Number of keys that are read from a server in one batch.
 pub(crate) const BATCH_KEYS: usize = 100;
 
 /// A set of keys. A key that is inserted again after it has moved to disk is there twice.

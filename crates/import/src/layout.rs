@@ -4,8 +4,8 @@
 //! id ip:port@bus[,hostname] flags primary ping pong epoch link slots ... [slot->-target]
 //! ```
 //!
-//! Nodes learn of changes at different times. What a node says of itself counts, and what others say of it only if it was not asked.
-//! Of two nodes that claim a slot, the one with the higher epoch has it, as among the nodes themselves.
+//! Nodes learn of changes at different times. A node's own line takes precedence; other nodes' lines about it are used only if it was not asked. Of
+//! two nodes that claim a slot, the one with the higher epoch has it, as among the nodes themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -15,7 +15,7 @@ use dstore_resp::HASH_SLOTS;
 
 use crate::slots::parse_range;
 
-/// One node's answer.
+/// One node's parsed reply to CLUSTER NODES.
 pub(crate) struct View {
     /// The node that has answered.
     pub(crate) id: String,
@@ -25,23 +25,23 @@ pub(crate) struct View {
 #[derive(Clone)]
 struct Line {
     id: String,
-    /// `host:port`, by name first.
+    /// The node's addresses as `host:port`: first by hostname, then by IP address.
     addresses: Vec<String>,
     is_own: bool,
     is_live_primary: bool,
     epoch: u64,
     slots: Vec<RangeInclusive<u16>>,
-    /// The slots whose keys move one by one, and where to. Only a node's own line has them.
+    /// The slots in the MIGRATING state, each with the id of its target. Only a node's own line has them.
     migrating: Vec<(u16, String)>,
 }
 
-/// What the views say together.
+/// The slot map of a Redis Cluster, merged from the views of several nodes.
 #[derive(Clone)]
 pub(crate) struct Layout {
     lines: Vec<Line>,
-    /// For each slot, the line of its owner.
+    /// For each slot, the index of its owner in `lines`.
     owners: Vec<Option<usize>>,
-    /// Where the owners send the keys of slots that move.
+    /// The id of the target node of each migrating slot.
     targets: BTreeMap<u16, String>,
 }
 
@@ -129,7 +129,7 @@ impl Layout {
         self.owners[usize::from(slot)].map(|at| &self.lines[at].id[..])
     }
 
-    /// The node that has those keys of a slot that its owner lacks.
+    /// The target of a migrating slot, which has the keys that have left the owner.
     pub(crate) fn target(&self, slot: u16) -> Option<&str> {
         self.targets.get(&slot).map(String::as_str)
     }

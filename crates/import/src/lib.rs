@@ -17,14 +17,14 @@
 //! | `changes`, `translate`, `follow` | commands after the RDB |
 //! | `indexes`, `definitions`, `module_value` | search indexes in the RDB and in commands; JSON documents and suggestions |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
-//! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, also when nodes fail or the import is interrupted; one import at a time |
+//! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite node failures and interruptions; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
 //! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
 //! | `guarded`, `staging` | conditional writes; build a large value under a temporary name |
-//! | `hold`, `survey` | hold back writes at the source; find out whether that is safe |
+//! | `hold`, `survey` | pause writes at the source; find out whether that is safe |
 //!
 //! Start with [`import`].
 
@@ -98,11 +98,11 @@ use self::target::FIRST_PATIENCE;
 
 /// Imports a file, or follows a server until the operator has moved the applications to the cluster.
 ///
-/// If it ends with an error while it follows a server, the same call goes on where it ended.
+/// If the import fails while it follows a server, calling this function again resumes from the last checkpoint.
 ///
 /// # Errors
 ///
-/// A side cannot be reached for minutes, the source sends something unknown, or the cluster's data is not this import's.
+/// The source or the cluster cannot be reached for minutes, the source sends something unknown, or the cluster's data is not this import's.
 pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn Observer>) -> anyhow::Result<Summary> {
     let report = Report::new(observer);
     let mut applier = Applier::new(&options.target, &report)?;
@@ -121,7 +121,7 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
         report.tell(&format!("{count} keys of the cluster were overwritten so far"));
     }
     if deadlines.postponed() != Postponed::Nothing {
-        // The source may be lost for good, and the cluster used as it is.
+        // Restore the expiry times despite the failure: the source may be lost for good, and the cluster used as it is.
         let restored = options
             .target
             .connect_within(FIRST_PATIENCE)
@@ -141,7 +141,7 @@ pub fn import(options: &Options, operator: &mut dyn Operator, observer: Arc<dyn 
 ///
 /// # Errors
 ///
-/// The cluster cannot be reached for minutes, or refuses it.
+/// The cluster cannot be reached for minutes, or refuses the commands.
 pub fn restore_deadlines(
     target: &Target,
     operator: &mut dyn Operator,

@@ -1,4 +1,4 @@
-//! The import of a running server or Redis Cluster, step by step.
+//! The import of a running server or Redis Cluster, from the first load to the *switch*: the cutover of applications to the cluster.
 //!
 //! | step | the source | deadlines in the cluster |
 //! |---|---|---|
@@ -7,8 +7,8 @@
 //! | settle: compare the last written keys | holds back writes | real |
 //! | ready | holds back writes | real |
 //!
-//! All work that grows with the data is done while the source serves. Once deadlines are real, the cluster may expire a key whose renewal is
-//! on its way. The renewal writes that key, so it is compared again, and repaired.
+//! All work that grows with the data is done while the source serves. Once deadlines are real, the cluster may expire a key whose TTL renewal is not
+//! replicated yet. The renewal writes that key, so it is compared again, and repaired.
 //!
 //! If a primary of a Redis Cluster fails or is new, the step begins again with the present primaries. After `ready`, that is an error.
 
@@ -38,15 +38,15 @@ use crate::survey;
 use crate::target::PATIENCE;
 use crate::verify::Round;
 
-/// So many keys are compared in a moment, while writes are held back.
+/// With at most this many unverified keys left, the final comparison is short enough to run while writes are paused.
 const FEW_KEYS: u64 = 200;
-/// Rounds in which a source may accept writes although it was told to hold them back.
+/// Maximum attempts at the final comparison. It is repeated if the source has accepted writes despite the pause.
 const LAPSES_MAX: usize = 5;
 /// Time between two attempts at a switch that is blocked.
 const BLOCKED_INTERVAL: Duration = Duration::from_millis(500);
-/// Time between two looks at the primaries of a Redis Cluster.
+/// Interval at which the slot map of a Redis Cluster is refreshed.
 const LAYOUT_INTERVAL: Duration = Duration::from_secs(1);
-/// A step that fails after this time has met new trouble, and not the same again.
+/// If a step has run this long before it fails, the failure counts as new, and the retry deadline starts again.
 const CALM: Duration = Duration::from_secs(150);
 
 struct Live<'a> {
@@ -88,10 +88,10 @@ pub(crate) fn import(
     let mut live = Live { options, deadlines, operator, report, sides, follower, extra, can_compare };
     let is_continued = loaded_keys.is_none();
     if is_continued && !live.follower.is_switched() {
-        // The earlier run may have been refused a library.
+        // The cluster may have refused a function library in the earlier run.
         live.persist(Live::load_missing_functions)?;
     }
-    // One comparison on the way finds faults early.
+    // One full comparison before the cutover finds faults early.
     live.follower.unverified().is_all |= options.compares;
     live.persist(Live::follow)?;
     let has_doubts = is_continued
@@ -162,7 +162,7 @@ impl Live<'_> {
         }
     }
 
-    /// Waits until all primaries answer, and follows them. Whether they are other ones than before.
+    /// Waits until all primaries answer, and follows them. Returns whether the set of primaries has changed.
     fn recover(&mut self, error: anyhow::Error, until: Instant) -> anyhow::Result<bool> {
         let mut found = self.sides.source.discover();
         while let Err(why) = &found {
@@ -210,7 +210,7 @@ impl Live<'_> {
         }
     }
 
-    /// Returns when the source holds back writes, and the cluster has all that it has accepted.
+    /// Performs the cutover. Returns when the source's writes are paused, and all its changes are applied.
     fn switch(&mut self, compares_all: bool) -> anyhow::Result<(Hold, Summary)> {
         self.catch_up()?;
         if self.can_compare {
@@ -226,7 +226,7 @@ impl Live<'_> {
         }
     }
 
-    /// Loads the libraries that the cluster lacks. One that is missing before and after catching up is not just on its way.
+    /// Loads the function libraries that the cluster lacks both before and after catching up, which rules out replication lag.
     fn load_missing_functions(&mut self) -> anyhow::Result<()> {
         let functions = self.missing_functions()?;
         self.catch_up()?;
@@ -246,7 +246,8 @@ impl Live<'_> {
         Ok(missing)
     }
 
-    /// Each primary of a Redis Cluster has libraries of its own. One may have deleted or replaced a library that another still has.
+    /// Makes the cluster hold the union of all primaries' function libraries. One primary may have deleted or replaced a library that another still
+    /// has.
     fn unite_functions(&mut self) -> anyhow::Result<()> {
         if self.sides.source.is_cluster() && !self.follower.is_switched() && !self.missing_functions()?.is_empty() {
             self.load_missing_functions()?;
@@ -264,7 +265,7 @@ impl Live<'_> {
         source.find_map(|server| survey::clock_lead(server, cluster))
     }
 
-    /// Does the long work while the source still serves.
+    /// Restores expiry times and compares keys. This is the slow part of the cutover, so it runs while the source still accepts writes.
     fn prepare(&mut self, compares_all: bool) -> anyhow::Result<()> {
         // A wrong clock would expire keys that no command writes again.
         while let Some(obstacle) = self.clock_lead()? {
@@ -295,7 +296,7 @@ impl Live<'_> {
         Ok(())
     }
 
-    /// Holds back writes, as soon as that is safe.
+    /// Pauses the source's writes, as soon as that is safe.
     fn hold(&mut self) -> anyhow::Result<Hold> {
         loop {
             self.sides.source.refresh()?;
@@ -310,13 +311,13 @@ impl Live<'_> {
                 },
             };
             let waited = self.wait_blocked(obstacle);
-            // Also a copy that ends here gets its repairs.
+            // Repair differences even if the operator has given up on the cutover.
             self.converge()?;
             waited?;
         }
     }
 
-    /// Follows for a moment. Fails if the operator gives up.
+    /// Shows why the cutover is blocked, and applies changes for `BLOCKED_INTERVAL`. Fails if the operator gives up.
     fn wait_blocked(&mut self, obstacle: String) -> anyhow::Result<()> {
         self.operator.show(&Progress::Blocked(obstacle.clone()));
         let since = Instant::now();
@@ -401,7 +402,7 @@ impl Live<'_> {
     }
 }
 
-/// Whether a server of the source has failed in a way that may pass.
+/// Whether the error is a transient failure of a source server.
 fn is_passing(error: &anyhow::Error) -> bool {
     error.downcast_ref::<Side>() == Some(&Side::Source) && !is_permanent(error)
 }

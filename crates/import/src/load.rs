@@ -1,6 +1,6 @@
 //! [`Loader`]: restores many keys at once, over several connections.
 //!
-//! RESTORE can be repeated, so when a connection is lost, its keys are simply restored again.
+//! RESTORE is idempotent, so when a connection is lost, its keys are simply restored again.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,20 +22,20 @@ use crate::target::{Databases, PATIENCE, RETRY_INTERVAL, Target, is_final};
 /// Maximum number and size of the commands that a connection sends at once.
 const BATCH_KEYS: usize = 128;
 const BATCH_BYTES: usize = 1 << 20;
-/// Commands that wait for a connection. More would only cost memory.
+/// Capacity of the workers' command queue. A longer queue would only cost memory.
 const QUEUE: usize = 32;
 /// Maximum size of a command, so that the queue is bounded in bytes.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 /// A node works on a command for no longer than this after its connection was lost.
 const SETTLED: Duration = Duration::from_secs(15);
-/// The error of a RESTORE without REPLACE.
+/// The error of a RESTORE without REPLACE if the key exists.
 const KEY_EXISTS: &[u8] = b"BUSYKEY ";
 
-/// Connections that restore keys.
+/// A pool of worker threads that restore keys, each over its own connection.
 pub(crate) struct Loader {
     target: Target,
     databases: Databases,
-    /// None once the workers are told to end.
+    /// The workers' command queue. Dropping it tells them to end.
     queue: Option<SyncSender<Command>>,
     workers: Vec<JoinHandle<anyhow::Result<()>>>,
     shared: Arc<Shared>,
@@ -43,9 +43,9 @@ pub(crate) struct Loader {
 
 struct Shared {
     report: Report,
-    /// When a connection was last lost with commands on their way.
+    /// When a connection was last lost with commands in flight.
     lost_at: Mutex<Option<Instant>>,
-    /// The cluster's date in milliseconds, and when it told that; none if the user may not ask.
+    /// The cluster's clock in milliseconds, and when it was read; none if TIME failed, as it does without the permission.
     date: Option<(i64, Instant)>,
 }
 
@@ -86,7 +86,7 @@ impl Loader {
         self.shared.has_passed(deadline_ms)
     }
 
-    /// Hands over the RESTORE of a key, with ABSTTL. It may be executed more than once.
+    /// Queues the RESTORE of a key, with ABSTTL. It may be executed more than once.
     pub(crate) fn put(&mut self, command: Command) -> anyhow::Result<()> {
         self.databases.check(&self.target, &command)?;
         if self.queue.as_ref().is_none_or(|queue| queue.send(command).is_err()) {
@@ -101,7 +101,7 @@ impl Loader {
         while let Some(worker) = self.workers.pop() {
             worker.join().map_err(|_| anyhow!("a thread has panicked"))??;
         }
-        // A command of a lost connection may still be on its way. It must not come after the changes that follow.
+        // A command of a lost connection may still be in flight. It must not come after the changes that follow.
         let lost_at = *self.shared.lost_at.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(lost_at) = lost_at {
             std::thread::sleep(SETTLED.saturating_sub(lost_at.elapsed()));
@@ -109,7 +109,7 @@ impl Loader {
         Ok(())
     }
 
-    /// Why no worker takes commands any more.
+    /// Joins the workers after they have all stopped, and returns the first error.
     fn failure(&mut self) -> anyhow::Error {
         for worker in self.workers.drain(..) {
             match worker.join() {
@@ -122,7 +122,7 @@ impl Loader {
     }
 }
 
-/// No key may arrive after a failed load has restored the deadlines.
+/// Waits for the workers, so that no key with a postponed deadline arrives after a failed import has restored the deadlines.
 impl Drop for Loader {
     fn drop(&mut self) {
         self.queue = None;
@@ -201,15 +201,15 @@ impl Worker {
     }
 }
 
-/// Opens a connection whose keys go to all ranges at once.
+/// Opens a connection with `KV.ORDER KEY`, so that its pipelined commands run in all ranges concurrently.
 fn connect(target: &Target) -> anyhow::Result<Client> {
     let mut client = target.connect()?;
-    // An older cluster refuses it, or the user may lack the right: that only costs time. A lost connection shows with the next command.
+    // Only an optimization: an older cluster or a missing permission may refuse it. A lost connection shows with the next command.
     _ = client.call(&["KV.ORDER", "KEY"]);
     Ok(client)
 }
 
-/// Waits for a command and takes those that are there already, up to a limit. Empty when nothing will come any more.
+/// Waits for one command, and adds the already queued commands up to the batch limits. Empty when the queue is closed.
 fn next_batch(queue: &Receiver<Command>) -> Vec<Command> {
     let mut batch: Vec<Command> = queue.recv().into_iter().collect();
     let mut bytes = batch.iter().map(Command::bytes).sum::<usize>();

@@ -1,4 +1,4 @@
-//! `--existing prefer`: adds only what the cluster lacks. Its value wins, also one that a client writes during the import.
+//! `--existing prefer`: adds only the keys that the cluster lacks. The cluster's value wins, even one that a client writes during the import.
 //!
 //! So each key is created by one command that fails if the key exists. No command of the source can be applied afterwards, since the
 //! key may be the cluster's by then. This mode therefore copies only snapshots.
@@ -24,7 +24,7 @@ use crate::value::{Feed, Output, Value};
 
 /// The names of the temporary keys of an import begin with this.
 pub const STAGING_PREFIX: &str = "dstore:import:";
-/// A large value is built so often while nodes fail.
+/// Maximum attempts to build a large value while nodes fail.
 const ATTEMPTS_MAX: usize = 10;
 
 pub(crate) const NO_COMMANDS: &str = "--existing prefer cannot replay the commands of an append-only file, because they would change \
@@ -64,7 +64,7 @@ pub(crate) fn copy(
     let bytes_max = COMMAND_BYTES_MAX.min(applier.value_bytes_max());
     let deadline_ms = value.deadline_ms.map(|ms| value.deadlines.of_key(ms));
     let mut recording = Recording { applier, directory: value.directory, commands: None };
-    // A temporary key has its own deadline.
+    // Copy without the deadline: a large value is built under a temporary key, which has its own TTL.
     if let Some(restore) = (Value { deadline_ms: None, ..*value }).copy(reader, feed, &mut recording)? {
         let mut add = value.key.command("RESTORE", &[deadline_ms.unwrap_or(0).to_string().as_bytes()]);
         add.args.extend([restore.args[3].clone(), Bytes::from("ABSTTL")]);

@@ -6,7 +6,7 @@ use dstore_rdb::{ModuleName, ModuleParts, RdbError, json_cbor, json_text, may_be
 use crate::command::{Command, Key};
 
 const MODULE_TYPE: u8 = 7;
-/// More than the bytes around the string of a document.
+/// An upper bound on the encoding overhead around a JSON document's string.
 const FRAME_BYTES: usize = 64;
 
 pub(crate) enum ModuleValue {
@@ -23,7 +23,7 @@ pub(crate) struct Suggestion {
 }
 
 impl Suggestion {
-    /// The commands that add it to a key.
+    /// The commands that add this suggestion to a key.
     pub(crate) fn commands(&self, key: &Key) -> Vec<Command> {
         let text = self.text.strip_suffix(b"\0").unwrap_or(&self.text);
         let add = |score: f32| {
@@ -44,7 +44,7 @@ impl ModuleValue {
         start.len() <= string_bytes_max + FRAME_BYTES && (may_be_json(start) || suggestion_parts(start, 0).is_some())
     }
 
-    /// None for another type, or an unknown encoding.
+    /// Decodes a JSON document or a suggestion dictionary. None for another type, or an unknown encoding.
     pub(crate) fn read(value: &[u8], string_bytes_max: usize) -> Result<Option<ModuleValue>, RdbError> {
         if let Some(parts) = suggestion_parts(value, string_bytes_max) {
             return Ok(suggestions(parts).ok().map(ModuleValue::Suggestions));
@@ -70,7 +70,7 @@ fn suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> 
             score_bits: (parts.double()? as f32).to_bits(),
             payload: parts.string()?,
         };
-        // Redis saves an arbitrary byte behind a payload.
+        // Redis saves an arbitrary byte after a payload.
         suggestion.payload.pop();
         all.push(suggestion);
     }

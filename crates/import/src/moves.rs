@@ -22,9 +22,9 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(600);
 pub(crate) struct Moves {
     /// For each slot, the primary that wrote to it last.
     writers: Vec<Option<usize>>,
-    /// Only grows.
+    /// The slots whose written keys must be compared: those with a second writer, and those ever doubted. The set only grows.
     moved: Slots,
-    /// A part of `moved`.
+    /// The subset of `moved` in which the source may have deleted keys unnoticed. All the cluster's keys there must be compared.
     doubted: Slots,
     check_at: Option<Instant>,
     check_interval: Duration,
@@ -72,7 +72,7 @@ impl Moves {
         std::mem::take(&mut self.doubted)
     }
 
-    /// Gives the primaries new numbers: `before` has the old number of each. The slots of those that have left are doubted.
+    /// Gives the primaries new numbers: `before` has the old number of each. The slots of primaries that have left are marked for a full comparison.
     pub(crate) fn renumber(&mut self, before: &[usize]) {
         let mut left = Slots::new();
         for (slot, writer) in (0..HASH_SLOTS).zip(&mut self.writers) {
@@ -104,7 +104,7 @@ impl Moves {
         }
     }
 
-    /// Whether it is time to compare the keys of moved slots. Plans the next time.
+    /// Whether it is time to compare the keys of moved slots. If so, schedules the next comparison.
     pub(crate) fn take_due(&mut self) -> bool {
         let is_due = self.check_at.is_some_and(|at| at <= Instant::now());
         if is_due {
@@ -129,17 +129,17 @@ fn is_flush_of_slot(command: &Command) -> bool {
     has_subcommand(command, "CLUSTER", "FLUSHSLOT")
 }
 
-/// Whether it only tells replicas how slots move.
+/// Whether the command only tells replicas how slots move.
 pub(crate) fn is_about_layout(command: &Command) -> bool {
     command.is(&["CLUSTER"]) && !is_flush_of_slot(command)
 }
 
-/// Whether it fails if another primary has sent the same.
+/// Whether the command fails if another primary has already replicated the same command.
 pub(crate) fn fails_if_repeated(command: &Command) -> bool {
     has_subcommand(command, "FUNCTION", "DELETE")
 }
 
-/// Lets a command replace what another primary has sent: a key that moves, or a library that each primary gets.
+/// Adds REPLACE to a command whose object another primary may have sent already: a migrating key, or a function library.
 pub(crate) fn allow_replacing(command: &mut Command) {
     let has_option = |from: usize, word: &str| command.args.iter().skip(from).any(|arg| is_any(arg, &[word]));
     if command.is(&["RESTORE"]) && !has_option(4, "REPLACE") {

@@ -19,11 +19,11 @@ pub enum Source {
 pub enum Existing {
     /// Refuse to begin.
     Refuse,
-    /// Delete them first.
+    /// Delete the existing data first.
     Delete,
-    /// Keep those that the source does not have.
+    /// Keep the existing keys and indexes, unless the source has one of the same name.
     Keep,
-    /// Keep all of them, and add those of a snapshot that are missing.
+    /// Keep all existing keys and indexes, and add only the missing ones from a snapshot of the source.
     Prefer,
 }
 
@@ -32,14 +32,14 @@ pub enum Existing {
 pub struct Options {
     /// Where data comes from.
     pub source: Source,
-    /// Where it goes.
+    /// The cluster to import into.
     pub target: Target,
     /// What happens to keys of the cluster.
     pub existing: Existing,
     /// Number of connections that load keys.
     pub connections: usize,
-    /// Directory for what the source sends while the cluster is busy.
+    /// Directory for temporary files, such as the buffered replication stream.
     pub directory: PathBuf,
-    /// Whether both sides are compared before the switch.
+    /// Whether the source and the cluster are compared before the cutover.
     pub compares: bool,
 }

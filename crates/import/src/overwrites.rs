@@ -21,15 +21,15 @@ use crate::target::is_final;
 /// Hashes in a bucket of [`Written`], and buckets in its first table.
 const BUCKET_HASHES: usize = 64;
 const FIRST_BUCKETS: u64 = 1 << 10;
-/// Each further table is so many times as large.
+/// Size of each overflow table, as a multiple of the previous table.
 const GROWTH: u64 = 4;
-/// Keys that are asked for at once.
+/// Maximum number of EXISTS commands in one pipeline.
 const ASKED_MAX: usize = 1000;
 
 /// For each key that the import is about to write for the first time: whether the cluster has it.
 pub(crate) type FirstWrites = BTreeMap<Key, bool>;
 
-/// See the [module](self). All threads of an import share it.
+/// Tracks the keys that the import has written, to detect first writes to existing keys. All threads of an import share it.
 pub(crate) struct Overwrites(Mutex<Written>);
 
 /// The hashes of the keys that the import has written, in a sparse file. A hash whose bucket is full goes to the next table.
@@ -39,14 +39,14 @@ struct Written {
 }
 
 impl Written {
-    /// The free place for a key's hash, and that hash. None if the file has it.
+    /// The file offset of the free slot for a key's hash, and that hash. None if the hash is stored already.
     fn vacancy(&self, key: &Key) -> io::Result<Option<(u64, [u8; 8])>> {
         let hash = self.hasher.hash_one((key.database, &key.name)).max(1);
         let (mut first, mut buckets) = (0, FIRST_BUCKETS);
         loop {
             let mut bucket = [[0; 8]; BUCKET_HASHES];
             let offset = (first + hash % buckets) * size_of_val(&bucket) as u64;
-            // What lies behind the end of the file stays zero.
+            // A short read at the end of the file leaves zeros, which are empty slots.
             let _read = self.file.read_at(bucket.as_flattened_mut(), offset)?;
             if let Some(at) = bucket.iter().position(|slot| [0, hash].contains(&u64::from_le_bytes(*slot))) {
                 return Ok((bucket[at] == [0; 8]).then_some((offset + 8 * at as u64, hash.to_le_bytes())));
@@ -56,7 +56,7 @@ impl Written {
         }
     }
 
-    /// Whether the key is new.
+    /// Inserts the key's hash. Returns whether it is new.
     fn insert(&mut self, key: &Key) -> io::Result<bool> {
         let Some((offset, hash)) = self.vacancy(key)? else { return Ok(false) };
         self.file.write_all_at(&hash, offset).map(|()| true)
@@ -76,7 +76,7 @@ impl Overwrites {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call it before the commands are sent.
+    /// Checks whether the keys that `commands` write for the first time exist in the cluster. Call it before the commands are sent.
     pub(crate) fn look(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
         let (mut new, mut first_writes) = (Vec::new(), FirstWrites::new());
         for key in commands.iter().flat_map(keys_of) {
@@ -91,7 +91,7 @@ impl Overwrites {
                 for key in keys {
                     client.put(&[&b"EXISTS"[..], &key.name]);
                 }
-                // A user without the right gets an error for the write too.
+                // A user without permission for the key cannot overwrite it either.
                 let mut exists = || match client.reply()? {
                     Reply::Error(text) if is_final(&text) => Ok(false),
                     reply => integer(&reply).map(|count| count > 0),
@@ -102,7 +102,7 @@ impl Overwrites {
         Ok(first_writes)
     }
 
-    /// Takes in a command that was executed. Returns the keys of the cluster that it has overwritten.
+    /// Records the keys of an executed command. Returns the keys of the cluster that it has overwritten.
     pub(crate) fn note(&self, command: &Command, first_writes: &FirstWrites) -> io::Result<Vec<Key>> {
         let mut overwritten = Vec::new();
         for key in keys_of(command) {

@@ -11,17 +11,17 @@ use crate::digest::Digest;
 use crate::module_value::ModuleValue;
 use crate::vector_set::Elements;
 
-/// A page has at most so many elements, and grows only while it has fewer bytes than this.
+/// Maximum elements in a page. The page size doubles only while replies stay below `PAGE_BYTES`.
 const COUNT_MAX: usize = 1024;
 const PAGE_BYTES: usize = 1 << 20;
 
-/// A walk over one value.
+/// A paginated reader of one value, with an adaptive page size.
 pub(crate) struct Pages<'a> {
     cluster: &'a mut Connection,
     key: &'a Key,
     /// Elements in the next page.
     count: usize,
-    /// None after the last page of a scan.
+    /// The cursor of HSCAN, SSCAN or ZSCAN; none after the last page.
     cursor: Option<Bytes>,
 }
 
@@ -136,7 +136,7 @@ impl<'a> Pages<'a> {
         Ok(())
     }
 
-    /// Leaves what a digest ignores at zero.
+    /// Adds a stream to the digest. Fields that the digest ignores are passed as zero.
     fn digest_stream(&mut self, digest: &mut Digest) -> anyhow::Result<()> {
         let (key, zero) = (self.key, StreamId::default());
         self.each_by_id(
@@ -174,7 +174,7 @@ impl<'a> Pages<'a> {
         Ok(())
     }
 
-    /// Visits rows that begin with an id. `ask` makes the command for a start and a count.
+    /// Pages through rows that begin with a stream id. `ask` makes the command for a start and a count.
     fn each_by_id<const N: usize>(
         &mut self,
         ask: impl Fn(&[u8], &[u8]) -> Command,

@@ -1,4 +1,4 @@
-//! Commands that create a large value piece by piece. Small ones are restored at once from their encoded form.
+//! Commands that create a large value piece by piece. Small values are restored at once from their encoded form.
 
 use std::path::Path;
 
@@ -11,11 +11,11 @@ use dstore_rdb::{
 use crate::command::{Command, Key};
 use crate::records::Records;
 
-/// A command takes no more elements when it has so many arguments or bytes.
+/// A command takes no more elements beyond these limits on its arguments and bytes.
 const ARGS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
 
-/// Takes commands.
+/// A callback that receives the generated commands.
 pub(crate) type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
@@ -27,8 +27,8 @@ pub(crate) struct Pieces {
     stream: Option<Stream>,
 }
 
-/// A stream is restored with its groups alone, and then gets its entries. No other command creates a pending entry whose message was
-/// deleted. The groups come last in an RDB, so the entries wait on disk.
+/// A large stream under construction. RESTORE first creates it with only its consumer groups, since no other command creates a pending entry whose
+/// message was deleted. The entries are added afterwards. The groups come last in an RDB, so the entries are buffered on disk.
 struct Stream {
     entries: Records,
     writer: ValueWriter,
@@ -37,7 +37,7 @@ struct Stream {
 }
 
 impl Pieces {
-    /// Begins with a command that deletes whatever has the key.
+    /// Starts a value. Its first command is a DEL of the key.
     pub(crate) fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<Pieces> {
         let mut stream = None;
         if kind == Kind::Stream {

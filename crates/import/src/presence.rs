@@ -1,8 +1,8 @@
 //! [`Presence`]: keeps a second import from beginning while one runs.
 //!
-//! The mark cannot tell a running import from one that was killed. A connection can, because it ends with its process. So each import
-//! subscribes to a channel, and counts the subscribers at all nodes. This only refuses the second import early. Without the rights for
-//! it, or after the loss of the connection, the mark still makes one of the two fail.
+//! The checkpoint key cannot tell a running import from one that was killed. A connection can, because it ends with its process. So each import
+//! subscribes to a channel, and counts the subscribers at all nodes. This only refuses the second import early. Without Pub/Sub permissions, or after
+//! the loss of the connection, the checkpoint key still makes one of the two fail.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const CHANNEL: &str = "dstore:import";
 /// Time for the nodes to notice that an import has ended.
 const LINGERING: Duration = Duration::from_secs(3);
 
-/// Shows this import to others until it is dropped.
+/// A subscription that shows this import to other imports until it is dropped.
 pub(crate) struct Presence {
     subscriber: Option<Client>,
 }

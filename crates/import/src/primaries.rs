@@ -16,9 +16,9 @@ use crate::source::Server;
 use crate::survey::offset;
 use crate::target::{PATIENCE, RETRY_INTERVAL};
 
-/// Time for which a primary of a Redis Cluster is waited for. Then the import looks for one that has taken its place.
+/// Retry time for a failing primary of a Redis Cluster. Then the import looks for its replacement.
 const PRIMARY_PATIENCE: Duration = Duration::from_secs(2);
-/// Attempts at a key that is redirected. The first two need no pause: they find a slot that has moved, and one that is moving.
+/// Maximum attempts to read a redirected key. The first two retries need no pause: they follow a MOVED and an ASK.
 const REDIRECTS_MAX: usize = 50;
 
 /// The servers that an import follows. The follower has their links in the same order.
@@ -26,12 +26,12 @@ pub(crate) struct Primaries {
     /// The server that the operator has named.
     named: Server,
     members: Vec<Primary>,
-    /// None for a single server.
+    /// The slot map of a Redis Cluster; none for a single server.
     layout: Option<Layout>,
 }
 
 pub(crate) struct Primary {
-    /// Its id in a Redis Cluster; empty for a single server.
+    /// The node id in a Redis Cluster; empty for a single server.
     pub(crate) id: String,
     pub(crate) server: Server,
     pub(crate) connection: Connection,
@@ -41,11 +41,11 @@ pub(crate) struct Primary {
 #[derive(Clone, Copy)]
 pub(crate) struct Lookup<'a> {
     pub(crate) names: &'a [Bytes],
-    /// Whether their slots are still moving to this server. It then serves only a command that follows ASKING.
+    /// Whether the keys' slots are still migrating to this server. It then serves only a command that follows ASKING.
     pub(crate) is_asking: bool,
 }
 
-/// Where a key is asked for.
+/// The primary to read a key from, and whether the read needs ASKING.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Route {
     member: usize,
@@ -63,7 +63,7 @@ impl Lookup<'_> {
         }
     }
 
-    /// Reads what comes before the reply for the next key.
+    /// Consumes the reply to ASKING, if one precedes the reply for the next key.
     pub(crate) fn skip_to_reply(&self, client: &mut Client) -> anyhow::Result<()> {
         if self.is_asking {
             string(&client.reply()?)?;
@@ -85,7 +85,7 @@ impl Primary {
 impl Primaries {
     /// Finds all primaries if `named` is any node of a Redis Cluster.
     pub(crate) fn find(named: &Server) -> anyhow::Result<Primaries> {
-        // A wrong address or password is no reason to wait.
+        // Fail at once on a wrong address or password, without retries.
         named.connect()?.call(&["PING"]).with_context(|| format!("the source {}", named.address))?;
         let mut single = Primary::new("", named, PATIENCE);
         if field(&single.connection.info("default")?, "cluster_enabled") != Some("1") {
@@ -117,7 +117,7 @@ impl Primaries {
         Err(first_error.unwrap_or_else(|| anyhow!("no node of the Redis Cluster is left")))
     }
 
-    /// Asks `start`, and then each primary that an answer names.
+    /// Sends CLUSTER NODES to `start`, and then to each primary that a reply names.
     fn discover_from(&self, start: &Server) -> anyhow::Result<Primaries> {
         let view = ask_view(&mut start.connect()?).with_context(|| format!("the source {}", start.address))?;
         let (mut servers, mut views) = (BTreeMap::from([(view.id.clone(), start.clone())]), vec![view]);
@@ -136,7 +136,7 @@ impl Primaries {
         }
     }
 
-    /// Asks the node `id` at the first address that leads to it.
+    /// Fetches CLUSTER NODES from the node `id`, at the first address where that node answers.
     fn reach(&self, id: &str, addresses: &[String]) -> anyhow::Result<(Server, View)> {
         let known = self.members.iter().find(|member| member.id == id).map(|member| &member.server.address);
         let mut last = anyhow!("it has no address");
@@ -154,7 +154,7 @@ impl Primaries {
         Server { address: address.to_owned(), ..self.named.clone() }
     }
 
-    /// The same servers, with connections that do not wait for one that is gone.
+    /// A copy whose connections fail fast, instead of waiting for a server that is down.
     pub(crate) fn impatient(&self) -> Primaries {
         let members = self.members.iter().map(|member| Primary::new(&member.id, &member.server, Duration::ZERO));
         Primaries { named: self.named.clone(), members: members.collect(), layout: self.layout.clone() }
@@ -164,7 +164,7 @@ impl Primaries {
         self.layout.is_some()
     }
 
-    /// Never empty.
+    /// The primaries. Never empty.
     pub(crate) fn members(&mut self) -> &mut [Primary] {
         &mut self.members
     }
@@ -184,7 +184,7 @@ impl Primaries {
         self.members.sort_by_key(|member| ids.iter().position(|id| **id == member.id));
     }
 
-    /// Their addresses, for a message.
+    /// The primaries' addresses, for a message.
     pub(crate) fn addresses(&self) -> String {
         self.members.iter().map(|member| &member.server.address[..]).collect::<Vec<_>>().join(", ")
     }
@@ -200,7 +200,7 @@ impl Primaries {
         (0..HASH_SLOTS).filter(|slot| [layout.owner(*slot), layout.target(*slot)].contains(&Some(id))).collect()
     }
 
-    /// The first answer that `ask` gets from a member.
+    /// Calls `ask` for each primary, and returns the first result that is not none.
     pub(crate) fn find_map<T>(
         &mut self,
         mut ask: impl FnMut(&mut Connection) -> anyhow::Result<Option<T>>,
@@ -208,12 +208,12 @@ impl Primaries {
         self.members.iter_mut().find_map(|member| ask(&mut member.connection).transpose()).transpose()
     }
 
-    /// How much each member has sent to its replicas.
+    /// The current replication offset of each primary.
     pub(crate) fn offsets(&mut self) -> anyhow::Result<Vec<u64>> {
         self.members.iter_mut().map(|member| offset(&mut member.connection)).collect()
     }
 
-    /// Learns where the slots are now. Fails with [`Side::Source`] if the members are no longer the primaries.
+    /// Reloads the slot map. Fails with [`Side::Source`] if the members are no longer the primaries.
     pub(crate) fn refresh(&mut self) -> anyhow::Result<()> {
         if !self.is_cluster() {
             return Ok(());
@@ -227,7 +227,7 @@ impl Primaries {
         Ok(())
     }
 
-    /// Reads something about each key. `dialogue` returns none for a key that the server has redirected.
+    /// Runs `dialogue` for each key at the primary that has it, and follows redirections. `dialogue` returns none for a redirected key.
     pub(crate) fn read<T>(
         &mut self,
         database: u64,
@@ -265,7 +265,7 @@ impl Primaries {
         }
     }
 
-    /// Where a key is asked for next. The target of a moving slot is asked only after its owner: both may have the key.
+    /// Chooses the primary for the next read of a key. The target of a moving slot is asked only after its owner: both may have the key.
     fn route(&self, name: &[u8], redirected_by: Option<Route>) -> Option<Route> {
         let Some(layout) = &self.layout else { return Some(Route { member: 0, is_asking: false }) };
         let slot = hash_slot(name);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-/// Lines that a [`Listing`] keeps.
+/// Maximum number of lines that a [`Listing`] keeps.
 const LISTED_MAX: usize = 20;
 
-/// Gets the events of an import at once, from any of its threads.
+/// Receives the events of an import as they happen, from any of its threads.
 pub trait Observer: Send + Sync {
-    /// Prints a line that stays.
+    /// Prints a permanent message, as opposed to a progress update.
     fn tell(&self, line: &str);
 
     /// Says whether the cluster may hold postponed deadlines. While it does, the process should end through [`Observer::is_interrupted`].
@@ -19,17 +19,17 @@ pub trait Observer: Send + Sync {
 
 /// The person or program that runs an import.
 pub trait Operator {
-    /// Shows how far the import has come. Called often; shows as much of it as is useful.
+    /// Displays the import's progress. It is called often, so an implementation may skip updates.
     fn show(&mut self, progress: &Progress);
 
     /// Whether the operator has asked for the next step since the last call: to hold writes at the source, then to end.
     fn wants_next_step(&mut self) -> bool;
 }
 
-/// What an import does at the moment.
+/// The current phase of an import.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// The source prepares its data.
+    /// The source prepares its RDB.
     Waiting,
     /// An interrupted import goes on where it ended. No keys are deleted or loaded.
     Continuing,
@@ -37,19 +37,19 @@ pub enum Progress {
     Loading(Snapshot),
     /// Both sides are compared, key by key.
     Comparing {
-        /// Keys so far.
+        /// Keys compared so far.
         keys: u64,
-        /// Keys of the source.
+        /// Total keys of the source.
         keys_total: u64,
     },
     /// Changes are applied as they come.
     Following(Following),
     /// Keys and fields get their real deadlines.
     RestoringDeadlines {
-        /// Keys so far.
+        /// Keys scanned so far.
         keys: u64,
     },
-    /// Applications cannot be moved safely, for this reason. The switch goes on when the reason is gone.
+    /// The cutover is unsafe for the given reason. It continues when the reason is gone.
     Blocked(String),
     /// The source holds back all writes, and the cluster has everything: applications can be pointed to it.
     Ready {
@@ -70,15 +70,15 @@ pub enum Progress {
 /// How much of an RDB is loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Bytes so far.
+    /// Bytes read so far.
     pub bytes: u64,
     /// Bytes in all; 0 if that is unknown.
     pub bytes_total: u64,
-    /// Keys so far.
+    /// Keys read so far.
     pub keys: u64,
 }
 
-/// How closely the source is followed.
+/// The progress and lag of replication from the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Following {
     /// Changes that were applied so far.
@@ -96,7 +96,7 @@ pub struct Summary {
     pub keys: u64,
     /// Keys that were left out, because they had expired or were empty.
     pub expired: u64,
-    /// Changes that were applied afterwards, with all their commands.
+    /// Changes after the RDB that were applied without any refused command.
     pub changes: u64,
     /// Commands that the cluster refused, unless their keys were repaired.
     pub refused: Listing,
@@ -121,9 +121,9 @@ pub struct Summary {
 /// A count of faults, with a line for each of the first ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listing {
-    /// All of them.
+    /// The total number of faults.
     pub count: u64,
-    /// The first ones.
+    /// Descriptions of the first faults.
     pub lines: Vec<String>,
 }
 

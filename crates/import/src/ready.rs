@@ -1,4 +1,4 @@
-//! The last step of a live import: shows the result while the operator moves the applications, and checks each time that it is still true.
+//! The last step of a live import: shows the result while the operator moves the applications, and keeps checking that the source accepts no writes.
 
 use std::io::{self, ErrorKind};
 use std::time::Instant;
@@ -14,7 +14,7 @@ use crate::primaries::{Primaries, Primary};
 use crate::progress::{Operator, Progress, Summary};
 use crate::survey;
 
-/// A server that has confirmed its pause.
+/// The state of a server that has confirmed its write pause.
 struct Held {
     /// Why applications could write elsewhere.
     obstacle: Option<String>,
@@ -22,7 +22,7 @@ struct Held {
     offset: u64,
 }
 
-/// Returns when the operator ends the import: whether the source still answers. `source` must not wait for a server that is gone.
+/// Waits until the operator ends the import. Returns whether the source still answers. The connections of `source` must fail fast.
 pub(crate) fn await_move(
     source: &mut Primaries,
     follower: &mut Follower<'_>,
@@ -53,7 +53,7 @@ pub(crate) fn await_move(
         } else if !failures.iter().all(is_stopped) || confirmed_at.is_none_or(|at| at.elapsed() >= HOLD) {
             return Err(failures.swap_remove(0).context("the source may have accepted writes again"));
         } else if failures.len() == source.members().len() {
-            // The operator has stopped it while it held back writes. A broken tunnel looks the same.
+            // The operator has stopped the source during the pause. A broken tunnel looks the same.
             report.tell(&format!(
                 "warning: the source is unreachable. If it still runs, it accepts writes again within {} seconds, and they would not \
                  reach the cluster{}",
@@ -92,7 +92,7 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
             Err(error) => failures.push(error),
         }
     }
-    // Such a write is not applied: it could undo a later one that an application has made in the cluster.
+    // A write after the pause is not applied: it could undo a later write that an application has made in the cluster.
     if let Some(write) = follower.find_write(&offsets)? {
         bail!("the source has accepted writes again, and the cluster lacks them. The first one is {write}");
     }
@@ -103,7 +103,7 @@ fn confirm(source: &mut Primaries, follower: &mut Follower<'_>, is_over: bool) -
 fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> anyhow::Result<Held> {
     pause(&mut primary.connection)?;
     if is_over {
-        // Otherwise the source would accept the writes that it holds back when it goes on, and the cluster lacks them.
+        // Disconnect the blocked clients. Otherwise their writes would run when the pause ends, and never reach the cluster.
         primary.connection.ask(&["CLIENT", "KILL", "TYPE", "normal"])?;
     }
     if let Some(views) = views {
@@ -117,11 +117,11 @@ fn look(primary: &mut Primary, is_over: bool, views: Option<&mut Vec<View>>) -> 
     })
 }
 
-/// Whether a server, or a tunnel to it, has ended. One that is only silent may still serve its clients.
+/// Whether a server, or a tunnel to it, has ended. A server that is only silent may still serve its clients.
 fn is_stopped(error: &anyhow::Error) -> bool {
     match error.root_cause().downcast_ref::<io::Error>() {
         Some(error) => matches!(error.kind(), ErrorKind::ConnectionRefused | ErrorKind::ConnectionReset),
-        // A proxy in front of it still accepts connections.
+        // A proxy in front of a stopped server accepts connections, and then closes them.
         None => error.root_cause().to_string() == CLOSED,
     }
 }

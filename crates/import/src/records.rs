@@ -1,4 +1,4 @@
-//! [`Records`]: a list of commands in a file without a name.
+//! [`Records`]: a list of commands in an anonymous temporary file.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, Write};

@@ -1,4 +1,4 @@
-//! [`Report`]: names what is not copied when it happens, and counts it for the end.
+//! [`Report`]: prints refusals, repairs and overwrites as they happen, and counts them for the final summary.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,11 +12,11 @@ use crate::counts::{Counts, Unloaded};
 use crate::overwrites::{FirstWrites, Overwrites};
 use crate::progress::{Listing, Observer, Summary};
 
-/// After so many lines of one kind, one is printed in each [`LINE_INTERVAL`].
+/// After this many lines of one kind, one is printed in each [`LINE_INTERVAL`].
 const LINES_MAX: u64 = 1000;
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A handle that all threads of an import share.
+/// The messages and counters of an import. All its threads share them through clones of this handle.
 #[derive(Clone)]
 pub(crate) struct Report {
     observer: Arc<dyn Observer>,
@@ -29,9 +29,9 @@ pub(crate) struct Report {
 struct State {
     /// Refused commands that change only keys. A comparison finds their effect.
     repairable: Listing,
-    /// The other refused commands.
+    /// Refused commands and skipped data that a comparison of keys cannot repair.
     lost: Listing,
-    /// How many of those load a library. A continued import tries them again.
+    /// How many entries of `lost` are FUNCTION LOAD commands. A resumed import retries them.
     lost_libraries: u64,
     lost_replies: u64,
     told: Vec<&'static str>,
@@ -42,7 +42,7 @@ struct State {
     kept: Listing,
     loaded_or_kept: u64,
     counts: Counts,
-    /// The calls of [`Report::refuse`].
+    /// Number of calls of [`Report::refuse`].
     refusals: u64,
     overwrite_lines: Quota,
     refusal_lines: Quota,
@@ -126,7 +126,7 @@ impl Report {
         self.state().counts.empty_keys
     }
 
-    /// Counts a change of the source, and marks its commands so that a refusal takes that back.
+    /// Counts a change of the source, and tags its commands with its number, so that a refusal can subtract it again.
     pub(crate) fn count_change(&self, commands: &mut [Command]) {
         let number = self.state().counts.next_change();
         for command in commands {
@@ -134,7 +134,7 @@ impl Report {
         }
     }
 
-    /// The changes so far without a refused command.
+    /// Number of changes so far in which no command was refused.
     pub(crate) fn applied_changes(&self) -> u64 {
         self.state().counts.applied_changes()
     }
@@ -161,7 +161,7 @@ impl Report {
         }
     }
 
-    /// Notes something besides keys and commands that was not copied.
+    /// Reports data other than keys and commands, such as a search index, that was not copied.
     pub(crate) fn lose(&self, line: &str) {
         let mut state = self.state();
         state.refusal_lines.tell(LINES_MAX, &*self.observer, &format!("refused: {line}"));
@@ -187,7 +187,7 @@ impl Report {
         self.state().has_vector_sets = true;
     }
 
-    /// Whether the source has sent a vector set. It may change that without telling its replicas.
+    /// Whether the source has sent a vector set. Redis may change a vector set without replicating the change.
     pub(crate) fn has_vector_sets(&self) -> bool {
         self.state().has_vector_sets
     }
@@ -196,7 +196,7 @@ impl Report {
         self.state().earlier_indexes = names;
     }
 
-    /// Notes the commands for one definition of the source. Names an earlier index that they replace.
+    /// Notes the commands for one search definition of the source. Reports if they replace an index that the cluster had before the import.
     pub(crate) fn define(&self, commands: &[Command]) {
         let Some(last) = commands.last().filter(|last| last.is(&["FT.CREATE", "FT.DROPINDEX"])) else { return };
         let earlier = self.state().earlier_indexes.extract_if(.., |name| *name == last.args[1]).next();
@@ -214,7 +214,7 @@ impl Report {
         self.overwrites.get_or_init(|| overwrites);
     }
 
-    /// What [`Report::note_executed`] must know from before these commands are sent.
+    /// Checks which keys of `commands` exist before the import first writes them, for [`Report::note_executed`].
     pub(crate) fn first_writes(&self, commands: &[Command], cluster: &mut Connection) -> anyhow::Result<FirstWrites> {
         self.overwrites.get().map_or(Ok(FirstWrites::new()), |overwrites| overwrites.look(commands, cluster))
     }
@@ -239,7 +239,7 @@ impl Report {
         }
     }
 
-    /// Completes a summary that counts all keys that were read.
+    /// Adds the report's counters to a summary, and subtracts the skipped and kept keys from its count of keys read.
     pub(crate) fn complete(&self, summary: Summary) -> Summary {
         let State { overwritten, kept, loaded_or_kept, counts, .. } = &*self.state();
         let summary = counts.correct(summary);

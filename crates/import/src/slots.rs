@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 
 use dstore_resp::HASH_SLOTS;
 
-/// Each is below [`HASH_SLOTS`].
+/// A set of hash slots, each below [`HASH_SLOTS`].
 pub(crate) type Slots = BTreeSet<u16>;
 
 /// Reads `5` or `5-9`.

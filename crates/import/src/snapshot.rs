@@ -94,7 +94,7 @@ pub(crate) fn load(
     Ok(Loaded { rest: reader.rest().to_vec(), database: stream_database, unread_indexes })
 }
 
-/// Copies one key, and notes if the cluster does not get it. The loader does that for the small values that it takes.
+/// Copies one key, and notes if the cluster does not get it. Small values go to the loader, which reports them itself.
 fn load_key(
     value @ Value { key, deadline_ms, deadlines, .. }: &Value<'_>,
     reader: &mut FileReader,
@@ -129,7 +129,7 @@ fn load_library(code: &[u8], applier: &mut Applier) -> anyhow::Result<()> {
     applier.put(Command::new(0, args))
 }
 
-/// Acts on what an RDB says about itself.
+/// Handles an AUX field of an RDB: loads a script, or warns of a slot migration.
 fn take_about(name: Entry<'_>, value: Entry<'_>, options: &Options, applier: &mut Applier) -> anyhow::Result<()> {
     // Redis describes its migration as `id:from:to:import:state:slots`.
     let is_importing = |task: &str| task.contains(":import:") && !task.contains(":completed:");

@@ -34,11 +34,11 @@ use crate::spool::{Reader, Writer, spool};
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval of acknowledgements.
 const ACK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same if the cluster has come further: the source may wait for that.
+/// Interval of acknowledgements when the applied offset has advanced, since the source may be waiting for it.
 const PROGRESS_ACK_INTERVAL: Duration = Duration::from_millis(100);
-/// Pause of reading after which it is checked whether an acknowledgement is due.
+/// Read timeout of the link, so that acknowledgements are also sent while the source is idle.
 const READ_TIMEOUT: Duration = Duration::from_millis(200);
-/// Time for which a lost link is restored.
+/// How long reconnecting is tried after a link is lost.
 const RECONNECT_MAX: Duration = Duration::from_secs(300);
 const READ_BYTES: usize = 256 << 10;
 /// Maximum size of a reply: a SCAN of the longest keys. Values are read in pieces, and have no limit.
@@ -46,10 +46,10 @@ const REPLY_BYTES_MAX: usize = 64 << 20;
 /// Length of the delimiter after an RDB of unknown length.
 pub(crate) const DELIMITER_BYTES: usize = 40;
 
-/// What a link says about itself with REPLCONF.
+/// The REPLCONF options of the first attempt to synchronize.
 const PLAIN: &[[&str; 2]] = &[["capa", "psync2"]];
-/// Without a disk, Valkey writes the RDB for the replica's version. For an unknown one it cannot write fields that expire. This is the
-/// newest version whose RDB is read.
+/// The REPLCONF options for a diskless source. Valkey then writes the RDB for the replica's version, and cannot write field expiry for an unknown
+/// version. So this names the newest version whose RDB the import reads.
 const DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version", "9.2.0"]];
 
 /// A Redis or Valkey server.
@@ -57,9 +57,9 @@ const DISKLESS: &[[&str; 2]] = &[["capa", "psync2"], ["capa", "eof"], ["version"
 pub struct Server {
     /// `host:port`
     pub address: String,
-    /// Who logs in.
+    /// The credentials for the server.
     pub login: Login,
-    /// Whether it is to be reached with TLS.
+    /// Whether connections must use TLS.
     pub has_tls: bool,
     /// Opens connections.
     pub dial: Dial,
@@ -70,7 +70,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// It is something else; the message explains what is possible.
+    /// The URL is malformed, or has a password or a database. The message names the accepted form.
     pub fn parse(url: &str) -> anyhow::Result<Server> {
         const FORM: &str = "a source is written redis://host:port";
         let Endpoint { address, login, has_tls, database } = url.parse().context(FORM)?;
@@ -90,7 +90,7 @@ impl Server {
     ///
     /// # Errors
     ///
-    /// The server is not there, or refuses the password.
+    /// The server is unreachable, or refuses the password.
     pub fn connect(&self) -> anyhow::Result<Client> {
         let context = || format!("the source {}", self.address);
         let mut client = (self.dial)(&self.address, REPLY_TIMEOUT).with_context(context)?;
@@ -100,27 +100,27 @@ impl Server {
     }
 }
 
-/// A place in the history of a source.
+/// A position in a source's replication stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The id of the history.
+    /// The replication id (`master_replid`), which this crate calls a *history*.
     pub(crate) history: String,
-    /// Bytes of commands up to here.
+    /// The replication offset, in bytes.
     pub(crate) offset: u64,
 }
 
 /// What a source sends after a PSYNC.
 pub(crate) enum Begin {
-    /// An RDB, then commands from this position on.
+    /// A full resynchronization: an RDB, then the commands from `position` on.
     Snapshot { end: End, position: Position },
-    /// Commands from the position that was asked for. After a failover, the history has a new id.
+    /// A partial resynchronization: the commands from the requested position. After a failover, `history` is the new replication id.
     Commands { history: Option<String> },
 }
 
 /// Where an RDB ends.
 #[derive(Clone, PartialEq)]
 pub(crate) enum End {
-    /// After so many bytes.
+    /// After this many more bytes.
     After(u64),
     /// With a delimiter. The source sends nothing after it until it gets an acknowledgement.
     Delimiter { delimiter: Vec<u8>, last_bytes: Vec<u8> },
@@ -129,7 +129,7 @@ pub(crate) enum End {
 impl End {
     const REACHED: End = End::After(0);
 
-    /// Takes received bytes. Returns how many of them follow the RDB.
+    /// Advances over received bytes. Returns how many of them follow the RDB.
     fn pass(&mut self, bytes: &[u8]) -> u64 {
         match self {
             End::After(left) => {
@@ -149,7 +149,7 @@ impl End {
     }
 }
 
-/// A running link.
+/// A replication link, with the thread that receives its data.
 pub(crate) struct Link {
     /// Everything that the source sends: the RDB without its announcement, then commands.
     pub(crate) stream: Reader,
@@ -165,11 +165,11 @@ struct Shared {
 }
 
 impl Link {
-    /// Connects, from `position` on if the source still has everything since then. The queue is kept in `directory`.
+    /// Connects as a replica, and resumes at `from` if the source's backlog still reaches there. The queue is kept in `directory`.
     ///
     /// # Errors
     ///
-    /// The server is not there, or does not allow replicas; or the directory cannot be written to.
+    /// The server is unreachable, or does not allow replicas; or the directory cannot be written to.
     pub(crate) fn open(server: &Server, from: Option<&Position>, directory: &Path) -> anyhow::Result<(Link, Begin)> {
         let queue = spool(directory).with_context(|| format!("cannot write to {}", directory.display()));
         let (writer, stream) = queue?;
@@ -205,7 +205,7 @@ impl Link {
         self.shared.applied.store(offset, Ordering::Relaxed);
     }
 
-    /// The id of the source's history.
+    /// The source's current replication id.
     pub(crate) fn history(&self) -> String {
         self.shared.history.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -215,13 +215,13 @@ impl Drop for Link {
     fn drop(&mut self) {
         self.shared.is_over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic there has already been printed.
+            // A panic in the thread has already been printed.
             let _ = thread.join();
         }
     }
 }
 
-/// Takes what the source sends as fast as it comes.
+/// The link's thread: copies the replication stream to the disk queue, sends acknowledgements, and reconnects.
 struct Receiver {
     server: Server,
     connection: BufReader<Box<dyn Stream>>,
@@ -246,7 +246,7 @@ impl Receiver {
         writer.end(why);
     }
 
-    /// Returns when it was told to stop, or with the reason why the link has ended.
+    /// Receives until the link is dropped. Fails if the connection is lost, or the queue cannot be written.
     fn receive(&mut self, writer: &mut Writer) -> anyhow::Result<()> {
         let mut chunk = vec![0; READ_BYTES];
         self.connection.get_ref().set_read_timeout(READ_TIMEOUT)?;
@@ -298,7 +298,7 @@ impl Receiver {
     }
 }
 
-/// The disk cannot take what the source sends.
+/// The disk queue for the replication stream cannot be written.
 #[derive(Debug)]
 struct Full(std::io::Error);
 
@@ -319,7 +319,7 @@ fn synchronize(
     let context = || format!("the source {}", server.address);
     let stream = server.connect()?.into_stream()?;
     let mut connection = BufReader::with_capacity(READ_BYTES, stream);
-    // A source answers those that it does not know with an error.
+    // Error replies are ignored: a source rejects the options that it does not know.
     for [name, value] in options {
         ask(&mut connection, &["REPLCONF", name, value]).with_context(context)?;
     }

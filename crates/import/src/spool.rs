@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Size of a file. Its space is free again when the reader is done with it.
+/// Size of each file of the queue. Its space is free again when the reader is done with it.
 const FILE_BYTES: u64 = 64 << 20;
 
 #[derive(Debug)]
@@ -26,11 +26,11 @@ struct State {
     files: VecDeque<Arc<File>>,
     /// Bytes that were ever written. The reader is never ahead of them.
     written: u64,
-    /// Why nothing more will come.
+    /// Why the writer has closed the queue; none while it is open.
     end: Option<String>,
 }
 
-/// The end that is written to.
+/// The writing end of the disk queue.
 #[derive(Debug)]
 pub(crate) struct Writer {
     shared: Arc<Shared>,
@@ -39,7 +39,7 @@ pub(crate) struct Writer {
     at: u64,
 }
 
-/// The end that is read from. Reading blocks until there is something.
+/// The reading end of the disk queue. A read blocks until data is available.
 #[derive(Debug)]
 pub(crate) struct Reader {
     shared: Arc<Shared>,
@@ -103,7 +103,7 @@ impl Reader {
         self.shared.state().written - self.at
     }
 
-    /// Waits until there is something to read, or `patience` is over. Whether there is something.
+    /// Waits up to `patience` for data. Returns whether any is available.
     ///
     /// # Errors
     ///

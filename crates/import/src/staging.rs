@@ -1,7 +1,7 @@
 //! [`Staging`]: builds a large value under a temporary name, and then renames it in one step.
 //!
-//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or the reply to one is
-//! lost, the attempt is given up. The next one has another name, so no late command can reach it.
+//! The temporary key has a deadline, so it does not outlive a killed program for long. If it vanishes between two pieces, or the reply to a piece is
+//! lost, the attempt is given up. The next attempt uses another name, so no late command can reach it.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,14 +13,14 @@ use crate::connection::Connection;
 use crate::guarded::{Attempt, transaction};
 use crate::pieces::Sink;
 
-/// A temporary key expires so many seconds after its last piece.
+/// A temporary key expires this many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";
-/// The rename is sent so often while its replies are lost.
+/// Maximum attempts at the rename while its replies are lost.
 const RENAME_ATTEMPTS: usize = 10;
 /// The size of one transaction, unless a single command is larger.
 const PORTION_BYTES: usize = 256 << 10;
 
-/// The key that gets a value.
+/// The final key of a staged value, with its expiry time and the condition of the rename.
 #[derive(Clone, Copy)]
 pub(crate) struct Destination<'a> {
     pub(crate) key: &'a Key,
@@ -29,7 +29,7 @@ pub(crate) struct Destination<'a> {
     pub(crate) seen: u64,
 }
 
-/// See the [module](self).
+/// One attempt to build a large value under a temporary key, and to rename it atomically.
 pub(crate) struct Staging<'a> {
     cluster: &'a mut Connection,
     to: Destination<'a>,
@@ -37,7 +37,7 @@ pub(crate) struct Staging<'a> {
     temporary: Key,
     queued: Vec<Command>,
     queued_bytes: usize,
-    /// Whether the key existed after the last transaction.
+    /// Whether the temporary key existed after the last transaction.
     exists: bool,
     /// Why the attempt was given up.
     failure: Option<Attempt>,
@@ -70,7 +70,7 @@ impl<'a> Staging<'a> {
         }
     }
 
-    /// Writes the value that `pieces` creates under a given name. None if nothing is left of the value.
+    /// Writes the value that `pieces` creates under a given name. None if the value ends up empty, as when all its fields have expired.
     pub(crate) fn write(
         mut self,
         pieces: impl FnOnce(&Key, &mut Sink<'_>) -> anyhow::Result<()>,
@@ -88,7 +88,7 @@ impl<'a> Staging<'a> {
             (built, None) => built.map(|()| None),
         };
         if !matches!(written, Ok(Some(Attempt::Executed))) {
-            // The user may lack the right to the key. If it stays, it expires.
+            // Best effort: the user may lack permission for the temporary key. If the key stays, it expires.
             let _ = self.cluster.run(temporary.database, |client| client.call(&temporary.command("DEL", &[]).args));
         }
         written
@@ -135,7 +135,7 @@ impl<'a> Staging<'a> {
         };
         let (rename, watched) = if seen == 0 { ("RENAMENX", 0) } else { ("RENAME", 1) };
         let commands = [deadline, temporary.command(rename, &[name]), temporary.command("DEL", &[])];
-        // This can be repeated, because it removes the temporary key. Building the value again would take much longer.
+        // The rename is safe to retry, because it removes the temporary key. Building the value again would take much longer.
         for attempt in 0..RENAME_ATTEMPTS {
             let replies = transaction(self.cluster, (&[name][..watched], &[seen][..watched]), &commands)?;
             match replies.map_or_else(Ok, |replies| Attempt::of(replies.get(1)))? {

@@ -1,4 +1,4 @@
-//! Questions about both sides besides their keys: roles, clocks, rights, users and functions.
+//! Preflight checks (the *survey*) of the source and the cluster: replication roles, clocks, permissions, users and functions.
 
 use std::time::SystemTime;
 
@@ -12,21 +12,21 @@ use crate::report::Report;
 
 /// The channel on which Sentinels find each other, at every server that they watch.
 pub(crate) const SENTINEL_CHANNEL: &str = "__sentinel__:hello";
-/// A pause also holds back a Sentinel's PUBLISH, and the PING behind it.
+/// Why Sentinel blocks the cutover: a write pause also blocks its PUBLISH and the PING after it, so the source seems down.
 pub(crate) const SENTINEL_WATCHES: &str = "Sentinel watches the source, and would promote a replica while writes are held back. \
     For the switch, stop all Sentinels, or send SENTINEL REMOVE to each";
-/// The cluster's clock may be so far ahead of the source's. Keys expire earlier by that time.
+/// Maximum lead of the cluster's clock over the source's. Keys expire early by the lead.
 const CLOCK_LEAD_MS_MAX: i64 = 2_000;
-/// Users that a message names.
+/// Maximum number of users that a message lists.
 const USERS_SHOWN_MAX: usize = 20;
 
-/// How much a source has sent to its replicas.
+/// The source's current replication offset.
 pub(crate) fn offset(source: &mut Connection) -> anyhow::Result<u64> {
     let offset = field(&source.info("replication")?, "master_repl_offset").and_then(|offset| offset.parse().ok());
     offset.context("the source does not say how much it has sent")
 }
 
-/// Why applications could write elsewhere while this source holds back writes.
+/// A message if pausing this source would not stop all writes: it is a replica, or Sentinel would promote one.
 pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<String>> {
     let info = source.info("replication")?;
     if let (Some(host), Some(port)) = (field(&info, "master_host"), field(&info, "master_port")) {
@@ -45,9 +45,9 @@ pub(crate) fn other_primary(source: &mut Connection) -> anyhow::Result<Option<St
     Ok(is_watched.then(|| SENTINEL_WATCHES.to_owned()))
 }
 
-/// A message if the cluster would expire keys that the source still has.
+/// A message if the cluster's clock is so far ahead that it would expire keys that the source still has.
 pub(crate) fn clock_lead(source: &mut Connection, cluster: &mut Connection) -> anyhow::Result<Option<String>> {
-    // In this order, a delay only makes the lead seem smaller.
+    // The cluster's clock is read first, so a delay only makes the lead seem smaller.
     let lead_ms = cluster.run(0, cluster_time_ms)?.saturating_sub(source.run(0, source_time_ms)?);
     let message = || {
         format!(
@@ -62,7 +62,7 @@ pub(crate) fn local_time_ms() -> i64 {
     SystemTime::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
 }
 
-/// INFO needs no further right, unlike TIME. Before Redis 6.2 it lacks the time, and this machine's stands in.
+/// The source's clock, from INFO, which unlike TIME needs no extra permission. Before Redis 6.2, INFO lacks it, and the local clock is used.
 pub(crate) fn source_time_ms(client: &mut Client) -> anyhow::Result<i64> {
     let micros =
         field(&client.call_text(&["INFO", "server"])?, "server_time_usec").and_then(|time| time.parse::<i64>().ok());
@@ -117,7 +117,7 @@ pub(crate) fn missing_functions(source: &mut Connection, cluster: &mut Connectio
     Ok(missing.map(|code| Command::new(0, &[b"FUNCTION", b"LOAD", b"REPLACE", code])).collect())
 }
 
-/// Names what else the source has that no import copies.
+/// Reports the source's script cache and differing settings, which an import does not copy.
 pub(crate) fn tell_not_copied(
     source: &mut Connection,
     cluster: &mut Connection,

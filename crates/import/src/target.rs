@@ -1,4 +1,4 @@
-//! [`Target`]: the cluster that is filled.
+//! [`Target`]: connects to the cluster that is imported into, and tells permanent errors from transient ones.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -13,17 +13,17 @@ use crate::command::Command;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which a cluster may refuse commands, for example without a quorum, before the import gives up.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(300);
-/// The same before anything has begun: an address may be wrong.
+/// Retry time for the first connection. It is short, because an address may be wrong.
 pub(crate) const FIRST_PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A cluster.
+/// The addresses and credentials of a DSTORE cluster.
 #[derive(Clone)]
 pub struct Target {
-    /// Its nodes, `host:port`. The first one that answers is used.
+    /// The nodes' addresses, `host:port`. The first one that answers is used.
     pub addresses: Vec<String>,
-    /// Who logs in.
+    /// The credentials for the cluster.
     pub login: Login,
     /// Opens connections.
     pub dial: Dial,
@@ -71,7 +71,7 @@ impl Databases {
     /// Refuses a command for a database that the cluster does not have. Otherwise it would be executed in another one.
     pub(crate) fn check(&mut self, target: &Target, command: &Command) -> anyhow::Result<()> {
         let (database, until) = (command.database, Instant::now() + PATIENCE);
-        // The first one is always there.
+        // Database 0 always exists.
         while database != 0 && !self.0.contains(&database) {
             let mut client = target.connect()?;
             client.put(&["SELECT", &database.to_string()]);

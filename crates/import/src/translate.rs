@@ -11,7 +11,7 @@ use crate::definitions;
 
 pub(crate) const DELETES_KEPT_KEYS: &str = "it would delete the keys that --existing keep keeps";
 
-/// The commands for the cluster. If there are none, that is reported.
+/// Rewrites a replicated command into commands for the cluster. A command that cannot be copied is reported as refused, and yields none.
 pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &Applier) -> Vec<Command> {
     if let Some(mut commands) = definitions::translate(&command) {
         for drop in commands.extract_if(.., |command| applier.keeps_keys() && definitions::deletes_documents(command)) {
@@ -24,7 +24,7 @@ pub(crate) fn translate(mut command: Command, deadlines: &Deadlines, applier: &A
     if restores_vectors || command.is(&["VADD"]) {
         applier.report().note_vector_set();
     }
-    // A source has no say in who may use the cluster, how it is set up, or in the state of the import's connection.
+    // A source must not change the cluster's users or settings, or the state of the import's connection.
     let is_about_server = resolve(&command.args).is_ok_and(|spec| {
         spec.flags.has(CommandFlags::ADMIN) || matches!(spec.group, Group::Connection | Group::Transactions)
     });
@@ -63,13 +63,13 @@ fn rewrite(args: &mut Vec<Bytes>, deadlines: &Deadlines) -> Option<()> {
     let (of_key, of_field) = (&|ms| deadlines.of_key(ms), &|ms| deadlines.of_field(ms));
     match &args[0].to_ascii_uppercase()[..] {
         b"EXPIRE" | b"PEXPIRE" | b"EXPIREAT" | b"PEXPIREAT" => {
-            // The source passes it on only if its condition has held.
+            // Drop NX, XX, GT and LT: the source replicates the command only if its condition has held.
             args.truncate(3);
             rewrite_time(args, 0, 2, of_key)
         }
         b"SETEX" | b"PSETEX" => rewrite_time(args, 0, 2, of_key),
         b"SET" => {
-            // The same holds for these conditions.
+            // Drop the comparison: the source replicates the SET only if it has held.
             if let Some(at) = (3..args.len() - 1).find(|at| is_any(&args[*at], &["IFEQ", "IFNE", "IFDEQ", "IFDNE"])) {
                 args.drain(at..at + 2);
             }
@@ -124,7 +124,7 @@ fn rewrite_time(args: &mut [Bytes], unit_at: usize, time_at: usize, choose: &dyn
     Some(())
 }
 
-/// Redis also takes options after `FIELDS n ...`, with `each` arguments for a field. Returns the new position of `FIELDS`.
+/// Moves `FIELDS n ...` to the end, since Redis also accepts options after it. A field has `each` arguments. Returns the new position of `FIELDS`.
 fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
     let at = (2..args.len()).find(|at| is_any(&args[*at], &["FIELDS"]))?;
     let length = 2 + each * number::<u32>(args.get(at + 1)?)? as usize;
@@ -133,7 +133,7 @@ fn move_fields_last(args: &mut [Bytes], each: usize) -> Option<usize> {
     Some(at + options)
 }
 
-/// A source sends two forms that it refuses from clients: LIMIT without `~`, which means nothing, and an idempotent XADD with an id.
+/// Rewrites two forms that a source replicates but refuses from clients: LIMIT without `~`, which means nothing, and an idempotent XADD with an id.
 fn rewrite_stream_options(args: &mut Vec<Bytes>) -> Option<()> {
     let mut at = 2;
     loop {
@@ -204,7 +204,7 @@ mod tests {
             ("xadd k nomkstream idmpauto p * idmp 1", "xadd k nomkstream REPLAYED idmpauto p * idmp 1"),
         ] {
             let mut args = command(line).args;
-            // No cut command panics.
+            // A truncated command must not cause a panic.
             (1..args.len()).for_each(|length| _ = rewrite(&mut args[..length].to_vec(), &deadlines));
             rewrite(&mut args, &deadlines);
             let word = |arg: &Bytes| number(arg).and_then(real).map_or_else(|| shown(arg), |ms| format!("+{ms}"));

@@ -7,12 +7,12 @@ use crate::command::Key;
 use crate::key_set::KeySet;
 use crate::moves::Moves;
 
-/// Until the switch begins, it collects only the keys of slots that have moved.
+/// The keys that the next round compares. Until the cutover begins, only the keys of moved slots are collected.
 pub(crate) struct Unverified {
     pub(crate) keys: KeySet,
-    /// Whether any key has to be compared.
+    /// Whether all keys must be compared.
     pub(crate) is_all: bool,
-    /// None unless the source is a Redis Cluster.
+    /// The tracker of slot migrations; none unless the source is a Redis Cluster.
     pub(crate) moves: Option<Moves>,
     is_switching: bool,
 }
@@ -52,7 +52,7 @@ impl Unverified {
         if self.is_switching || self.has_moved(key) { self.keys.insert(key.clone()) } else { Ok(()) }
     }
 
-    /// Notes that a round has ended before it had compared the keys that it took.
+    /// Marks all keys as unverified, after a round has failed and lost the keys that it had taken.
     pub(crate) fn forget(&mut self) {
         self.is_all = true;
         if let Some(moves) = &mut self.moves {
@@ -60,7 +60,7 @@ impl Unverified {
         }
     }
 
-    /// Whether a round should run while the import follows.
+    /// Whether a round of comparisons is due before the cutover.
     pub(crate) fn take_due(&mut self) -> bool {
         self.moves.as_mut().is_some_and(Moves::take_due) || self.is_all
     }

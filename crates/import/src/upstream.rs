@@ -1,4 +1,4 @@
-//! [`Upstream`]: the changes of one server, and how far they are taken.
+//! [`Upstream`]: decodes the replication stream of one server into changes, and tracks the position in it.
 
 use std::io::Read;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use crate::snapshot::READ_BYTES;
 use crate::source::Link;
 use crate::survey::SENTINEL_CHANNEL;
 
-/// A Sentinel publishes every two seconds.
+/// A Sentinel counts as gone after this time without a hello message. It publishes one every two seconds.
 const SENTINEL_SILENCE: Duration = Duration::from_secs(5);
 
 /// A replication link after its RDB.
@@ -19,7 +19,7 @@ pub(crate) struct Upstream {
     pub(crate) id: String,
     link: Link,
     changes: Changes,
-    /// Behind the last change that was taken. Never within a command.
+    /// The position after the last change that `next` has consumed. Never within a command.
     cursor: Cursor,
     heard_at: Instant,
     sentinel_heard_at: Option<Instant>,
@@ -39,12 +39,12 @@ impl Upstream {
         cursor
     }
 
-    /// Bytes of the server's history that are decoded.
+    /// The replication offset up to which the stream is decoded.
     pub(crate) fn offset(&self) -> u64 {
         self.changes.offset()
     }
 
-    /// Bytes that have come and are not read yet.
+    /// Received bytes that still wait in the disk queue.
     pub(crate) fn waiting(&self) -> u64 {
         self.link.stream.waiting()
     }
@@ -63,12 +63,12 @@ impl Upstream {
         self.sentinel_heard_at.is_some_and(|at| at.elapsed() < SENTINEL_SILENCE)
     }
 
-    /// Tells the server that the cluster has all changes that were taken.
+    /// Tells the server that the cluster has all changes up to the cursor.
     pub(crate) fn acknowledge(&self) {
         self.link.applied(self.cursor.position.offset);
     }
 
-    /// Reads a part of what has come, and returns its size. Waits for `patience` if nothing has.
+    /// Feeds one chunk from the disk queue to the decoder, and returns its size. Waits up to `patience` if the queue is empty.
     pub(crate) fn receive(&mut self, patience: Duration) -> anyhow::Result<u64> {
         if !self.link.stream.wait(patience)? {
             return Ok(0);
@@ -80,7 +80,7 @@ impl Upstream {
         Ok(count as u64)
     }
 
-    /// Takes the next change. Messages between Sentinels, or between the nodes of a Redis Cluster, are none.
+    /// Decodes the next change. Skips messages between Sentinels, and between the nodes of a Redis Cluster.
     pub(crate) fn next(&mut self) -> anyhow::Result<Option<Change>> {
         while let Some(mut change) = self.changes.next()? {
             (self.cursor.position.offset, self.cursor.database) = (change.end, change.database);
@@ -95,7 +95,7 @@ impl Upstream {
                 _ => return Ok(Some(change)),
             }
         }
-        // An idle server sends PINGs. A replica that takes its place may not reach back to the last change.
+        // Advance over an idle server's PINGs too: after a failover, the new primary's backlog may not reach back to the last change.
         if !self.changes.is_cut() {
             (self.cursor.position.offset, self.cursor.database) = (self.changes.offset(), self.changes.database());
         }

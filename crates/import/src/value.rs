@@ -13,15 +13,15 @@ use crate::module_value::ModuleValue;
 use crate::pieces::Pieces;
 use crate::vector_set::{Batch, Elements};
 
-/// Size of a value, encoded or not, from which on it is created piece by piece.
+/// A value whose encoded or decoded size reaches this limit is created piece by piece.
 const LARGE_BYTES: usize = 4 << 20;
-/// What an element takes in a payload besides its strings, at most.
+/// An upper bound on an element's size in a payload, without its strings.
 const ELEMENT_OVERHEAD_BYTES: usize = 20;
 
 /// Gives a reader its next bytes.
 pub(crate) type Feed<'a> = dyn FnMut(&mut FileReader) -> anyhow::Result<()> + 'a;
 
-/// Takes the commands for a large value.
+/// A sink for the commands that build a large value.
 pub(crate) trait Output {
     /// The applier, for the cluster's limits and the report.
     fn applier(&self) -> &Applier;
@@ -51,7 +51,7 @@ impl Output for Applier {
 pub(crate) struct Value<'a> {
     pub(crate) key: &'a Key,
     pub(crate) deadline_ms: Option<i64>,
-    /// Of the RDB.
+    /// The RDB version of the value's encoding.
     pub(crate) version: u16,
     pub(crate) kind: Kind,
     pub(crate) deadlines: &'a Deadlines,
@@ -146,7 +146,7 @@ impl Value<'_> {
         Ok(None)
     }
 
-    /// Copies a vector set without its graph. RESTORE creates it, and KV.VRESTORE adds the other elements of a large one.
+    /// Copies a vector set without its HNSW graph. RESTORE creates it, and KV.VRESTORE adds the other elements of a large one.
     fn copy_vector_set(
         &self,
         reader: &mut FileReader,
@@ -204,7 +204,7 @@ impl Value<'_> {
         command
     }
 
-    /// Reads to the end of a value that is not copied. The name of a module, if that is still to come, replaces `why`.
+    /// Skips a value that is not copied, and reports `why`. If the remaining bytes name a module, the reason names that module's type instead.
     fn skip(
         &self,
         mut why: String,
@@ -225,7 +225,7 @@ impl Value<'_> {
         Ok(None)
     }
 
-    /// Executes the commands for what `reader` has kept of a large collection. A second reader takes those bytes apart.
+    /// Turns the bytes that `reader` has buffered of a large collection into commands for `output`. A second reader decodes those bytes.
     fn take_pieces(
         &self,
         begun: Option<(FileReader, Pieces)>,
@@ -272,7 +272,7 @@ fn next(reader: &mut FileReader) -> anyhow::Result<Option<Event<'_>>> {
     }
 }
 
-/// Its size without compression.
+/// An element's uncompressed size, including its overhead in a payload.
 fn size_of_element(element: Element<'_>) -> usize {
     let strings = match element {
         Element::String(text) | Element::Item(text) | Element::Member(text) | Element::Scored { member: text, .. } => {

@@ -1,17 +1,17 @@
-//! Vector sets of any size: [`Elements`] takes one apart as its bytes arrive, and [`Batch`] makes short payloads of the elements.
+//! Vector sets of any size: [`Elements`] decodes a set as its bytes arrive, and [`Batch`] makes short payloads of the elements.
 
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
 
 /// Limits of one payload. The cluster adds all its elements in one log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 512 << 10;
-/// More than an element without links takes in a payload besides its strings.
+/// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
 
-/// The elements of one value.
+/// An incremental decoder of the elements of one vector set.
 pub(crate) struct Elements {
     bytes: Vec<u8>,
-    /// How many of them are read.
+    /// The length of the prefix of `bytes` that is decoded.
     read: usize,
     /// None until the header is complete.
     reader: Option<VectorSetReader>,
@@ -23,13 +23,13 @@ impl Elements {
         Elements { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
     }
 
-    /// Takes the next bytes of the value.
+    /// Moves the next bytes of the value into the decoder.
     pub(crate) fn feed(&mut self, bytes: &mut Vec<u8>) {
         self.bytes.drain(..std::mem::take(&mut self.read));
         self.bytes.append(bytes);
     }
 
-    /// The next element, with the settings of its set. None if that takes more bytes, and at the end.
+    /// The next element, with the settings of its set. None if more input is needed, and at the end.
     pub(crate) fn next(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
         let mut rest = &self.bytes[self.read..];
         if self.reader.is_none() {
@@ -48,7 +48,7 @@ fn unless_cut<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbError> {
 
 /// The elements for the next payload.
 pub(crate) struct Batch {
-    /// Only the first payload has the projection.
+    /// The set's header. Its projection matrix is removed after the first payload.
     header: VectorSetHeader,
     elements: Vec<VectorSetElement>,
     bytes: usize,
@@ -66,7 +66,7 @@ impl Batch {
         }
     }
 
-    /// Adds an element. Returns the payload of the earlier ones if they leave no room for it.
+    /// Adds an element. If it does not fit, first finishes the batch and returns its payload.
     pub(crate) fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
         let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
@@ -76,7 +76,7 @@ impl Batch {
         payload
     }
 
-    /// The payload of the elements since the last one.
+    /// Encodes the collected elements as a payload, and empties the batch.
     pub(crate) fn take(&mut self) -> Vec<u8> {
         let payload = VectorSetWriter::unlinked(&self.header, &std::mem::take(&mut self.elements));
         self.header.projection = None;

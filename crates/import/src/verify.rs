@@ -34,7 +34,7 @@ use crate::records::scratch_file;
 use crate::snapshot::READ_BYTES;
 use crate::value::Value;
 
-/// One pass over some keys, or all.
+/// One pass that compares and repairs the unverified keys, or all keys.
 pub(crate) struct Round<'r, 'a> {
     pub(crate) sides: &'r mut Sides,
     pub(crate) follower: &'r mut Follower<'a>,
@@ -73,14 +73,14 @@ impl Round<'_, '_> {
         Ok(different)
     }
 
-    /// Adds the keys that the cluster has in doubted slots to the unverified ones.
+    /// Marks the cluster's keys as unverified in the doubted slots, where the source may have deleted keys without naming them.
     fn sweep(&mut self) -> anyhow::Result<()> {
         let slots = self.follower.unverified().moves.as_mut().map(Moves::take_doubted).unwrap_or_default();
         if slots.is_empty() {
             return Ok(());
         }
         if self.follower.applier().keeps_keys() {
-            // They cannot be told from kept ones.
+            // Keys that the source has deleted cannot be told from the cluster's own keys.
             self.follower.applier().report().tell_once(
                 "warning: with --existing keep, a key that the source has deleted while its slot moved may remain in the cluster",
             );
@@ -152,7 +152,7 @@ impl Round<'_, '_> {
                     // A primary answers reads until it hears that it has lost a slot. The next round reads the key once more.
                     self.follower.unverified().add(&was.key)?;
                 }
-                // It is no fault that a moved key needs a copy. A deletion is always named.
+                // Copying a migrated key again is expected, and not reported. A deletion is always reported.
                 let is_expected = has_moved && was.kind.is_some();
                 if !is_expected && remaining.iter().all(|difference| difference.key != was.key) {
                     self.follower.applier().report().repair(&was.to_string());
@@ -173,7 +173,7 @@ impl Round<'_, '_> {
         let mut wanted: Vec<&Difference> =
             differences.iter().filter(|found| found.kind != Some(Kind::Module)).collect();
         let keys: BTreeSet<Key> = wanted.iter().map(|difference| difference.key.clone()).collect();
-        // Most differences are changes on their way.
+        // Catch up first: most differences are only replication lag.
         let keys = self.follower.catch_up(&self.sides.source.offsets()?, keys)?;
         wanted.retain(|difference| keys.contains(&difference.key));
         if wanted.is_empty() {

@@ -1,7 +1,7 @@
 //! The cluster's side of `dstore undo`: gives keys the values of an earlier state, while clients write.
 //!
-//! Each key goes through one loop: look at it, decide, and write under a condition that the cluster checks. If the condition fails or
-//! the reply is lost, the loop begins again. So no write is repeated blindly, and nothing needs to be remembered between two runs.
+//! Each key goes through one loop: read it, decide, and write under a condition that the cluster checks. If the condition fails or the reply is lost,
+//! the loop begins again. So no write is repeated blindly, and nothing needs to be remembered between two runs.
 //!
 //! | module | contents |
 //! |---|---|
@@ -28,12 +28,13 @@ use crate::target::Target;
 /// The names of all temporary keys begin with this.
 pub const TEMPORARY_PREFIX: &str = "dstore:undo:";
 
-/// Takes the elements of a collection.
+/// A callback that receives the elements of a collection.
 pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
 
-/// The earlier state. It is a trait because this crate knows neither the engine nor evaluation.
+/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor command
+/// execution.
 pub trait Past {
-    /// The reply to a command that only reads.
+    /// Runs a read-only command on the earlier state.
     ///
     /// # Errors
     ///
@@ -55,17 +56,17 @@ pub trait Past {
 
 /// What an undo may do.
 pub struct Rules {
-    /// Whether changed keys are set back.
+    /// Whether keys that have changed are overwritten with their old values.
     pub overwrites: bool,
-    /// Whether it only looks.
+    /// Whether this is a dry run, which writes nothing.
     pub is_dry: bool,
     /// A key with this version or a higher one is never changed.
     pub protected_version: u64,
-    /// Follows [`TEMPORARY_PREFIX`]. It is the same in all runs of one undo.
+    /// The undo's id, which follows [`TEMPORARY_PREFIX`] in temporary keys. It is the same in all runs of one undo.
     pub id: String,
-    /// A directory for files without names.
+    /// A directory for anonymous temporary files.
     pub directory: PathBuf,
-    /// Ends the work with an error when it is set.
+    /// When this flag is set, the undo stops with an error.
     pub is_stopped: Arc<AtomicBool>,
 }
 
@@ -94,36 +95,36 @@ pub enum ValueType {
 /// A key in the earlier state.
 #[derive(Clone, Copy, Debug)]
 pub struct OldKey {
-    /// Its type.
+    /// The type of the old value.
     pub value_type: ValueType,
-    /// Its version, if an equal version in the cluster proves an equal value.
+    /// The key's old version, if an equal version in the cluster proves an equal value.
     pub version: Option<u64>,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// When the key expires, in milliseconds since the Unix epoch.
     pub deadline_ms: Option<i64>,
-    /// The size of its records.
+    /// The size of the key's stored records.
     pub bytes: u64,
     /// Whether the archive has a newer change that must stay, and that no version shows.
     pub is_protected: bool,
 }
 
-/// What has become of a key.
+/// The outcome of an undo for one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It was missing, and is back.
+    /// The key was missing, and is restored.
     Added,
-    /// It had changed, and is set back.
+    /// The key had changed, and has its old value again.
     Replaced,
-    /// It did not exist then, and is deleted.
+    /// The key did not exist in the earlier state, and is deleted.
     Removed,
-    /// It is as it was.
+    /// The key already matches the earlier state.
     Same,
-    /// Its old deadline has passed, so it is left alone.
+    /// The old value has expired by now, so the key is left alone.
     Expired,
-    /// It has changed, and [`Rules::overwrites`] is off.
+    /// The key has changed, and [`Rules::overwrites`] is off.
     Differs,
-    /// A protected write or deletion wins.
+    /// The key is left alone, because a newer write or deletion must be kept.
     Protected,
-    /// It could not be written, for this reason.
+    /// The key could not be written, for the given reason.
     Failed(String),
 }
 
@@ -131,7 +132,7 @@ pub enum Fate {
 ///
 /// # Errors
 ///
-/// It denies that, cannot be reached for minutes, or is another kind of server.
+/// The server denies TIME or INFO, cannot be reached for minutes, or is not DSTORE.
 pub fn identify(target: &Target) -> anyhow::Result<(String, u64)> {
     let mut cluster = Connection::to_cluster(target);
     let (now_ms, info) = (cluster.run(0, cluster_time_ms)?, cluster.info("raft")?);

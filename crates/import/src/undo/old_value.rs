@@ -17,14 +17,14 @@ use crate::vector_set::{Batch, Elements};
 
 /// Every node accepts arguments of this size.
 pub(super) const VALUE_BYTES_MIN: usize = 1 << 20;
-/// No node has a longer string.
+/// An upper bound on the length of any string that a node stores.
 pub(super) const STRING_BYTES_MAX: usize = 1 << 30;
 /// The size of the pieces of a long string.
 const PIECE_BYTES: usize = 256 << 10;
 /// A vector set with records of this size fits into one payload.
 const SMALL_VECTORS_BYTES: u64 = 16 << 10;
 
-/// See the [module](self).
+/// Reads one key of the earlier state as a DUMP payload, as commands, or as a digest.
 pub(super) struct OldValue<'a> {
     pub(super) past: &'a dyn Past,
     pub(super) key: &'a Key,
@@ -40,15 +40,15 @@ impl OldValue<'_> {
         }
     }
 
-    /// Whether it needs several commands, in a cluster that takes payloads of this size.
+    /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
     pub(super) fn is_large(&self, payload_bytes_max: usize) -> bool {
         self.old.bytes
             > if self.old.value_type == ValueType::VectorSet { SMALL_VECTORS_BYTES } else { payload_bytes_max as u64 }
     }
 
-    /// The payload of a small value. None if nothing is left of it.
+    /// The RESTORE payload of a small value. None if the value is gone, as when all its fields have expired.
     pub(super) fn payload(&self) -> anyhow::Result<Option<Bytes>> {
-        // DUMP would build a graph.
+        // DUMP of a vector set would build an HNSW graph.
         if self.old.value_type == ValueType::VectorSet { self.ask("KV.VDUMP", &[b"0"]) } else { self.ask("DUMP", &[]) }
     }
 

@@ -1,4 +1,4 @@
-//! [`Writer`]: looks at keys in the cluster, decides, and writes, until the fate of each is known.
+//! [`Writer`]: reads keys in the cluster, and restores them with conditional writes, until the outcome (`Fate`) of each is known.
 
 use std::time::Instant;
 
@@ -19,26 +19,26 @@ use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
 /// A larger value is written in pieces, so that it does not hold other clients up.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
 
-/// One connection of an undo.
+/// Restores keys to their earlier state over one connection.
 pub struct Writer<'a> {
     cluster: Connection,
     past: &'a dyn Past,
     rules: &'a Rules,
-    /// The longest argument that the cluster accepts, if it tells.
+    /// The longest argument that the cluster accepts; none if CONFIG GET does not return it.
     value_bytes_max: Option<usize>,
 }
 
-/// A key whose fate is being decided.
+/// The state of one key in the loop of reads and conditional writes.
 struct Task {
     key: Key,
     old: Option<OldKey>,
-    /// Its version at the last look; 0 if it was missing.
+    /// The key's version at the last read; 0 if it was missing.
     version: u64,
-    /// Whether it has changed since the first look.
+    /// Whether the key has changed since the first read.
     has_moved: bool,
-    /// Whether it had its old value at the last look.
+    /// Whether the key had its old value at the last read.
     is_same: bool,
-    /// What a write has done whose reply was lost, if it was executed.
+    /// After a lost reply: the outcome to report if the write turns out to have been executed.
     unconfirmed: Option<Fate>,
     fate: Option<Fate>,
 }
@@ -48,7 +48,7 @@ impl Task {
         self.old.and_then(|old| old.deadline_ms).is_some_and(|ms| ms <= now_ms)
     }
 
-    /// Its fate; none if it must be written.
+    /// The key's outcome if it needs no write; none if it must be written.
     fn decide(&self, rules: &Rules, now_ms: i64) -> Option<Fate> {
         let is_protected = self.old.is_some_and(|old| old.is_protected);
         if self.has_expired(now_ms) {
@@ -81,7 +81,7 @@ impl<'a> Writer<'a> {
     /// The number of names in a full page of [`Writer::names`].
     pub const PAGE_KEYS: usize = 512;
 
-    /// Connects.
+    /// Connects to the cluster, and reads its limit on the size of values.
     ///
     /// # Errors
     ///
@@ -92,12 +92,12 @@ impl<'a> Writer<'a> {
         Ok(Writer { cluster, past, rules, value_bytes_max })
     }
 
-    /// Gives some keys their old state as far as the rules allow; a key without one is deleted. `report` gets each fate that is known,
-    /// also if it fails.
+    /// Restores keys to their old state as far as the rules allow; a key without an old state is deleted. `report` gets each known outcome, even if
+    /// this call fails.
     ///
     /// # Errors
     ///
-    /// The cluster is full, denies a look, or cannot be reached for minutes; or the undo is stopped.
+    /// The cluster is full, denies a read, or cannot be reached for minutes; or the undo is stopped.
     pub fn set_back(
         &mut self,
         database: u64,
@@ -132,7 +132,7 @@ impl<'a> Writer<'a> {
         PAYLOAD_BYTES_MAX.min(self.value_bytes_max.unwrap_or(VALUE_BYTES_MIN) / 2)
     }
 
-    /// Decides the fate of the keys that need no write.
+    /// Reads the keys' versions, compares values where these differ, and sets the outcome of the keys that need no write.
     fn look(&mut self, database: u64, tasks: &mut [Task], is_first: bool) -> anyhow::Result<()> {
         let names = Vec::from_iter(tasks.iter().map(|task| &task.key.name));
         let (versions, mut now_ms) =
@@ -174,7 +174,7 @@ impl<'a> Writer<'a> {
         }
         let (tasks, commands): (Vec<_>, Vec<_>) = additions.into_iter().unzip();
         for (task, written) in tasks.into_iter().zip(guarded::add(&mut self.cluster, &commands)?) {
-            // A client has created the key. If it deletes the key before the next look, that wins too.
+            // A client has created the key. If it deletes the key before the next read, that deletion wins too.
             task.has_moved |= written == Attempt::NotExecuted;
             task.note(written);
         }
@@ -186,7 +186,8 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// The one command that a key needs. Any other key is dealt with at once.
+    /// Returns the single command that restores a key, for the caller to batch. None if the key is handled here: in a dry run, or with a large,
+    /// oversized or expired value.
     fn prepare(&mut self, task: &mut Task) -> anyhow::Result<Option<Command>> {
         let limit = self.value_bytes_max.unwrap_or(STRING_BYTES_MAX);
         let written = match task.old.map(|old| OldValue { past: self.past, key: &task.key, old }) {
@@ -219,11 +220,11 @@ impl<'a> Writer<'a> {
         Ok(None)
     }
 
-    /// The first names of the cluster's keys from `start` on, and before `end` unless that is empty.
+    /// One page of the names of the cluster's keys from `start` on, and before `end` unless that is empty.
     ///
     /// # Errors
     ///
-    /// The cluster denies it, or cannot be reached for minutes.
+    /// The cluster denies KV.RANGE, or cannot be reached for minutes.
     pub fn names(&mut self, database: u64, start: &[u8], end: &[u8]) -> anyhow::Result<Vec<Bytes>> {
         let limit = Self::PAGE_KEYS.to_string();
         self.cluster.run(database, |client| {
@@ -240,7 +241,7 @@ impl<'a> Writer<'a> {
         let [start, end] = [':', ';'].map(|last| format!("{TEMPORARY_PREFIX}{}{last}", self.rules.id));
         loop {
             let names = match self.names(database, start.as_bytes(), end.as_bytes()) {
-                // Such a user has not made any.
+                // A user who is denied this prefix has created no temporary keys.
                 Err(error) if is_final(error.root_cause().to_string().as_bytes()) => return Ok(()),
                 Ok(names) if names.is_empty() => return Ok(()),
                 names => names?,
