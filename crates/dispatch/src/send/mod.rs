@@ -322,6 +322,10 @@ impl Sender {
                 if status.execution != Execution::NotExecuted {
                     return self.give_up_unreadable(id, &status.message);
                 }
+                if sub_batch.maybe_executed {
+                    let text = "UNCERTAIN the leader does not take it, but an earlier attempt may have been executed";
+                    return self.give_up(id, text, true);
+                }
                 let why = if status.failure_cause() == Some(Cause::BodyTooLarge) {
                     "the command or MULTI is larger than half of log_segment_bytes; send less at once"
                 } else {

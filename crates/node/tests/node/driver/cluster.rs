@@ -468,10 +468,19 @@ impl Cluster {
 
     /// The open calls of a node end without their answers, as when its connections break.
     pub(crate) fn break_calls(&mut self, id: u64) {
+        self.fail_calls(id, Code::Unavailable, Execution::MayHaveExecuted);
+    }
+
+    /// The open calls of a node are rejected, as by a leader with lower limits.
+    pub(crate) fn reject_calls(&mut self, id: u64) {
+        self.fail_calls(id, Code::InvalidRequest, Execution::NotExecuted);
+    }
+
+    fn fail_calls(&mut self, id: u64, code: Code, execution: Execution) {
         let open = self.calls.iter().filter(|(_, (caller, _))| *caller == id);
         for call in Vec::from_iter(open.map(|(call, _)| *call)) {
             let (_, token) = self.calls.insert(call, (u64::MAX, 0)).unwrap();
-            let (now, status) = (self.now_at(id), Status::new(Code::Unavailable, Execution::MayHaveExecuted, "broken"));
+            let (now, status) = (self.now_at(id), Status::new(code, execution, "broken"));
             self.machine(id).node.handle_reply(now, token, Err(status)).unwrap();
         }
     }

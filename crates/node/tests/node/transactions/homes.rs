@@ -40,6 +40,20 @@ fn a_guest_runs_once_although_it_is_sent_again(cluster: &mut Cluster) {
 }
 
 #[test]
+fn a_write_whose_second_attempt_is_rejected_is_uncertain() {
+    let cluster = &mut cut_cluster();
+    cluster.loses_answers = true;
+    begin(cluster, 3, "INCR a");
+    cluster.break_calls(3);
+    cluster.pass(20);
+    cluster.reject_calls(3);
+    cluster.loses_answers = false;
+    let reply = replies(cluster, 3, 1).concat();
+    assert!(reply.starts_with("-UNCERTAIN the leader does not take it"), "{reply}");
+    assert_eq!(run(cluster, 1, "GET a"), "$1 1");
+}
+
+#[test]
 fn a_guest_runs_once_although_its_home_dies() {
     for is_committed in [false, true] {
         let cluster = &mut cut_cluster();
