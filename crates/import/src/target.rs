@@ -80,6 +80,9 @@ impl Databases {
                     bail!("the source uses database {database}, which the cluster does not have")
                 }
                 Err(error) if Instant::now() >= until => return Err(error),
+                Ok(Reply::Error(text)) if Instant::now() >= until => {
+                    bail!("the cluster keeps refusing to select database {database}: {}", text.escape_ascii())
+                }
                 // The node has failed, or cannot answer now.
                 Err(_) | Ok(Reply::Error(_)) => std::thread::sleep(RETRY_INTERVAL),
                 Ok(_) => _ = self.0.insert(database),
