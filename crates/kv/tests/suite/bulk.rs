@@ -163,6 +163,26 @@ fn a_bulk_removal_reads_and_writes_far_fewer_records_than_it_removes_members() {
 }
 
 #[test]
+fn ranges_of_scores_are_exact_after_a_removal_and_falling_additions() {
+    let (mut store, mut random, mut model) = (Store::new(1_000), Random(6), Model::default());
+    model.add(&mut store, (0..12_000).map(|number| (number, number)));
+    for (min, max) in [(0, 3_000), (5_000, 9_000)] {
+        run(&mut store, &format!("zremrangebyscore z {min} ({max}"));
+        model.0.retain(|_, score| !(min..max).contains(score));
+        model.add(&mut store, (max - 1_000..max).rev().map(|number| (number, number)));
+    }
+    while sweep_once(&mut store, 300) {}
+    let order = Vec::from_iter(model.in_order().into_iter().map(|member| (model.0[&member], member)));
+    for round in 0..200 {
+        let (min, limit) = (random.below(12_500), [1, 30, 5_000][round % 3]);
+        let max = min + random.below([10, 6_000][round % 2]);
+        let within = order.iter().filter(|(score, _)| (min..=max).contains(score)).take(limit);
+        let found = texts(run(&mut store, &format!("zrangebyscore z {min} {max} limit 0 {limit}")));
+        assert!(found.iter().eq(within.map(|(_, member)| member)), "{min} to {max}, at most {limit}");
+    }
+}
+
+#[test]
 fn a_trimmed_list_keeps_its_order_size_and_deadline() {
     let (mut store, mut random, mut model) = (Store::new(1_000), Random(5), Vec::new());
     for round in 0..40 {

@@ -18,7 +18,7 @@
 //! Invariants: the boundaries in a node increase. A place belongs to the last child whose boundary is not after it, or
 //! else to the first child. So when the first record of a node is removed, the next record takes over its places.
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -84,6 +84,33 @@ pub(crate) struct Path {
     /// The record's place.
     pub(crate) place: Bytes,
     steps: Steps,
+}
+
+impl Path {
+    /// Whether it leads to the first record of the table.
+    pub(crate) fn is_first(&self) -> bool {
+        self.steps.iter().all(|(_, index)| *index == 0)
+    }
+
+    /// Visits the place of its record, and of those that follow in the same node, until `visit` breaks or fails.
+    pub(crate) fn walk<E: From<ViewError>>(
+        &self,
+        records: &Records<'_>,
+        mut visit: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
+    ) -> Result<ControlFlow<()>, E> {
+        if visit(&self.place)?.is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+        let (node, index) = *self.steps.last().expect("a path begins at the root");
+        let stored = read(records, Table::Boundaries, node)?;
+        let at = behind(&stored, false, 0, index + 1).ok_or_else(|| corrupt(node))?;
+        for (place, _) in (Boundaries { rest: &stored[at..], of_nodes: false }) {
+            if visit(place)?.is_break() {
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
 }
 
 fn corrupt(node: u32) -> ViewError {

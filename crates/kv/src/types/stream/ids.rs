@@ -91,21 +91,8 @@ pub(crate) fn parse_end(text: &[u8]) -> Result<StreamId, Stop> {
 
 /// An id as `ms-seq`, with one allocation.
 pub(super) fn text(id: StreamId) -> Bytes {
-    // Two numbers of up to 20 digits, each behind a dash. They are written from the end.
-    let mut text = [b'-'; 42];
-    let mut at = text.len();
-    for mut number in [id.seq, id.ms] {
-        loop {
-            at -= 1;
-            text[at] = b'0' + (number % 10) as u8;
-            number /= 10;
-            if number == 0 {
-                break;
-            }
-        }
-        at -= 1;
-    }
-    Bytes::copy_from_slice(&text[at + 1..])
+    let (mut ms, mut seq) = (itoa::Buffer::new(), itoa::Buffer::new());
+    [ms.format(id.ms), "-", seq.format(id.seq)].concat().into()
 }
 
 /// The next id; none after the highest.

@@ -18,7 +18,7 @@ pub(crate) mod place;
 pub(crate) mod ranges;
 pub(crate) mod take;
 
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_rdb::{Entry, Listpack, ListpackBuf, ScoreText};
@@ -257,7 +257,7 @@ impl<'a> SortedSet<'a> {
         &self,
         (from, to): (&[u8], &[u8]),
         reverse: bool,
-        (skip, take): (u64, u64),
+        (mut skip, mut take): (u64, u64),
         visit: &mut Visit<'_>,
     ) -> Result<(), Stop> {
         if from >= to || take == 0 || skip >= self.len {
@@ -277,6 +277,11 @@ impl<'a> SortedSet<'a> {
             }
             Members::Large(large) => large,
         };
+        if !reverse && skip == 0 && (!from.is_empty() || to != END) {
+            let ControlFlow::Continue(visited) = large.each_near((from, to), take, visit)? else { return Ok(()) };
+            skip = visited;
+            take -= visited;
+        }
         let (from, to) = (self.position(from)?, self.position(to)?);
         let left = to.saturating_sub(from).saturating_sub(skip);
         let wanted = left.min(take);

@@ -9,7 +9,7 @@
 //! the set is. Scores in a page are in their order-preserving form: see [`ordered`](super::place::ordered).
 
 use std::cmp::Ordering;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 use dstore_storage::layout::head::Head;
@@ -315,12 +315,13 @@ impl<'a> Large<'a> {
         let old = self.page(&path.place)?;
         if place < path.place {
             // No earlier page covers this place, so this page must start earlier from now on.
-            let members = entries(&old).count() as u64;
-            self.vacate(&place)?;
+            // The first page then takes all lower places, so that falling scores do not move it again and again.
+            let (start, members) = (if path.is_first() { &[] } else { &place[..] }, entries(&old).count() as u64);
+            self.vacate(start)?;
             self.table.records.remove(Table::Order, &path.place);
-            self.put_page(&place, &[&old]);
+            self.put_page(start, &[&old]);
             self.counts.removed(&mut self.table.records, &path.place, members)?;
-            self.counts.added(&mut self.table.records, &place, members)?;
+            self.counts.added(&mut self.table.records, start, members)?;
             path = self.counts.path(&self.table.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
         }
         let at = path.place.clone();
@@ -395,10 +396,19 @@ impl<'a> Large<'a> {
 
     /// Deletes a detached page, and the records of its members that were not added again.
     fn delete_detached(&mut self, at: &[u8], page: &[u8]) -> Result<(), Stop> {
+        // Mostly one counted page covers the places of all its members, so that page is looked up once.
+        let ends =
+            [entries(page).next(), entries(page).last()].map(|entry| entry.map_or_else(Vec::new, |it| it.place()));
+        let counted = match self.counts.paths(&self.table.records, [&ends[0], &ends[1]])? {
+            [Some(first), Some(last)] if first.place == last.place => Some(self.page(&first.place)?),
+            _ => None,
+        };
         for entry in entries(page) {
+            let lacks =
+                |page: &Bytes| Ok(!entries(page).any(|it| it.score == entry.score && it.member == entry.member));
             if let Some(score) = self.recorded_score(entry.member)?
                 && ordered(score) == *entry.score
-                && self.is_stale(entry.member, score)?
+                && counted.as_ref().map_or_else(|| self.is_stale(entry.member, score), lacks)?
             {
                 self.table.set(entry.member, None)?;
             }
@@ -441,6 +451,29 @@ impl<'a> Large<'a> {
         let Some(Found { place: at, before }) = self.counts.find(&self.table.records, place)? else { return Ok(0) };
         let page = self.page(&at)?;
         Ok(before + entries(&page).take_while(|entry| entry.compare(place).is_lt()).count() as u64)
+    }
+
+    /// Visits up to `take` members with places in `from..to`, without finding their positions. It ends with the pages of one node of
+    /// the counts, and then returns how many members it has visited. It breaks if no others are wanted.
+    pub(super) fn each_near(
+        &self,
+        (from, to): (&[u8], &[u8]),
+        take: u64,
+        visit: &mut Visit<'_>,
+    ) -> Result<ControlFlow<(), u64>, Stop> {
+        let Some(path) = self.counts.path(&self.table.records, from)? else { return Ok(ControlFlow::Break(())) };
+        let mut visited = 0;
+        let flow = path.walk::<Stop>(&self.table.records, |at| {
+            for entry in entries(&self.page(at)?).skip_while(|entry| entry.compare(from).is_lt()) {
+                if visited == take || entry.compare(to).is_ge() {
+                    return Ok(ControlFlow::Break(()));
+                }
+                entry.show(visit)?;
+                visited += 1;
+            }
+            Ok(if visited == take { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        Ok(flow.map_continue(|()| visited))
     }
 
     /// Visits the members at these positions, in ascending order.
