@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_kv::{Need, View, ViewError, Visitor};
+use dstore_kv::{Need, RemoteRanges, View, ViewError, Visitor};
 use dstore_range::blocking::may_serve;
 use dstore_storage::Direction;
 use dstore_storage::layout::key;
@@ -103,6 +103,10 @@ impl View for FilledView<'_> {
             self.filled.note_use(key, *is_due);
         }
         self.below.get(key)
+    }
+
+    fn remote(&self) -> Option<&dyn RemoteRanges> {
+        self.below.remote()
     }
 
     /// Refuses a scan over several keys, which would lock them all for the whole batch.

@@ -54,7 +54,7 @@ pub trait View {
         Ok(false)
     }
 
-    /// The ranges whose indexes this view does not have. A view that passes [`View::read_indexed`] on to several ranges must pass this on too.
+    /// The ranges whose records and indexes are on other nodes. A view over several ranges must pass this on.
     fn remote(&self) -> Option<&dyn RemoteRanges> {
         None
     }

@@ -119,7 +119,7 @@ fn few_pages_and_bytes_are_fetched() {
         (format!("EXISTS z {}", many("b#", 100)), ":100", 2, 3_000),
         ("DBSIZE".into(), ":2006", 3, 300),
         ("KEYS *1999".into(), "*1 $5 b1999", 3, 500),
-        ("MULTI; HMGET ah f1 f2; SISMEMBER as m3; GET z; EXEC".into(), "*3 *2 $1 1 $1 2 :1 $-1", 3, 1_000),
+        ("MULTI; HMGET ah f1 f2; SISMEMBER as m3; GET z; EXEC".into(), "*3 *2 $1 1 $1 2 :1 $-1", 3, 3_500),
         ("SUNIONSTORE z as".into(), ":2000", 14, 300_000),
         (sum.into(), ":499500", 70, 200_000),
     ] {
