@@ -1,6 +1,7 @@
 //! Eight times more data than memory, beside Kvrocks with as much memory. Both sync each write.
 
-use std::path::Path;
+use std::fs::File;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -38,7 +39,7 @@ const IDLE_LOOKS_MAX: usize = 600;
 /// A server with its files. The fields are dropped in this order.
 struct Side {
     server: Server,
-    _cap: Option<Cap>,
+    cap: Option<Cap>,
     scratch: Scratch,
 }
 
@@ -47,11 +48,17 @@ impl Side {
         let (scratch, cap_mib) = (Scratch::new("bench-large"), options::number("CAP_MIB", 0)?);
         let server = start(&scratch)?;
         let cap = (cap_mib > 0).then(|| Cap::of_memory(server.pid(), cap_mib << 20)).transpose()?;
-        Ok(Side { server, _cap: cap, scratch })
+        Ok(Side { server, cap, scratch })
     }
 
     /// Runs a load, and waits for its compactions. Their processor time counts too.
     fn measure(&self, load: Load, during: Duration, seed: u64) -> anyhow::Result<Run> {
+        if self.cap.is_none() {
+            // Some kernels drop the cached pages of a server that waits for its turn.
+            for mut table in tables(self.scratch.path())?.iter().flat_map(File::open) {
+                std::io::copy(&mut table, &mut std::io::sink())?;
+            }
+        }
         let cpu = || usage::cpu(&[self.server.pid()]);
         let before = cpu();
         let figures = load.run(self.server.address(), during, seed)?;
@@ -123,17 +130,21 @@ fn start_kvrocks(scratch: &Scratch, memory_mib: usize) -> anyhow::Result<Server>
     Ok(start_redis_like(&kvrocks(&requirements()), scratch, &directory, &Vec::from_iter(settings.split(' '))))
 }
 
-/// The size of RocksDB's table files below a directory.
-fn table_mib(directory: &Path) -> anyhow::Result<f64> {
-    let mut mib = 0.0;
+/// RocksDB's table files below a directory. A compaction may delete any of them at any time.
+fn tables(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
     for entry in std::fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let path = entry?.path();
         if path.is_dir() {
-            mib += table_mib(&path)?;
+            found.extend(tables(&path)?);
         } else if path.extension().is_some_and(|extension| extension == "sst") {
-            // A replaced table may be deleted just now.
-            mib += path.metadata().map_or(0, |file| file.len()) as f64 / f64::from(1 << 20);
+            found.push(path);
         }
     }
-    Ok(mib)
+    Ok(found)
+}
+
+fn table_mib(directory: &Path) -> anyhow::Result<f64> {
+    let bytes: u64 = tables(directory)?.iter().flat_map(std::fs::metadata).map(|file| file.len()).sum();
+    Ok(bytes as f64 / f64::from(1 << 20))
 }
