@@ -42,6 +42,11 @@ fn the_data_directory_of_a_released_node_opens_whole() {
 }
 
 #[test]
+fn the_collections_of_a_released_node_stay_whole_when_they_get_pages() {
+    check_every_release("conversion");
+}
+
+#[test]
 fn the_data_directories_of_a_released_cluster_open_whole() {
     check_every_release("cluster");
 }

@@ -4,6 +4,7 @@ import argparse
 import contextlib
 from pathlib import Path
 
+import conversion
 import finalization
 import interface
 import sharded
@@ -24,6 +25,7 @@ STEPS = {
     **{name: [check] for name, check in CHECKS.items()},
     "sharding": [stored.check_sharding],
     "finalization": [finalization.check],
+    "conversion": [conversion.check],
     "docs": [docs.check],
     # A release must pass the checks against its own record.
     "record": [stored.record_cluster, stored.record_node, sharded.record, interface.record, *CHECKS.values()],

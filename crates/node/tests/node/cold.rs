@@ -38,8 +38,20 @@ fn a_read_waits_elsewhere_and_others_are_served() {
 }
 
 #[test]
-fn what_is_still_not_in_memory_after_three_prefetches_is_waited_for() {
+fn the_engine_is_not_asked_again_for_what_a_prefetch_has_read() {
     let mut driver = cold();
+    let client = driver.connect();
+    driver.request(client, "GET key:1");
+    assert_eq!(driver.call(client, "GET key:2"), "");
+    driver.read_one();
+    assert_eq!(driver.replies(client), "$1 1 | $1 2");
+    assert!(driver.readings.is_empty());
+}
+
+#[test]
+fn what_is_still_not_in_memory_after_three_prefetches_is_waited_for() {
+    let mut driver = cold().restart_with(NodeLimits { caches_prefetched: false, ..limits() });
+    set_cold(&driver, true);
     let client = driver.connect();
     driver.request(client, "GET key:1");
     assert_eq!(driver.call(client, "GET key:2"), "");

@@ -106,7 +106,7 @@ fn a_copy_shows_at_once_and_writers_wait_for_it() {
     let cluster = &mut with_a_large_set();
     let steps = copy_partly(cluster);
     assert_eq!(run(cluster, 1, "SCARD z"), ":0");
-    begin(cluster, 2, "SADD z 0m");
+    begin(cluster, 2, &format!("SADD z {:0170}m", 0));
     heal(cluster);
     deliver(cluster, 1, &steps);
     assert_eq!((replies(cluster, 3, 1), replies(cluster, 2, 1)), (vec![":1".to_owned()], vec![":0".to_owned()]));
