@@ -16,6 +16,7 @@ use dstore_resp::ProtocolVersion;
 
 use crate::eval::error::ViewError;
 use crate::eval::overflow::Overflow;
+use crate::eval::page_writes::PageWrites;
 
 /// The cost of a record besides its bytes: a lookup takes about as long as reading this much.
 pub const RECORD_BYTES: u64 = 512;
@@ -65,8 +66,7 @@ pub struct Meter<'a> {
     shown_version: Cell<u64>,
     /// Memory of the events `keymiss` of all its commands.
     pub(crate) miss_bytes: Cell<usize>,
-    /// The size of the pages of members that its commands have rewritten. A page counts once for each command.
-    pub(crate) rewritten_page_bytes: Cell<usize>,
+    pub(crate) page_writes: PageWrites,
 }
 
 impl<'a> Meter<'a> {
@@ -94,7 +94,7 @@ impl<'a> Meter<'a> {
             protocol: Cell::default(),
             shown_version: Cell::new(0),
             miss_bytes: Cell::new(0),
-            rewritten_page_bytes: Cell::new(0),
+            page_writes: PageWrites::default(),
         }
     }
 

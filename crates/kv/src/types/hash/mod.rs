@@ -339,7 +339,8 @@ impl<'a> Hash<'a> {
                 field.deadline_ms
             }
         };
-        self.len -= 1;
+        // A pass that has yet to fetch tombstones from another node may find too many members.
+        self.len = self.len.saturating_sub(1);
         Ok(Some(deadline_ms))
     }
 

@@ -260,7 +260,8 @@ impl<'a> Set<'a> {
                 found.data().is_some()
             }
         };
-        self.len -= u64::from(existed);
+        // A pass that has yet to fetch tombstones from another node may find too many members.
+        self.len = self.len.saturating_sub(existed.into());
         Ok(existed)
     }
 

@@ -111,6 +111,16 @@ fn a_scan_finds_all_keys_and_random_draws_come_to_an_end() {
 }
 
 #[test]
+fn members_with_tombstones_are_gone_for_other_nodes_too() {
+    let mut limits = limits();
+    limits.commands.rewritten_page_bytes_max = 1_000;
+    let cluster = &mut cut_cluster_with(limits);
+    assert_eq!(run(cluster, 1, &format!("SADD as {}; SREM as {}", many("m#", 500), many("m#", 497))), ":497");
+    let lines = format!("MULTI; SREM as {}; SUNIONSTORE z as; SISMEMBER as m7; EXEC", many("m#", 498));
+    assert_eq!(relay(cluster, &lines, |_, _| {}).0, "*3 :1 :2 :0");
+}
+
+#[test]
 fn few_pages_and_bytes_are_fetched() {
     let cluster = &mut cut_cluster();
     fill(cluster);

@@ -18,6 +18,7 @@ use super::page::{HASHES, Prefix};
 const FLAG_LAYOUT: u8 = 0x40;
 /// The head has the positions of an unfinished conversion.
 const FLAG_CONVERTING: u8 = 0x20;
+const FLAG_TOMBSTONES: u8 = 0x10;
 
 /// The count of single members in a collection without a layout. No command removes or adds so many.
 const UNCOUNTED: u64 = u64::MAX / 2;
@@ -34,6 +35,8 @@ pub(super) struct Layout {
     pub(super) converted: u64,
     /// Below this hash, all short members are in pages, and there is no tombstone. `merged <= converted`.
     pub(super) merged: u64,
+    /// Whether there may be tombstones from `merged` on. It is flag 0x10.
+    pub(super) has_tombstones: bool,
     /// The depth at which a lookup tries first. Any value is correct.
     pub(super) depth: u8,
 }
@@ -57,7 +60,7 @@ impl Layout {
     /// The layout of a new, empty collection.
     pub(super) fn new(generation: u64, has_pages: bool) -> Layout {
         let (single, converted) = if has_pages { (0, HASHES) } else { (UNCOUNTED, 0) };
-        Layout { seed: generation, paged: 0, single, converted, merged: converted, depth: 0 }
+        Layout { seed: generation, paged: 0, single, converted, merged: converted, has_tombstones: false, depth: 0 }
     }
 
     /// Splits the bytes behind a head into the layout, the type's flags and the type's fields.
@@ -72,13 +75,14 @@ impl Layout {
             single: rest.try_get_u64().ok()?,
             converted: HASHES,
             merged: HASHES,
+            has_tombstones: flags & FLAG_TOMBSTONES != 0,
             depth: rest.try_get_u8().ok().filter(|depth| *depth <= Prefix::DEPTH_MAX)?,
         };
         if flags & FLAG_CONVERTING != 0 {
             layout.converted = rest.try_get_u64().ok()?;
             layout.merged = rest.try_get_u64().ok()?;
         }
-        Some((layout, flags & !(FLAG_LAYOUT | FLAG_CONVERTING), rest))
+        Some((layout, flags & !(FLAG_LAYOUT | FLAG_CONVERTING | FLAG_TOMBSTONES), rest))
     }
 
     /// The inverse of [`Layout::decode`].
@@ -89,7 +93,7 @@ impl Layout {
             encoded.extend_from_slice([self.seed, self.paged, self.single].map(u64::to_be_bytes).as_flattened());
             encoded.push(self.depth);
             if self.merged < HASHES {
-                encoded[0] |= FLAG_CONVERTING;
+                encoded[0] |= FLAG_CONVERTING | if self.has_tombstones { FLAG_TOMBSTONES } else { 0 };
                 encoded.extend_from_slice([self.converted, self.merged].map(u64::to_be_bytes).as_flattened());
             }
         }

@@ -157,7 +157,9 @@ impl<'a> MemberTable<'a> {
 
     #[inline]
     fn has_tombstone(&self, hash: u32, name: &[u8]) -> Result<bool, ViewError> {
-        Ok(u64::from(hash) >= self.layout.merged && self.records.get(Table::Tombstones, &place(hash, name))?.is_some())
+        Ok(self.layout.has_tombstones
+            && u64::from(hash) >= self.layout.merged
+            && self.records.get(Table::Tombstones, &place(hash, name))?.is_some())
     }
 
     /// Looks a member up, for [`MemberTable::put`] or [`MemberTable::remove`].
@@ -246,14 +248,13 @@ impl<'a> MemberTable<'a> {
     fn claim_page<'f>(&mut self, found: &'f Found<'_>) -> Option<&'f Page> {
         assert!(self.loaded.is_none(), "a loaded table is only read");
         let page = found.page.as_ref()?;
+        let id = (self.records.generation(), page.prefix.start);
         if let Some(meter) = self.records.meter()
             && !self.records.has_changed(Table::MemberPages, &page.prefix.start.to_be_bytes())
+            && !meter.page_writes.try_rewrite(id, page.body.len(), self.rewritten_bytes_max)
         {
-            if meter.rewritten_page_bytes.get() >= self.rewritten_bytes_max {
-                self.layout.merged = self.layout.merged.min(found.hash.into());
-                return None;
-            }
-            meter.rewritten_page_bytes.update(|bytes| bytes + page.body.len());
+            self.layout.merged = self.layout.merged.min(found.hash.into());
+            return None;
         }
         Some(page)
     }
@@ -263,7 +264,10 @@ impl<'a> MemberTable<'a> {
         if !found.in_page.is_empty() {
             match self.claim_page(found) {
                 Some(page) => self.replace_entry(found, page, &[])?,
-                None => self.records.put_parts(Table::Tombstones, &place(found.hash, found.name), &[]),
+                None => {
+                    self.layout.has_tombstones = true;
+                    self.records.put_parts(Table::Tombstones, &place(found.hash, found.name), &[]);
+                }
             }
         }
         Ok(())

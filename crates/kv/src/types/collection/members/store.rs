@@ -19,16 +19,13 @@ use crate::types::collection::records::Table;
 /// A write converts members until it has read so much, in the meter's units: about thirty short ones.
 const CONVERSION_COST: u64 = 16 << 10;
 
-/// Work that has spent more converts nothing. This bounds what conversion adds to the log entry of a MULTI or script.
-const CONVERTING_SPENT_MAX: u64 = 256 << 10;
-
 impl<'a> MemberTable<'a> {
     /// Moves the next short members into pages, if any are left. A table without pages must have exactly `len` members.
     pub(crate) fn convert_some(&mut self, evaluation: &Evaluation<'_>, len: u64) -> Result<(), ViewError> {
         if self.layout.merged == HASHES
             || !evaluation.context.state.features.has_member_pages
-            || evaluation.context.meter.spent() > CONVERTING_SPENT_MAX
             || self.records.may_be_remote()
+            || !evaluation.context.meter.page_writes.try_convert()
         {
             return Ok(());
         }
@@ -43,7 +40,7 @@ impl<'a> MemberTable<'a> {
         }
         let (from, mut end) = (self.layout.merged, HASHES);
         let tombstones =
-            if from < self.layout.converted { self.next_short(Table::Tombstones, from, &mut end)? } else { Vec::new() };
+            if self.layout.has_tombstones { self.next_short(Table::Tombstones, from, &mut end)? } else { Vec::new() };
         for [name, _] in &tombstones {
             self.remove_entry(&self.find(name)?)?;
         }

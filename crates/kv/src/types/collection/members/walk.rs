@@ -78,18 +78,18 @@ impl MemberTable<'_> {
         self.records.expect(self.layout.paged * MEMBER_COST as u64 + self.layout.single * RECORD_BYTES)
     }
 
-    /// Visits at least `count` members from a cursor on, if there are as many, and returns the next cursor; 0 at the end.
+    /// Visits about `count` members from a cursor on, and returns the next cursor; 0 at the end.
     pub(crate) fn scan(&self, cursor: u64, count: u64, visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<u64, ViewError> {
         let mut show = |step: &mut Step, entry: Entry<'_>| {
             step.take(entry)?;
             visit(entry.name, entry.data);
             ControlFlow::Continue(())
         };
-        // The step ends where either kind of members reaches the count.
+        // The step ends where either kind of members reaches the count. Hidden entries count too, so that its work is bounded.
         let mut end = HASHES;
-        if self.layout.single > 0 {
+        if !self.layout.has_only_pages() {
             let mut paged = Step::new(count, end);
-            _ = self.walk_pages(cursor..end, |entry| paged.take(entry))?;
+            _ = self.walk_entries(cursor..end, |entry| Ok(paged.take(entry)))?;
             let mut single = Step::new(count, paged.end);
             self.walk_single(cursor..paged.end, |entry| show(&mut single, entry))?;
             end = single.end;
@@ -127,6 +127,17 @@ impl MemberTable<'_> {
         hashes: Range<u64>,
         mut visit: impl FnMut(Entry<'_>) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, ViewError> {
+        self.walk_entries(hashes, |entry| {
+            Ok(if self.has_tombstone(entry.hash, entry.name)? { ControlFlow::Continue(()) } else { visit(entry) })
+        })
+    }
+
+    /// Visits the entries of pages, also those with a tombstone.
+    fn walk_entries(
+        &self,
+        hashes: Range<u64>,
+        mut visit: impl FnMut(Entry<'_>) -> Result<ControlFlow<()>, ViewError>,
+    ) -> Result<ControlFlow<()>, ViewError> {
         if self.layout.paged == 0 || hashes.is_empty() {
             return Ok(ControlFlow::Continue(()));
         }
@@ -134,7 +145,7 @@ impl MemberTable<'_> {
             let (mut cost, mut flow) = (0, ControlFlow::Continue(()));
             for entry in entries(body).filter(|entry| hashes.contains(&entry.hash.into())) {
                 cost += MEMBER_COST;
-                if !self.has_tombstone(entry.hash, entry.name)? && visit(entry).is_break() {
+                if visit(entry)?.is_break() {
                     flow = ControlFlow::Break(());
                     break;
                 }
