@@ -78,6 +78,7 @@ impl Executor {
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
         let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
         state.features.has_short_cursors = false;
+        state.features.has_member_pages = false;
         Executor {
             settings: Arc::new(Settings { limits, state }),
             library_version: 0,
@@ -172,6 +173,8 @@ impl Executor {
             let applied = level::applied(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features(applied).has_short_cursors || replica.state().span().is_some();
+            // A coordinator evaluates writes with the settings of its own replica, which may be a follower.
+            state.features.has_member_pages |= level::features(applied).has_member_pages;
         }
         replica
             .state()
