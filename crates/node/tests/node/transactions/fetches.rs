@@ -122,14 +122,20 @@ fn members_with_tombstones_are_gone_for_other_nodes_too() {
 
 #[test]
 fn few_pages_and_bytes_are_fetched() {
-    let cluster = &mut cut_cluster();
+    // From level 16 on, a member comes with those that share its record.
+    assert_little_is_fetched(15, 1_000);
+    assert_little_is_fetched(16, 3_500);
+}
+
+fn assert_little_is_fetched(level_max: u32, member_bytes_max: usize) {
+    let cluster = &mut cut_cluster_with(NodeLimits { level_max, ..limits() });
     fill(cluster);
     let sum = "EVAL local\ts=0\tfor\ti=0,999\tdo\ts=s+redis.call('get','b'..i)end\treturn(s) 2 a z";
     for (lines, reply, pages_max, bytes_max) in [
         (format!("EXISTS z {}", many("b#", 100)), ":100", 2, 3_000),
         ("DBSIZE".into(), ":2006", 3, 300),
         ("KEYS *1999".into(), "*1 $5 b1999", 3, 500),
-        ("MULTI; HMGET ah f1 f2; SISMEMBER as m3; GET z; EXEC".into(), "*3 *2 $1 1 $1 2 :1 $-1", 3, 3_500),
+        ("MULTI; HMGET ah f1 f2; SISMEMBER as m3; GET z; EXEC".into(), "*3 *2 $1 1 $1 2 :1 $-1", 3, member_bytes_max),
         ("SUNIONSTORE z as".into(), ":2000", 14, 300_000),
         (sum.into(), ":499500", 70, 200_000),
     ] {
