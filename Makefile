@@ -57,7 +57,7 @@ test-packages: packages
 # What `scripts/profile` has recorded, if it was with this version of Rust.
 PROFILE := $(wildcard $(CURDIR)/packaging/profile/rustc-$(word 2,$(shell rustc --version 2>/dev/null)).profdata)
 build: packages
-	$(if $(PROFILE),RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(PROFILE) -Cllvm-args=-no-pgo-warn-mismatch") cargo build $(CARGO_FLAGS) -p dstore-server
+	$(if $(PROFILE),RUSTC_WRAPPER=$(CURDIR)/scripts/rustc-pinned RUSTFLAGS="$$RUSTFLAGS -Cprofile-use=$(PROFILE) -Cllvm-args=-no-pgo-warn-mismatch") cargo build $(CARGO_FLAGS) -p dstore-server
 
 profile: test-packages
 	@scripts/profile
