@@ -83,6 +83,7 @@ fn others_are_served_while_a_command_takes_long() {
         ("BITCOUNT of 1 MiB", words("BITCOUNT big"), None),
         ("DEL of 10,000 keys", some("DEL", 10_000), None),
         ("UNLINK of 50,000 keys", some("UNLINK", 50_000), None),
+        ("DEL of all keys", some("DEL", keys), None),
         ("FLUSHALL", words("FLUSHALL"), None),
     ];
     println!("| command, {keys} keys | takes ms | GETs of others: p50 ms | p99 | longest |");
@@ -161,7 +162,10 @@ fn a_transaction_a_reply_and_an_entry_have_their_limits() {
     assert_eq!(call(&mut client, &many("EXISTS", 60_000)), Reply::Simple("QUEUED".into()));
     assert!(refusal(call(&mut client, &many("DEL", 50_000))).contains("it may hold 100000 commands"));
     assert!(refusal(call(&mut client, &["EXEC"])).starts_with("EXECABORT"));
+    call(&mut client, &["MULTI"]);
     assert!(refusal(call(&mut client, &many("DEL", 50_001))).contains("one command may change 50000"));
+    call(&mut client, &["DISCARD"]);
+    assert_eq!(call(&mut client, &many("DEL", 50_001)), Reply::Integer(0));
     assert_eq!(call(&mut client, &many("DEL", 50_000)), Reply::Integer(0));
     // The changes of a transaction are one entry: a few words may ask for many of them.
     assert_eq!(call(&mut client, &["SET", "k", &value]), Reply::Simple("OK".into()));

@@ -142,7 +142,7 @@ impl Gateway {
         id
     }
 
-    /// A client disconnected. Its requests in flight are still executed.
+    /// A client disconnected. Its requests in flight are still executed, but a large deletion sends no further chunk.
     pub fn disconnect(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get(id) {
             self.erasures.note_unanswered(session, self.dispatcher.sender.unanswered(id));

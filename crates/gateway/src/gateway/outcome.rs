@@ -202,6 +202,10 @@ impl Gateway {
                 reply
             }
             (Expects::Reply | Expects::Unblocked | Expects::Exec(_) | Expects::Setting, Done::Reply(reply)) => reply,
+            (Expects::Chunk(mut deletion), Done::Reply(reply)) => {
+                let Some(reply) = deletion.handle_reply(reply) else { return self.submit_chunk(env, id, deletion) };
+                reply
+            }
             (Expects::Rows, Done::Reply(reply)) => self
                 .cursors
                 .open(env.now.mono, session.user(), &work.commands()[0], reply)

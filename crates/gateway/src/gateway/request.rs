@@ -17,9 +17,9 @@ use crate::commands::{monitor, script_kill};
 use crate::env::Env;
 
 use crate::reply::{NO_AUTH, OrError, fail};
-use crate::session::{Blocked, Expects, MessagePaths, Session};
+use crate::session::{Blocked, Deletion, Expects, MessagePaths, Session};
 
-/// Maximum keys that one command may change, since no other client is served meanwhile.
+/// Maximum keys that one command may change atomically, since no other client is served meanwhile. A larger [`Deletion`] runs in chunks.
 const CHANGED_KEYS_MAX: usize = 50_000;
 /// The start of HTTP request lines. If a malicious web page makes a browser send a request here, the connection closes
 /// before the commands in its body are read, as in Redis.
@@ -110,7 +110,15 @@ impl Gateway {
             self.tracking.note_reads(id, std::slice::from_ref(&command), &self.settings.limits().commands);
         }
         self.show(env.now, id, &command);
+        if command.args.len() > 1 + CHANGED_KEYS_MAX && Deletion::takes(spec) {
+            return self.submit_chunk(env, id, Box::new(Deletion::new(command)));
+        }
         self.submit(env, id, Work::One(command), None, expects);
+    }
+
+    #[cold]
+    pub(super) fn submit_chunk(&mut self, env: Env<'_>, id: SessionId, mut deletion: Box<Deletion>) {
+        self.submit(env, id, Work::One(deletion.next_chunk()), None, Expects::Chunk(deletion));
     }
 
     /// Decides on a request while the users may be stale. None if the latest users have just ended its session.
@@ -176,7 +184,11 @@ impl Gateway {
         if spec.traits.has(Traits::MATCHES) && args.iter().any(is_long) {
             return fail("ERR the pattern is too long");
         }
-        if args.len() > CHANGED_KEYS_MAX && spec.writes() && spec.keys(args).count() > CHANGED_KEYS_MAX {
+        if args.len() > CHANGED_KEYS_MAX
+            && spec.writes()
+            && (in_multi || !Deletion::takes(spec))
+            && spec.keys(args).count() > CHANGED_KEYS_MAX
+        {
             return fail(format!("ERR too many keys: one command may change {CHANGED_KEYS_MAX}; use several commands"));
         }
         // For a full range on another node, its leader refuses the whole block.

@@ -8,6 +8,7 @@
 //! Invariants: each pending slot belongs to one item in the dispatcher, in the same order. A reply is sent when its slot is
 //! the first.
 
+mod deletion;
 mod library;
 mod paths;
 mod table;
@@ -24,6 +25,7 @@ use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply};
 use dstore_wire::messages::Administer;
 use dstore_wire::{SessionId, bytes_of};
 
+pub(crate) use self::deletion::Deletion;
 pub(crate) use self::library::Library;
 pub(crate) use self::paths::MessagePaths;
 pub(crate) use self::table::Sessions;
@@ -207,6 +209,8 @@ pub(crate) enum Expects {
     Exec(Vec<Step>),
     /// The versions of watched keys, for the transaction with this number.
     Versions { transaction: u64 },
+    /// The reply to one chunk of a large deletion.
+    Chunk(Box<Deletion>),
 }
 
 impl Expects {
@@ -214,7 +218,7 @@ impl Expects {
     fn is_barrier(&self) -> bool {
         match self {
             Expects::Reply | Expects::Versions { .. } => false,
-            Expects::Rows | Expects::Unblocked | Expects::Users { .. } | Expects::Setting => true,
+            Expects::Rows | Expects::Unblocked | Expects::Users { .. } | Expects::Setting | Expects::Chunk(_) => true,
             Expects::Exec(steps) => steps.iter().any(|step| matches!(step, Step::Here(_) | Step::Users { .. })),
         }
     }
@@ -449,8 +453,11 @@ impl Session {
 
     /// Adds a slot for the reply to the current request, which a range executes.
     #[inline]
-    pub(crate) fn expect(&mut self, expects: Expects, request_bytes: usize, out: &mut Outbox) {
+    pub(crate) fn expect(&mut self, expects: Expects, mut request_bytes: usize, out: &mut Outbox) {
         if expects.is_barrier() {
+            if let Expects::Chunk(deletion) = &expects {
+                request_bytes += deletion.memory_bytes();
+            }
             self.blocked = Some(Blocked::Barrier);
         }
         self.bytes += request_bytes;

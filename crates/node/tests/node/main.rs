@@ -18,6 +18,7 @@ mod followers;
 mod gateway;
 mod hot_keys;
 mod invitations;
+mod large_deletions;
 mod libraries;
 mod load;
 mod long_reads;
