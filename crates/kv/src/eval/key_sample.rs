@@ -17,6 +17,8 @@ pub struct KeySample {
     /// The draws since the last walk, and those of them whose key was gone.
     pub(crate) draws: u64,
     pub(crate) misses: u64,
+    /// How many different names these draws have taken from `complete`, if that lacks some keys. They are its first ones.
+    pub(crate) used: u64,
 }
 
 /// The names that a walk has kept.
@@ -26,6 +28,8 @@ pub(crate) struct Names {
     kept: Vec<(u64, Bytes)>,
     ticket_max: u64,
     bytes: usize,
+    /// The number of names that the walk has found.
+    pub(crate) offered: u64,
     /// The date and the number of keys when the walk began.
     pub(crate) at_ms: u64,
     pub(crate) keys: u64,
@@ -33,12 +37,13 @@ pub(crate) struct Names {
 
 impl Names {
     pub(crate) fn new(at_ms: u64, keys: u64) -> Names {
-        Names { kept: Vec::new(), ticket_max: u64::MAX, bytes: 0, at_ms, keys }
+        Names { kept: Vec::new(), ticket_max: u64::MAX, bytes: 0, offered: 0, at_ms, keys }
     }
 
     /// Keeps a name if its ticket is among the lowest.
     pub(crate) fn offer(&mut self, ticket: u64, name: &[u8]) {
         let bytes_of = |name: &[u8]| name.len() + size_of::<(u64, Bytes)>();
+        self.offered += 1;
         if ticket > self.ticket_max {
             return;
         }
@@ -50,6 +55,14 @@ impl Names {
             self.kept.retain(|(ticket, _)| *ticket <= self.ticket_max);
             self.bytes = self.kept.iter().map(|(_, name)| bytes_of(name)).sum();
         }
+    }
+
+    /// Ends the walk. Unless all names were kept, they are put into a random order, so that the first ones are a fair sample too.
+    pub(crate) fn complete(mut self) -> Arc<Names> {
+        if !self.has_all() {
+            self.kept.sort_unstable_by_key(|(ticket, _)| *ticket);
+        }
+        Arc::new(self)
     }
 
     /// Whether it has kept every name that was offered.

@@ -67,8 +67,7 @@ fn is_outdated(sample: &KeySample, keys: u64, now_ms: u64) -> bool {
         || changed > keys / CHANGED_SHARE
         || (changed + sample.misses > 0 && sample.draws > keys / KEYS_PER_DRAW)
         || sample.misses > 2 + sample.draws / CHANGED_SHARE
-        // Otherwise the keys in the sample would repeat more often than chance allows.
-        || (!names.has_all() && sample.draws > names.len() / 4)
+        || sample.used == names.len()
 }
 
 /// Walks the next portion of the database, and at least to a key that has not expired.
@@ -94,7 +93,7 @@ fn walk_on(evaluation: &mut Evaluation<'_>, sample: &mut KeySample, keys: u64) -
     })?;
     match next {
         Some(next) => sample.partial = Some((names.into(), next)),
-        None => *sample = KeySample { complete: Some(names.into()), ..KeySample::default() },
+        None => *sample = KeySample { complete: Some(names.complete()), ..KeySample::default() },
     }
     Ok(())
 }
@@ -104,7 +103,15 @@ fn draw(evaluation: &mut Evaluation<'_>, sample: &mut KeySample) -> Result<Optio
     let complete = sample.complete.as_ref().filter(|names| names.len() > 0);
     let Some(names) = complete.or(sample.partial.as_ref().map(|(names, _)| names)) else { return Ok(None) };
     for _ in 0..TRIES {
-        let Some(name) = names.get(below(evaluation, names.len())) else { break };
+        let place = if complete.is_some() && !names.has_all() && sample.used < names.len() {
+            // A name repeats exactly as often as in draws from all keys. Any other draw takes the next unused name.
+            let place = below(evaluation, names.offered).min(sample.used);
+            sample.used += u64::from(place == sample.used);
+            place
+        } else {
+            below(evaluation, names.len())
+        };
+        let Some(name) = names.get(place) else { break };
         sample.draws += 1;
         if evaluation.is_present(name)? {
             return Ok(Some(name.clone()));

@@ -29,6 +29,7 @@ mod recorded;
 mod redis;
 mod scripts;
 mod search_extras;
+mod shortcuts;
 mod streams;
 mod support;
 mod vector_requests;

@@ -68,7 +68,7 @@ pub(crate) fn bitop(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Re
 fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes]) -> Result<Vec<u8>, Stop> {
     // `others` has the bits of all sources but the first; for ONE, the bits that came twice.
     let (mut result, mut others) = (Vec::new(), Vec::new());
-    let has_others = !matches!(operation, Operation::And | Operation::Or | Operation::Xor | Operation::Not);
+    let has_others = matches!(operation, Operation::Diff1 | Operation::AndOr | Operation::One);
     let mut common_len = usize::MAX;
     for (number, key) in sources.iter().enumerate() {
         let record = evaluation.read_as(Kind::String, key)?;
@@ -91,9 +91,8 @@ fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes])
                 Operation::And => merge(&mut result[at..], piece, |left, right| left & right),
                 Operation::Or => merge(&mut result[at..], piece, |left, right| left | right),
                 Operation::Xor | Operation::Not => merge(&mut result[at..], piece, |left, right| left ^ right),
-                Operation::Diff | Operation::Diff1 | Operation::AndOr => {
-                    merge(&mut others[at..], piece, |left, right| left | right)
-                }
+                Operation::Diff => merge(&mut result[at..], piece, |left, right| left & !right),
+                Operation::Diff1 | Operation::AndOr => merge(&mut others[at..], piece, |left, right| left | right),
                 Operation::One => {
                     for ((seen, twice), new) in result[at..].iter_mut().zip(&mut others[at..]).zip(piece) {
                         *twice |= *seen & new;
@@ -106,9 +105,9 @@ fn combine(evaluation: &Evaluation<'_>, operation: Operation, sources: &[Bytes])
     }
     match operation {
         Operation::And => result[common_len..].fill(0),
-        Operation::Or | Operation::Xor => {}
+        Operation::Or | Operation::Xor | Operation::Diff => {}
         Operation::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
-        Operation::Diff | Operation::One => merge(&mut result, &others, |left, right| left & !right),
+        Operation::One => merge(&mut result, &others, |left, right| left & !right),
         Operation::Diff1 => merge(&mut result, &others, |left, right| !left & right),
         Operation::AndOr => merge(&mut result, &others, |left, right| left & right),
     }

@@ -17,6 +17,7 @@
 //! - [`sample`]: random members;
 //! - [`strings`]: the memory of members in a reply.
 
+mod changed;
 pub(crate) mod counts;
 pub(crate) mod late;
 pub(crate) mod members;

@@ -7,7 +7,6 @@
 //! All records below a collection's head are accessed through this type. The command stores the changes at its end.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow, Range};
 
 use bytes::Bytes;
@@ -16,9 +15,10 @@ use dstore_storage::layout::key::{self, KeyBuf};
 use dstore_storage::{Direction, join};
 use smallvec::SmallVec;
 
-use crate::eval::change::{Change, Changes};
+use super::changed::Changed;
+use crate::eval::change::Changes;
 use crate::eval::error::{CorruptReason, ViewError};
-use crate::eval::layer::{Bounds, Layer, scan_through};
+use crate::eval::layer::{Bounds, scan_through};
 use crate::eval::meter::Meter;
 use crate::eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow};
 use crate::eval::remote::RemoteRanges;
@@ -109,25 +109,6 @@ pub(crate) struct Records<'a> {
     has_spilled: bool,
 }
 
-/// Changed records by key; `None` if removed.
-#[derive(Default)]
-struct Changed(BTreeMap<Bytes, Option<Bytes>>);
-
-impl Layer for Changed {
-    fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
-        let mut records = self.0.range::<[u8], _>(bounds);
-        let (key, record) = match direction {
-            Direction::Forward => records.next(),
-            Direction::Backward => records.next_back(),
-        }?;
-        Some((key, record.as_ref()))
-    }
-
-    fn hides(&self, _: &[u8]) -> bool {
-        false
-    }
-}
-
 /// Whether a record belongs to this table, by its key.
 pub(crate) fn is_of(data_key: &[u8], table: Table) -> bool {
     let sub = key::head(data_key).map(|head| &data_key[head.len()..]);
@@ -192,13 +173,13 @@ impl<'a> Records<'a> {
     /// As [`Records::get`], for a record that takes much less than a nanosecond for each byte. The caller counts its work.
     pub(crate) fn get_unread(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let key = self.at(table, rest);
-        self.changed.0.get(&key[..]).map_or_else(|| self.view.get_unread(&key), |record| Ok(record.clone()))
+        self.changed.get(&key[..]).map_or_else(|| self.view.get_unread(&key), |record| Ok(record.clone()))
     }
 
     /// As [`Records::get`], for a record in which the command only looks for one entry.
     pub(crate) fn get_searched(&self, table: Table, rest: &[u8]) -> Result<Option<Bytes>, ViewError> {
         let key = self.at(table, rest);
-        match self.changed.0.get(&key[..]) {
+        match self.changed.get(&key[..]) {
             Some(record) => self.count_unread(0).map(|()| record.clone()),
             None => self.view.get_unread(&key),
         }
@@ -246,7 +227,7 @@ impl<'a> Records<'a> {
     }
 
     fn get_at(&self, key: &[u8]) -> Result<Option<Bytes>, ViewError> {
-        match self.changed.0.get(key) {
+        match self.changed.get(key) {
             Some(record) => {
                 // The view does not see it, but the command spends as much time on it.
                 self.count_unread(record.as_ref().map_or(0, Bytes::len))?;
@@ -267,6 +248,15 @@ impl<'a> Records<'a> {
         self.view.preload(&[&one, &self.at(table, other)]);
     }
 
+    /// The same for the records with these numbers.
+    #[inline(never)]
+    pub(crate) fn preload_numbered(&self, table: Table, numbers: impl ExactSizeIterator<Item = u32>) {
+        let key_len = self.prefix_len + 1 + size_of::<u32>();
+        let mut keys = Vec::with_capacity(numbers.len() * key_len);
+        numbers.for_each(|number| keys.extend_from_slice(&self.at(table, &number.to_be_bytes())));
+        self.view.preload(&Vec::from_iter(keys.chunks(key_len)));
+    }
+
     /// Notes a new value of a record, or its removal.
     fn change(&mut self, key: Bytes, record: Option<Bytes>) {
         if self.prefix_len > FREE_NAME_BYTES
@@ -276,7 +266,7 @@ impl<'a> Records<'a> {
             let _ran_out = meter.spend(((self.prefix_len - FREE_NAME_BYTES) * NAME_BYTE_COST) as u64);
         }
         let bytes = CHANGE_OVERHEAD_BYTES + key.len() + record.as_ref().map_or(0, Bytes::len);
-        if self.changed.0.insert(key, record).is_none() {
+        if self.changed.insert(key, record) {
             self.added_bytes += bytes;
         }
     }
@@ -304,8 +294,7 @@ impl<'a> Records<'a> {
 
     fn spill(&mut self, overflow: &dyn Overflow, kept: &[Table]) {
         let is_kept = |key: &Bytes| kept.iter().any(|table| key[self.prefix_len] == *table as u8);
-        let written = self.changed.0.extract_if(.., |key, record| record.is_some() && !is_kept(key));
-        overflow.spill(&mut written.filter_map(|(key, record)| Some((key, record?))));
+        overflow.spill(&mut self.changed.take_written(|key| !is_kept(key)));
         self.added_bytes = 0;
         self.has_spilled = true;
     }
@@ -316,7 +305,7 @@ impl<'a> Records<'a> {
 
     /// Whether the command has written or removed this record.
     pub(crate) fn has_changed(&self, table: Table, rest: &[u8]) -> bool {
-        !self.changed.0.is_empty() && self.changed.0.contains_key(&self.at(table, rest)[..])
+        !self.changed.is_empty() && self.changed.get(&self.at(table, rest)).is_some()
     }
 
     /// Writes a record.
@@ -364,7 +353,7 @@ impl<'a> Records<'a> {
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
         let visit = &mut |key: &[u8], value: &[u8]| visit(&key[skipped..], value);
-        if self.changed.0.is_empty() {
+        if self.changed.is_empty() {
             return self.view.scan(span, direction, visit);
         }
         scan_through(&self.changed, span.clone(), direction, visit, |visit| self.view.scan(span, direction, visit))
@@ -420,6 +409,6 @@ impl<'a> Records<'a> {
 
     /// Adds the command's changes to `changes`.
     pub(crate) fn store(self, changes: &mut Changes) {
-        changes.extend(self.changed.0.into_iter().map(|(key, record)| Change::Sub { key, record }));
+        changes.extend(self.changed.into_changes());
     }
 }

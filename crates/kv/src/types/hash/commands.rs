@@ -35,6 +35,7 @@ fn set(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<i64, Sto
         return Err(Stop::Reply(command.spec.arity_error()));
     }
     let mut hash = Hash::open(evaluation, &command.args[1])?;
+    hash.preload(pairs.iter().step_by(2));
     let mut added = 0;
     for pair in pairs.chunks_exact(2) {
         added += i64::from(!hash.put(evaluation, &pair[0], &pair[1], None)?);

@@ -177,6 +177,14 @@ impl<'a> Hash<'a> {
         }
     }
 
+    /// Says that these fields are about to be looked up.
+    #[inline]
+    fn preload<'n>(&self, names: impl ExactSizeIterator<Item = &'n Bytes>) {
+        if let Fields::Large(table) = &self.fields {
+            table.preload(names);
+        }
+    }
+
     /// Number of fields; see [`Hash`].
     pub(crate) fn len(&self) -> u64 {
         self.len

@@ -17,6 +17,7 @@ use crate::types::collection::strings::Strings;
 /// `SADD key member ...`
 pub(crate) fn sadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut set = Set::open(evaluation, &command.args[1])?;
+    set.preload(command.args[2..].iter());
     let mut added = 0;
     for member in &command.args[2..] {
         added += i64::from(set.add(evaluation, member)?);
@@ -30,6 +31,7 @@ pub(crate) fn sadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
 /// `SREM key member ...`
 pub(crate) fn srem(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut set = Set::open(evaluation, &command.args[1])?;
+    set.preload(command.args[2..].iter());
     let mut removed = 0;
     for member in &command.args[2..] {
         removed += i64::from(set.remove(member)?);

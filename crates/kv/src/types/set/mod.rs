@@ -47,6 +47,7 @@ pub(crate) struct Set<'a> {
     version: Option<u64>,
 }
 
+#[allow(clippy::large_enum_variant)] // a box would cost each command an allocation
 enum Members<'a> {
     Integers(IntsetBuf),
     Small(Small),
@@ -151,6 +152,14 @@ impl<'a> Set<'a> {
             Members::Small(listpack) => listpack.read().find(member, 1).is_some(),
             Members::Large(table) => table.read(member, |_| ())?.is_some(),
         })
+    }
+
+    /// Says that these members are about to be looked up.
+    #[inline]
+    fn preload<'n>(&self, names: impl ExactSizeIterator<Item = &'n Bytes>) {
+        if let Members::Large(table) = &self.members {
+            table.preload(names);
+        }
     }
 
     /// See [`MemberTable::prepare`].

@@ -101,12 +101,16 @@ impl SortedSet<'_> {
                 return Ok(Span { from: Vec::new(), to: END.to_vec(), skip: first as u64, take });
             }
             Range::Scores(from, to) => (from.clone(), to.clone()),
+            Range::Names(Edge::First, Edge::Last) => (Vec::new(), END.to_vec()),
             Range::Names(from, to) => {
+                let score = self.common_score()?;
+                let place_of =
+                    |name: &[u8]| score.map_or_else(|| self.place_of_name(name), |score| Ok(place(score, name)));
                 let edge = |edge: &Edge| match edge {
                     Edge::First => Ok(Vec::new()),
                     Edge::Last => Ok(END.to_vec()),
-                    Edge::Before(name) => self.place_of_name(name),
-                    Edge::Behind(name) => self.place_of_name(&[name, &[0][..]].concat()),
+                    Edge::Before(name) => place_of(name),
+                    Edge::Behind(name) => place_of(&[name, &[0][..]].concat()),
                 };
                 (edge(from)?, edge(to)?)
             }
@@ -117,10 +121,6 @@ impl SortedSet<'_> {
     /// The place from which members have this name or a later one. As in Redis, it means nothing unless the names are in order.
     fn place_of_name(&self, name: &[u8]) -> Result<Vec<u8>, Stop> {
         let (mut low, mut high) = (0, self.len());
-        let (first, last) = (self.member_at(0)?, self.member_at(high.saturating_sub(1))?);
-        if first.1 == last.1 {
-            return Ok(place(first.1, name));
-        }
         let mut found = END.to_vec();
         while low < high {
             let middle = low.midpoint(high);

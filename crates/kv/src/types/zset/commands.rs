@@ -97,6 +97,7 @@ pub(crate) fn zadd(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Res
     let given: Option<SmallVec<[f64; 4]>> = pairs.iter().step_by(2).map(|score| parse_score(score)).collect();
     let given = given.ok_or_else(|| Stop::error(errors::NOT_A_FLOAT))?;
     let mut set = SortedSet::open(evaluation, &command.args[1])?;
+    set.preload(pairs[1..].iter().step_by(2));
     let (mut added, mut changed, mut last) = (0, 0, None);
     // Members of a new set are stored together at the end.
     let mut new = (set.len() == 0).then(BTreeMap::new);
@@ -151,6 +152,7 @@ pub(crate) fn zincrby(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 /// `ZREM key member ...`
 pub(crate) fn zrem(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let mut set = SortedSet::open(evaluation, &command.args[1])?;
+    set.preload(command.args[2..].iter());
     let mut removed = 0;
     for member in &command.args[2..] {
         if let Some(score) = set.score(member)? {

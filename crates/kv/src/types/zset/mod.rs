@@ -118,6 +118,14 @@ impl<'a> SortedSet<'a> {
         }
     }
 
+    /// Says that these members are about to be looked up.
+    #[inline]
+    fn preload<'n>(&self, names: impl ExactSizeIterator<Item = &'n Bytes>) {
+        if let Members::Large(large) = &self.members {
+            large.table.preload(names);
+        }
+    }
+
     /// Gets ready for many calls of [`SortedSet::score`]. The set must not be changed afterwards.
     fn prepare(&mut self, lookups: &mut Lookups) -> Result<(), Stop> {
         if let Members::Large(large) = &mut self.members {
@@ -240,6 +248,32 @@ impl<'a> SortedSet<'a> {
         self.store(evaluation)
     }
 
+    /// Removes existing members that are neighbours, given in ascending order, and stores the set.
+    fn remove_run(mut self, evaluation: &mut Evaluation<'a>, run: &[(Bytes, f64)]) -> Result<(), Stop> {
+        let Some((first, _)) = run.first() else { return Ok(()) };
+        self.len -= run.len() as u64;
+        match &mut self.members {
+            _ if self.len == 0 => {}
+            Members::Small(members) => {
+                let at = members.iter().position(|(name, _)| name == first).expect("the members exist");
+                members.drain(at..at + run.len());
+            }
+            Members::Large(large) => large.remove_run(run)?,
+        }
+        self.store(evaluation)
+    }
+
+    /// The score of all members, if they have the same.
+    fn common_score(&self) -> Result<Option<f64>, Stop> {
+        match &self.members {
+            Members::Small(members) => {
+                let [first, last] = [members.first(), members.last()].map(|end| end.map(|(_, score)| *score));
+                Ok(first.filter(|_| first == last))
+            }
+            Members::Large(large) => large.common_score(),
+        }
+    }
+
     /// Number of members before this place.
     pub(crate) fn position(&self, place: &[u8]) -> Result<u64, Stop> {
         match &self.members {
@@ -277,10 +311,16 @@ impl<'a> SortedSet<'a> {
             }
             Members::Large(large) => large,
         };
-        if !reverse && skip == 0 && (!from.is_empty() || to != END) {
+        let is_unbounded = from.is_empty() && to == END;
+        // The first members of a range are found without the counts. For the whole set, that saves nothing.
+        let begins_near = skip == 0 && !(is_unbounded && take >= self.len);
+        if begins_near && !reverse {
             let ControlFlow::Continue(visited) = large.each_near((from, to), take, visit)? else { return Ok(()) };
             skip = visited;
             take -= visited;
+        } else if begins_near && is_unbounded {
+            skip = large.each_last(take, visit)?;
+            take -= skip;
         }
         let (from, to) = (self.position(from)?, self.position(to)?);
         let left = to.saturating_sub(from).saturating_sub(skip);

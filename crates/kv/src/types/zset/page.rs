@@ -16,7 +16,7 @@ use dstore_storage::layout::head::Head;
 use smallvec::SmallVec;
 
 use super::detached::Detached;
-use super::place::{ordered, place, score_of, short_place};
+use super::place::{END, ordered, score_of, short_place};
 use crate::eval::evaluation::{Evaluation, Slot};
 use crate::eval::stop::Stop;
 use crate::eval::sweep_room::SweepRoom;
@@ -41,8 +41,8 @@ const SCORE_BYTES: usize = 8;
 /// There may be [detached](super::detached) pages.
 const FLAG_DETACHED: u8 = 0x01;
 
-/// Fewer neighbours are removed one by one: they hardly fill a page.
-const CUT_MEMBERS_MIN: u64 = 32;
+/// Fewer neighbours are removed by name, without a cut of the counts: they hardly fill a page.
+pub(super) const CUT_MEMBERS_MIN: u64 = 32;
 
 /// The records of fewer members are deleted at once. That takes about as long as one sweep.
 const DETACHED_MEMBERS_MIN: u64 = 256;
@@ -132,11 +132,17 @@ fn with<'p>(page: &'p [u8], place: &[u8], new: &'p [u8]) -> [&'p [u8]; 3] {
     spliced(page, (at, at), new)
 }
 
-/// The parts of a page without one of its members; none if that is its last.
-fn without<'p>(page: &'p [u8], place: &[u8]) -> Result<Option<[&'p [u8]; 3]>, Stop> {
-    let entry = entries(page).find(|entry| entry.compare(place).is_eq());
-    let entry = entry.ok_or_else(|| Record::corrupt(place))?;
-    Ok((entry.end - entry.start < page.len()).then(|| spliced(page, (entry.start, entry.end), &[])))
+/// The bytes of the member at `place` and of those after it in its page, up to `count_max` members; and their number.
+fn run_at(page: &[u8], place: &[u8], count_max: usize) -> Result<(Range<usize>, usize), Stop> {
+    let mut rest = entries(page);
+    let first = rest.find(|entry| entry.compare(place).is_eq()).ok_or_else(|| Record::corrupt(place))?;
+    let (end, count) = rest.take(count_max - 1).fold((first.end, 1), |(_, count), entry| (entry.end, count + 1));
+    Ok((first.start..end, count))
+}
+
+/// The parts of a page without these bytes; none if nothing is left.
+fn without(page: &[u8], bytes: Range<usize>) -> Option<[&[u8]; 3]> {
+    (bytes.len() < page.len()).then(|| spliced(page, (bytes.start, bytes.end), &[]))
 }
 
 /// The shortest place after one and not after the other.
@@ -264,7 +270,7 @@ impl<'a> Large<'a> {
     /// Adds a member that does not exist yet.
     pub(super) fn insert(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
         // In this order: until a page has the member, its record would count as stale.
-        self.add(place(score, member))?;
+        self.add(&short_place(score, member))?;
         self.table.set(member, Some(&score.to_be_bytes()))?;
         Ok(())
     }
@@ -276,7 +282,7 @@ impl<'a> Large<'a> {
             self.table.set(member, Some(&score.to_be_bytes()))?;
             return Ok(());
         }
-        self.take(&before)?;
+        self.take(&before, 1)?;
         self.insert(member, score)
     }
 
@@ -289,7 +295,7 @@ impl<'a> Large<'a> {
         }
         self.table.records.preload(Table::Order, [&from.place, &to.place]);
         let (old, entry) = (self.page(&from.place)?, encode(after));
-        let Some(left) = without(&old, before)? else { return Ok(false) };
+        let Some(left) = without(&old, run_at(&old, before, 1)?.0) else { return Ok(false) };
         if from.place == to.place {
             self.put_page(&to.place, &with(&left.concat(), after, &entry));
             return Ok(true);
@@ -306,27 +312,27 @@ impl<'a> Large<'a> {
     }
 
     /// Adds a member to the pages.
-    fn add(&mut self, place: Vec<u8>) -> Result<(), Stop> {
-        let Some(mut path) = self.counts.path(&self.table.records, &place)? else {
+    fn add(&mut self, place: &[u8]) -> Result<(), Stop> {
+        let Some(mut path) = self.counts.path(&self.table.records, place)? else {
             self.vacate(&[])?;
-            self.put_page(&[], &[&encode(&place)]);
+            self.put_page(&[], &[&encode(place)]);
             return Ok(self.counts.added(&mut self.table.records, &[], 1)?);
         };
         let old = self.page(&path.place)?;
-        if place < path.place {
+        if place < &path.place[..] {
             // No earlier page covers this place, so this page must start earlier from now on.
             // The first page then takes all lower places, so that falling scores do not move it again and again.
-            let (start, members) = (if path.is_first() { &[] } else { &place[..] }, entries(&old).count() as u64);
+            let (start, members) = (if path.is_first() { &[] } else { place }, entries(&old).count() as u64);
             self.vacate(start)?;
             self.table.records.remove(Table::Order, &path.place);
             self.put_page(start, &[&old]);
             self.counts.removed(&mut self.table.records, &path.place, members)?;
             self.counts.added(&mut self.table.records, start, members)?;
-            path = self.counts.path(&self.table.records, &place)?.ok_or_else(|| Record::corrupt(&place))?;
+            path = self.counts.path(&self.table.records, place)?.ok_or_else(|| Record::corrupt(place))?;
         }
         let at = path.place.clone();
-        let new = encode(&place);
-        let parts = with(&old, &place, &new);
+        let new = encode(place);
+        let parts = with(&old, place, &new);
         if old.len() + new.len() <= PAGE_BYTES_MAX || old.is_empty() {
             self.put_page(&at, &parts);
             return Ok(self.counts.changed_along(&mut self.table.records, &path, 1)?);
@@ -354,7 +360,19 @@ impl<'a> Large<'a> {
     /// Removes an existing member with this score.
     pub(super) fn remove(&mut self, member: &[u8], score: f64) -> Result<(), Stop> {
         self.table.set(member, None)?;
-        self.take(&short_place(score, member))
+        self.take(&short_place(score, member), 1).map(drop)
+    }
+
+    /// Removes existing members that are neighbours, given in ascending order. Each of their pages is rewritten once.
+    pub(super) fn remove_run(&mut self, mut run: &[(Bytes, f64)]) -> Result<(), Stop> {
+        self.table.preload(run.iter().map(|(member, _)| member));
+        for (member, _) in run {
+            self.table.set(member, None)?;
+        }
+        while let [(member, score), ..] = run {
+            run = &run[self.take(&short_place(*score, member), run.len())?..];
+        }
+        Ok(())
     }
 
     /// Removes the members at these positions. With `may_detach`, whole pages may be left to the sweep.
@@ -433,17 +451,55 @@ impl<'a> Large<'a> {
         Ok(true)
     }
 
-    /// Removes a member from the pages.
-    fn take(&mut self, place: &[u8]) -> Result<(), Stop> {
+    /// Removes the member at `place` from its page, with those after it there, up to `count_max` members. Returns their number.
+    fn take(&mut self, place: &[u8], count_max: usize) -> Result<usize, Stop> {
         let path = self.counts.path(&self.table.records, place)?.ok_or_else(|| Record::corrupt(place))?;
         let at = &path.place[..];
         let page = self.page(at)?;
-        let Some(left) = without(&page, place)? else {
+        let (bytes, count) = run_at(&page, place, count_max)?;
+        if let Some(left) = without(&page, bytes) {
+            self.put_page(at, &left);
+            // Only changes by one can be counted late.
+            (0..count).try_for_each(|_| self.counts.changed_along(&mut self.table.records, &path, -1))?;
+        } else {
             self.table.records.remove(Table::Order, at);
-            return Ok(self.counts.removed(&mut self.table.records, at, 1)?);
-        };
-        self.put_page(at, &left);
-        Ok(self.counts.changed_along(&mut self.table.records, &path, -1)?)
+            self.counts.removed(&mut self.table.records, at, count as u64)?;
+        }
+        Ok(count)
+    }
+
+    /// The page that a place belongs to, in a set with members. Unlike a position, this needs no counts.
+    fn page_of(&self, place: &[u8]) -> Result<Bytes, Stop> {
+        self.page(&self.counts.path(&self.table.records, place)?.ok_or_else(|| Record::corrupt(place))?.place)
+    }
+
+    /// The score of all members, if they have the same.
+    pub(super) fn common_score(&self) -> Result<Option<f64>, Stop> {
+        let (first, last) = (self.page_of(&[])?, self.page_of(END)?);
+        let ends = entries(&first).next().zip(entries(&last).last());
+        Ok(ends.filter(|(first, last)| first.score == last.score).and_then(|(first, _)| score_of(first.score)))
+    }
+
+    /// The members with places in `from..to`, if they are few and can be found more cheaply than by their positions.
+    pub(super) fn few_within(&self, places: (&[u8], &[u8])) -> Result<Option<Vec<(Bytes, f64)>>, Stop> {
+        if self.counts.levels <= 1 {
+            return Ok(None);
+        }
+        let mut found = Vec::new();
+        let flow = self.each_near(places, CUT_MEMBERS_MIN, &mut |member, score| {
+            found.push((Bytes::copy_from_slice(member), score));
+            Ok(())
+        })?;
+        Ok((flow.is_break() && (found.len() as u64) < CUT_MEMBERS_MIN).then_some(found))
+    }
+
+    /// Visits up to `take` members of the last page, in descending order. Returns their number.
+    pub(super) fn each_last(&self, take: u64, visit: &mut Visit<'_>) -> Result<u64, Stop> {
+        let page = self.page_of(END)?;
+        let all: SmallVec<[Entry<'_>; 32]> = entries(&page).collect();
+        let count = take.min(all.len() as u64);
+        all.iter().rev().take(count as usize).try_for_each(|entry| entry.show(visit))?;
+        Ok(count)
     }
 
     /// Number of members before this place.
@@ -519,6 +575,7 @@ impl<'a> Large<'a> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::place::place;
     use super::*;
 
     #[test]

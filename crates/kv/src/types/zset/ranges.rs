@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::SortedSet;
 use super::algebra::{replace, replace_with_many};
 use super::bounds::{Range, Span};
+use super::{Members, SortedSet};
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -191,6 +191,13 @@ fn remove(evaluation: &mut Evaluation<'_>, command: Command<'_>, query: &Query) 
     let range = query.range(&command.args[2], &command.args[3])?;
     let set = SortedSet::open(evaluation, &command.args[1])?;
     let Span { from, to, skip, take } = set.span(&range)?;
+    if query.by != By::Position
+        && let Members::Large(large) = &set.members
+        && let Some(run) = large.few_within((&from, &to))?
+    {
+        set.remove_run(evaluation, &run)?;
+        return Ok(Reply::Integer(run.len() as i64));
+    }
     let first = set.position(&from)?.saturating_add(skip);
     let count = set.position(&to)?.saturating_sub(first).min(take);
     if count > 0 {

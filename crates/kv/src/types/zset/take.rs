@@ -4,6 +4,7 @@ use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::SortedSet;
+use super::page::CUT_MEMBERS_MIN;
 use super::place::END;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
@@ -81,7 +82,7 @@ pub(crate) fn parse_mpop<'a>(args: &'a [Bytes], words: [&[u8]; 2]) -> Result<(&'
 impl<'a> SortedSet<'a> {
     /// Removes and returns up to `count` members from the lowest on, or from the highest.
     pub(crate) fn take(
-        mut self,
+        self,
         evaluation: &mut Evaluation<'a>,
         reverse: bool,
         count: u64,
@@ -93,16 +94,16 @@ impl<'a> SortedSet<'a> {
             found.push((Bytes::copy_from_slice(member), score));
             Ok(())
         })?;
-        if found.is_empty() {
-            return Ok(found);
-        }
-        if let [(member, score)] = &found[..] {
-            self.take_out(member, *score)?;
-            self.store(evaluation)?;
-        } else {
-            let taken = found.len() as u64;
+        let taken = found.len() as u64;
+        if taken >= CUT_MEMBERS_MIN {
             let first = if reverse { self.len() - taken } else { 0 };
             self.remove_span(evaluation, first..first + taken)?;
+        } else if reverse {
+            found.reverse();
+            self.remove_run(evaluation, &found)?;
+            found.reverse();
+        } else {
+            self.remove_run(evaluation, &found)?;
         }
         Ok(found)
     }

@@ -55,6 +55,12 @@ use crate::eval::view::View;
 
 const HASH_BYTES: usize = size_of::<u32>();
 
+/// The pages of fewer members are mostly in the processor's caches anyway.
+const PRELOADED_FROM_MEMBERS: u64 = 4096;
+
+/// The processor loads the pages of up to so many members of a command together.
+const PRELOADED_PAGES_MAX: usize = 64;
+
 /// The key of a single member within its table.
 fn place(hash: u32, name: &[u8]) -> KeyBuf {
     let mut place = KeyBuf::from_slice(&hash.to_be_bytes());
@@ -160,6 +166,15 @@ impl<'a> MemberTable<'a> {
         Ok(self.layout.has_tombstones
             && u64::from(hash) >= self.layout.merged
             && self.records.get(Table::Tombstones, &place(hash, name))?.is_some())
+    }
+
+    /// Says that these members are about to be looked up, so that the processor can load their likely pages together.
+    #[inline]
+    pub(crate) fn preload<'n>(&self, names: impl ExactSizeIterator<Item = &'n Bytes>) {
+        if names.len() > 2 && self.layout.paged >= PRELOADED_FROM_MEMBERS {
+            let start_of = |name: &Bytes| Prefix::of(self.layout.hash(name), self.layout.depth).start;
+            self.records.preload_numbered(Table::MemberPages, names.take(PRELOADED_PAGES_MAX).map(start_of));
+        }
     }
 
     /// Looks a member up, for [`MemberTable::put`] or [`MemberTable::remove`].
