@@ -39,6 +39,10 @@ use crate::log::index::{Place, RangeLogs, Slot};
 /// Bytes of a segment read at once, unless a frame is larger.
 const PIECE_BYTES: u32 = 1 << 20;
 
+/// The search for frames skips zeros in steps of this size, if any header that begins in the step would be all zeros too.
+const ZERO_STEP_BYTES: u32 = 4096;
+const ZEROS: &[u8] = &[0; (ZERO_STEP_BYTES + FRAME_HEADER_BYTES) as usize];
+
 /// The result of recovery. `segments` is never empty and has no gaps; writing continues in the last one at `end`.
 pub(crate) struct Recovered {
     pub(crate) segments: BTreeMap<u64, Arc<SegmentFile>>,
@@ -352,6 +356,11 @@ fn refuse_frames_behind(window: &mut Window<'_>, bad: u32) -> Result<(), LogErro
     let segment = window.segment;
     let mut offset = bad + ALIGN;
     while u64::from(offset) + u64::from(FRAME_HEADER_BYTES) <= u64::from(segment.header.file_bytes) {
+        // Most of a new segment is zeros. A header is not: it has its own offset.
+        if offset.is_multiple_of(ZERO_STEP_BYTES) && window.bytes(offset, ZEROS.len() as u32)? == ZEROS {
+            offset += ZERO_STEP_BYTES;
+            continue;
+        }
         if window.header(offset)?.is_some() {
             let what = format!("a frame cannot be read, but one at {offset} was written after it was synced");
             return Err(segment.damaged(bad.into(), what));
