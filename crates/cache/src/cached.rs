@@ -9,6 +9,7 @@ mod write_back;
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_storage::layout::tag;
@@ -20,7 +21,7 @@ use self::accesses::{CountedView, Counters};
 pub use self::frozen::Misses;
 use self::state_lock::{ReadGuard, StateLock, WriteGuard};
 pub use self::write_back::WriteBack;
-use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX};
+use crate::record_cache::{CacheStatus, DataInCache, Record, RecordCache, VALUE_BYTES_MAX, is_only_scanned};
 use crate::write_buffer::{WriteBuffer, WriteBufferLimits};
 
 /// Larger records of indexes are pages of segments, which have a cache of their own.
@@ -199,6 +200,7 @@ impl<E: Engine> Cached<E> {
     /// Loads what writes of these keys replace into the processor's caches.
     pub fn preload_replaced<'a>(&self, keys: impl Iterator<Item = &'a Bytes> + Clone) {
         let state = self.state();
+        let keys = keys.filter(|key| !is_only_scanned(key));
         state.buffer.preload(keys.clone());
         if state.records.is_worth_preloading() {
             state.records.preload(|load| keys.for_each(|key| load(key)));
@@ -234,6 +236,11 @@ impl<E: Engine> Cached<E> {
         self.state_mut().buffer.make_room(records, bytes)
     }
 
+    /// How many bytes a writer should buffer at once to keep to [the engine's rate](Engine::write_rate_max). Mostly there is no limit.
+    pub fn paced_bytes_max(&self) -> usize {
+        self.state().buffer.paced_bytes_max
+    }
+
     /// Adds operations that there is room for. They become visible at once. Range deletes are not allowed.
     pub fn buffer(&self, ops: impl Iterator<Item = WriteOp>) {
         if planted!(self.state(), ThreadSeesHalfEntry) {
@@ -267,9 +274,11 @@ impl<E: Engine> Cached<E> {
         Some(WriteBack::new(self.shared.clone()))
     }
 
-    /// The [`WriteBack`] is done or has failed.
-    pub fn handle_written_back(&self) {
-        self.state_mut().is_writing_back = false;
+    /// The [`WriteBack`] is done or has failed. Returns how long the next one must wait, so that the engine's compactions catch up.
+    pub fn handle_written_back(&self) -> Duration {
+        let mut state = self.state_mut();
+        state.is_writing_back = false;
+        state.buffer.take_pause()
     }
 
     /// Writes all buffered operations to the engine and waits for it, and for a running install.

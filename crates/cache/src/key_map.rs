@@ -82,6 +82,10 @@ impl<V> KeyMap<V> {
     /// Sets the value of `key` and returns the old one. A key may share its memory with its value: that is not kept beyond the value.
     pub(crate) fn replace(&mut self, key: Bytes, value: V) -> Option<V> {
         if !is_hashed(&key) {
+            // The records of the expiry index are many, and their values are empty or short. So their keys are not copied.
+            if local::decode_expiry(&key).is_some() {
+                return self.others.insert(key, value);
+            }
             return match self.others.get_mut(&key) {
                 Some(old) => Some(std::mem::replace(old, value)),
                 None => self.others.insert(Bytes::copy_from_slice(&key), value),
@@ -105,7 +109,13 @@ impl<V> KeyMap<V> {
     /// Removes `key` if `goes` is true for its value.
     pub fn remove_if(&mut self, key: &[u8], goes: impl FnOnce(&V) -> bool) -> Option<V> {
         if !is_hashed(key) {
-            return self.others.get(key).is_some_and(goes).then(|| self.others.remove(key)).flatten();
+            // Most entries go, so one search is enough.
+            let (key, value) = self.others.remove_entry(key)?;
+            if goes(&value) {
+                return Some(value);
+            }
+            self.others.insert(key, value);
+            return None;
         }
         let removed = match self.hashed.entry_ref(key) {
             EntryRef::Occupied(entry) if goes(entry.get()) => entry.remove(),

@@ -18,6 +18,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_storage::WriteOp;
+use dstore_storage::layout::{local, tag};
 use foldhash::SharedSeed;
 use foldhash::quality::FoldHasher;
 use smallvec::SmallVec;
@@ -34,6 +35,13 @@ const TABLE_BYTES: usize = 8 << 20;
 
 /// Fewer records than this are mostly in the processor's caches anyway.
 const PROCESSOR_CACHE_BYTES: usize = 512 << 10;
+
+/// Whether a record is the deadline of a whole key in the expiry index. These are scanned but never looked up, so they are not cached.
+#[inline]
+pub(crate) fn is_only_scanned(key: &[u8]) -> bool {
+    // The key of a head ends with this terminator. If another one does so by chance, it merely stays uncached too.
+    key.first() == Some(&tag::RANGE_LOCAL) && local::decode_expiry(key).is_some() && key.ends_with(&[0, 1])
+}
 
 /// The state of the record cache, for operators.
 #[derive(Clone, Copy, Debug)]
@@ -135,12 +143,17 @@ impl RecordCache {
 
     /// Caches a record that was read.
     pub(crate) fn insert(&mut self, record: Record) {
-        self.put(record, true);
+        if !is_only_scanned(record.key()) {
+            self.put(record, true);
+        }
     }
 
     /// Notes a record that was written or deleted. In a span that it has only in part, the cache adds no key.
     #[inline]
     pub(crate) fn update(&mut self, record: Record) {
+        if is_only_scanned(record.key()) {
+            return;
+        }
         if record.is_absent() {
             let (table, hash) = self.locate(record.key());
             self.tables[table].remove(hash, record.key(), &self.invalidations);
@@ -231,8 +244,6 @@ impl RecordCache {
 
 #[cfg(test)]
 mod tests {
-    use dstore_storage::layout::tag;
-
     use super::*;
 
     #[test]

@@ -4,6 +4,8 @@
 //! writes it back as one batch, sorted by key, with one operation per key however often it was written. That is much cheaper for the
 //! engine than random writes.
 //!
+//! While the engine asks for a lower rate, batches are small, and a pause follows each. So writers wait often, but never for long.
+//!
 //! Invariant: for any key, active is newer than outgoing, and outgoing is newer than or equal to the engine.
 
 mod layer;
@@ -11,6 +13,7 @@ mod merged;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use dstore_storage::{EngineError, WriteOp};
@@ -21,6 +24,10 @@ use crate::record_cache::Record;
 
 /// Operations are written back after so long, however often they are replaced.
 pub(crate) const STAYS_SECONDS_MAX: usize = 10;
+
+/// At a limited rate, batches are sized for so many pauses a second. A larger batch, such as one long value, gets a longer pause.
+const PACED_BATCHES_PER_SECOND: u64 = 20;
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// How much the write buffer takes. The batch that is being written back may hold as much again.
 #[derive(Clone, Copy, Debug)]
@@ -40,11 +47,22 @@ pub(crate) struct WriteBuffer {
     /// How long `active` has stayed.
     seconds: usize,
     outgoing: Arc<Layer>,
+    /// The size of a batch while the rate is limited; otherwise `usize::MAX`.
+    pub(crate) paced_bytes_max: usize,
+    /// The time that must pass before the next write-back.
+    pause: Duration,
 }
 
 impl WriteBuffer {
     pub(crate) fn new(limits: WriteBufferLimits) -> WriteBuffer {
-        WriteBuffer { limits, active: Arc::default(), seconds: 0, outgoing: Arc::default() }
+        WriteBuffer {
+            limits,
+            active: Arc::default(),
+            seconds: 0,
+            outgoing: Arc::default(),
+            paced_bytes_max: usize::MAX,
+            pause: Duration::ZERO,
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -75,7 +93,10 @@ impl WriteBuffer {
     #[inline]
     pub(crate) fn make_room(&mut self, records: usize, bytes: usize) -> Result<bool, EngineError> {
         let WriteBuffer { active, limits, .. } = self;
-        if !active.is_empty() && (active.len() + records > limits.records || active.bytes() + bytes > limits.bytes) {
+        if !active.is_empty()
+            && (active.len() + records > limits.records
+                || active.bytes() + bytes > limits.bytes.min(self.paced_bytes_max))
+        {
             self.check_written_back()?;
             self.maybe_rotate();
         }
@@ -135,9 +156,15 @@ impl WriteBuffer {
         Some(&self.outgoing).filter(|layer| !layer.is_empty())
     }
 
-    /// The engine has the outgoing batch.
-    pub(crate) fn drop_outgoing(&mut self) {
-        self.outgoing = Arc::default();
+    /// The engine has the outgoing batch, and wants at most so many bytes per second from now on.
+    pub(crate) fn drop_outgoing(&mut self, rate_max: Option<u64>) {
+        let bytes = std::mem::take(&mut self.outgoing).bytes() as u64;
+        self.paced_bytes_max = rate_max.map_or(usize::MAX, |rate| (rate / PACED_BATCHES_PER_SECOND) as usize);
+        self.pause = Duration::from_millis(rate_max.map_or(0, |rate| bytes * 1000 / rate.max(1))).min(PAUSE_MAX);
+    }
+
+    pub(crate) fn take_pause(&mut self) -> Duration {
+        std::mem::take(&mut self.pause)
     }
 
     /// Passes all operations to `write`, and drops them if it succeeds.

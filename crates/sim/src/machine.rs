@@ -370,10 +370,16 @@ impl Machine {
         if let Some(damage) = self.log.damage() {
             return Err(damage.into());
         }
+        // With small write buffers, a limited rate makes applies wait all the time.
+        self.engine.set_write_rate_max((settings.limits.write_buffer_records_max == 50).then_some(1 << 20));
         #[cfg(feature = "planted")]
         {
             use crate::planted::Bug::Core;
             use dstore_node::Planted;
+            if settings.planted.is_some() {
+                // Pauses would change the course of the seeds that are known to catch the bug.
+                self.engine.set_write_rate_max(None);
+            }
             self.trusting = settings.planted == Some(Core(Planted::TrustTornFrame));
             self.trusts_data = settings.planted == Some(Core(Planted::TrustRottenBlock));
         }

@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
@@ -55,6 +55,8 @@ pub(crate) struct Database {
     pub(crate) file_bytes: u64,
     pub(crate) compactions_max: u64,
     pub(crate) reserve_bytes: u64,
+    /// Automatic compactions are held now, so slower writes would not let them catch up.
+    pub(crate) holds_compactions: AtomicBool,
     /// Automatic compactions are held for good. Locked while their limits change.
     pub(crate) has_stopped_compacting: Mutex<bool>,
     /// Last, so that it is dropped after `db`, `trash` and `options`.
@@ -126,6 +128,7 @@ impl Database {
             file_bytes: options.file_bytes(),
             compactions_max: options.compactions_max(),
             reserve_bytes: options.reserve_bytes,
+            holds_compactions: AtomicBool::new(options.reserve_bytes > 0),
             has_stopped_compacting: Mutex::new(false),
             guard,
         })

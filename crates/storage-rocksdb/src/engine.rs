@@ -15,6 +15,7 @@ use crate::database::{Database, data, found};
 use crate::error::{classify, classify_read};
 use crate::owned::OwnedSnapshot;
 use crate::stage::RocksStage;
+use crate::throttle;
 
 /// What RocksDB's batches add to each operation at most: a tag, and the lengths of key and value.
 const OP_OVERHEAD_BYTES: usize = 11;
@@ -190,6 +191,13 @@ impl Engine for RocksEngine {
         self.database.cache.clone().set_capacity(whole - lent);
         lent
     }
+
+    fn write_rate_max(&self) -> Option<u64> {
+        let tables = self.database.property(c"rocksdb.num-files-at-level0");
+        let rate =
+            throttle::write_rate_max(tables, self.database.property(properties::ESTIMATE_PENDING_COMPACTION_BYTES));
+        rate.filter(|_| !self.database.holds_compactions.load(Ordering::Relaxed))
+    }
 }
 
 struct RocksSnapshot<'a> {
@@ -239,6 +247,9 @@ impl Reader for RocksFrozen {
 
 #[cfg(test)]
 mod tests {
+    use rustix::process::Resource::Nofile;
+    use rustix::process::{Rlimit, getrlimit};
+
     use super::*;
     use crate::options::RocksOptions;
 
@@ -286,6 +297,40 @@ mod tests {
             cursor.advance().expect("in the cache");
         }
         assert_eq!(seen, 100);
+    }
+
+    /// Reads a key from each of 2,000 tables twice. The files lose their names in between, so they cannot be opened again.
+    fn reads_again_without_opening(open_files_max: usize) -> bool {
+        rustix::process::setrlimit(Nofile, Rlimit { current: getrlimit(Nofile).maximum, ..getrlimit(Nofile) })
+            .expect("a limit");
+        let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).expect("a directory");
+        let (path, keys) = (scratch.path().join("data"), Vec::from_iter((0..2_000u32).map(u32::to_be_bytes)));
+        // With a reserve, no compaction merges the tables.
+        let options = RocksOptions { open_files_max, reserve_bytes: 1, ..RocksOptions::default() };
+        let (engine, options) =
+            (RocksEngine::open(&path, &options).expect("a new engine"), rocksdb::Options::default());
+        let table_with = |key: &[u8; 4]| {
+            let (mut writer, file) =
+                (rocksdb::SstFileWriter::create(&options), scratch.path().join(format!("{key:?}")));
+            writer.open(&file).and_then(|()| writer.put(key, key)).and_then(|()| writer.finish()).expect("a table");
+            file
+        };
+        engine
+            .database
+            .db
+            .ingest_external_file_cf(engine.database.data(), keys.iter().map(table_with).collect())
+            .expect("ingest");
+        assert_eq!(engine.database.db.live_files().expect("the tables").len(), keys.len());
+        let reads_all = || keys.iter().all(|key| engine.get(key).is_ok_and(|found| found.as_deref() == Some(key)));
+        assert!(reads_all());
+        std::fs::rename(&path, scratch.path().join("gone")).expect("rename");
+        reads_all()
+    }
+
+    #[test]
+    fn no_file_is_opened_for_a_read_among_warm_tables() {
+        assert!(reads_again_without_opening(4096), "a node with 512 MiB keeps so many tables open");
+        assert!(!reads_again_without_opening(512));
     }
 
     #[test]

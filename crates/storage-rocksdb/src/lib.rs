@@ -12,7 +12,8 @@
 //!   too, and the applied position in each batch matches the data beside it. Several column families would need atomic
 //!   flushes for this.
 //! - **Writes do not block the event loop.** They request no slowdown; when compactions or flushes are behind, a write
-//!   is refused with [`EngineError::Busy`](dstore_storage::EngineError::Busy) and changes nothing.
+//!   is refused with [`EngineError::Busy`](dstore_storage::EngineError::Busy) and changes nothing. A writer avoids long refusals by
+//!   keeping to [`Engine::write_rate_max`](dstore_storage::Engine::write_rate_max). See `throttle`.
 //! - **Failures are permanent.** After the first failed write, flush or sync, or any background error, the engine refuses all
 //!   writes. RocksDB's own retries are turned off.
 //! - **Background work never fills the disk**, if [`RocksOptions::reserve_bytes`] is set. See `guard`.
@@ -51,6 +52,7 @@ mod removed;
 mod samples;
 mod stage;
 mod staging;
+mod throttle;
 mod trash;
 mod view;
 

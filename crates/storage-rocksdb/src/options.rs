@@ -10,6 +10,7 @@ use rocksdb::{
 
 use crate::error::classify;
 use crate::samples;
+use crate::throttle::{LEVEL_0_TABLES_MAX, PENDING_BYTES_MAX};
 
 /// Settings of the engine that the server chooses.
 #[derive(Clone, Debug)]
@@ -112,10 +113,11 @@ pub(crate) fn rocksdb_options(options: &RocksOptions) -> Result<(Options, Cache)
     db.set_level_compaction_dynamic_level_bytes(true);
     // RocksDB would start compactions while it opens, before free space was measured.
     db.set_disable_auto_compactions(options.reserve_bytes > 0);
-    // 20 above the defaults. A snapshot can add about 30 files to level 0 at once (see `stage`). They do not overlap and so
-    // cost reads little, and writes must not be refused until they are compacted.
-    db.set_level_zero_slowdown_writes_trigger(40);
-    db.set_level_zero_stop_writes_trigger(56);
+    // No slowdown before the stop: see `throttle`.
+    db.set_level_zero_slowdown_writes_trigger(LEVEL_0_TABLES_MAX as i32);
+    db.set_level_zero_stop_writes_trigger(LEVEL_0_TABLES_MAX as i32);
+    db.set_soft_pending_compaction_bytes_limit(PENDING_BYTES_MAX as usize);
+    db.set_hard_pending_compaction_bytes_limit(PENDING_BYTES_MAX as usize);
     // Level 0 is compressed too, so that more writes fit into it before it is compacted.
     // The bottom level holds nine tenths of the data and is read much more than written, so better compression pays off.
     db.set_compression_type(DBCompressionType::Lz4);

@@ -9,6 +9,8 @@
 //! - After a short wait, as for an SSD, the rest is short too. A few pages that the kernel has dropped then cost little, and the thread
 //!   spends a twentieth of its time at most on such waits.
 //! - After a long wait, the rest takes a second, and twice as long each time. The thread then soon waits for one read per [`REST_MS_MAX`].
+//!
+//! The thread also rests when quick reads take much of its time, if there are several cores. Other threads then read in parallel.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -28,6 +30,11 @@ const SLOW: Duration = Duration::from_millis(50);
 const REST_MS_MIN: u64 = 1_000;
 const REST_MS_MAX: u64 = 16_000;
 
+/// The thread is busy with reads if those that find a record take so much of a window. It then rests for many windows.
+const WINDOW_MS: u64 = 10;
+const BUSY_US_MIN: u64 = 5_000;
+const BUSY_REST_MS: u64 = 200;
+
 /// See the [module](self). Used by one thread.
 pub(crate) struct Pace {
     origin: Instant,
@@ -39,6 +46,10 @@ pub(crate) struct Pace {
     next_long_rest_ms: AtomicU64,
     /// Bytes this thread had read from devices at the last check.
     device_bytes: AtomicU64,
+    has_several_cores: bool,
+    /// The number of the current window, and the time of its reads.
+    window: AtomicU64,
+    busy_us: AtomicU64,
 }
 
 impl Pace {
@@ -49,15 +60,33 @@ impl Pace {
             long_rest_until_ms: AtomicU64::new(0),
             next_long_rest_ms: AtomicU64::new(REST_MS_MIN),
             device_bytes: AtomicU64::new(device_bytes().unwrap_or(0)),
+            has_several_cores: std::thread::available_parallelism().is_ok_and(|cores| cores.get() > 1),
+            window: AtomicU64::new(0),
+            busy_us: AtomicU64::new(0),
         }
     }
 
-    /// Does a read from files if it is allowed now, and records whether it waited. Returns `None` if it is not allowed.
-    pub(crate) fn read<T>(&self, read: impl FnOnce() -> T) -> Option<T> {
+    /// Does a lookup in files if it is allowed now, and records its time. Returns `None` if it is not allowed.
+    pub(crate) fn read<T, E>(&self, read: impl FnOnce() -> Result<Option<T>, E>) -> Option<Result<Option<T>, E>> {
         let begun = self.begin()?;
         let result = read();
-        self.end(begun, SLOW);
+        let took = self.end(begun, SLOW);
+        // Filters in memory answer for absent keys, so a rest would not save that time.
+        if self.has_several_cores && matches!(result, Ok(Some(_))) {
+            self.note_work(self.ms(begun), took);
+        }
         Some(result)
+    }
+
+    fn note_work(&self, now_ms: u64, took: Duration) {
+        if self.window.swap(now_ms / WINDOW_MS, Ordering::Relaxed) != now_ms / WINDOW_MS {
+            self.busy_us.store(0, Ordering::Relaxed);
+        }
+        // In a longer read, the thread has waited for a device or a processor.
+        let took_us = took.min(QUICK).as_micros() as u64;
+        if self.busy_us.fetch_add(took_us, Ordering::Relaxed) + took_us >= BUSY_US_MIN {
+            self.rests_until_ms.fetch_max(now_ms + BUSY_REST_MS, Ordering::Relaxed);
+        }
     }
 
     /// Starts a read that may use files. Returns `None` if file reads are suspended.
@@ -66,13 +95,14 @@ impl Pace {
         (self.ms(now) >= self.rests_until_ms.load(Ordering::Relaxed)).then_some(now)
     }
 
-    /// Ends a read that started at `begun`. If it took longer than `slow`, file reads are suspended whatever the reason.
-    pub(crate) fn end(&self, begun: Instant, slow: Duration) {
+    /// Ends a read that started at `begun`, and returns its time. If it took longer than `slow`, file reads are suspended whatever the reason.
+    pub(crate) fn end(&self, begun: Instant, slow: Duration) -> Duration {
         let took = begun.elapsed();
         // A thread that was merely not scheduled for a while did not wait for a device.
         if took > QUICK && (self.went_to_device() || took > slow) {
             self.note_wait(self.ms(Instant::now()), took);
         }
+        took
     }
 
     fn note_wait(&self, now_ms: u64, waited: Duration) {
@@ -150,10 +180,20 @@ mod tests {
     #[test]
     fn a_read_that_waited_is_the_last_for_a_while() {
         let pace = Pace::new();
-        assert_eq!(pace.read(|| 1), Some(1));
-        assert_eq!(pace.read(|| 2), Some(2), "the first was quick");
+        let read = |number| pace.read(|| Ok::<_, ()>(Some(number)));
+        assert_eq!(read(1), Some(Ok(Some(1))));
+        assert_eq!(read(2), Some(Ok(Some(2))), "the first was quick");
         let long_ago = Instant::now().checked_sub(2 * SLOW).expect("the machine has been up for longer");
         pace.end(long_ago, SLOW);
-        assert_eq!(pace.read(|| 3), None);
+        assert_eq!(read(3), None);
+    }
+
+    #[test]
+    fn a_thread_rests_only_if_reads_take_half_of_its_time() {
+        for (reads_per_ms, took_us, rests) in [(10, 30, false), (1, 900, false), (20, 30, true)] {
+            let pace = Pace::new();
+            (0..1_000 * reads_per_ms).for_each(|at| pace.note_work(at / reads_per_ms, Duration::from_micros(took_us)));
+            assert_eq!(pace.rests_until_ms.load(Ordering::Relaxed) > 0, rests, "{reads_per_ms} of {took_us} us");
+        }
     }
 }

@@ -183,7 +183,9 @@ impl RocksEngine {
         let database = self.database();
         let has_stopped = database.has_stopped_compacting.lock().unwrap_or_else(PoisonError::into_inner);
         database.trash.empty_slowly(limits.deletes_slowly);
-        let (held, moved) = ((limits.held || *has_stopped).to_string(), limits.moved.to_string());
+        let is_held = limits.held || *has_stopped;
+        database.holds_compactions.store(is_held, Ordering::Relaxed);
+        let (held, moved) = (is_held.to_string(), limits.moved.to_string());
         let options = [("disable_auto_compactions", &*held), ("blob_garbage_collection_age_cutoff", &moved)];
         // RocksDB first applies options, and then saves them in a file, which nothing reads. A full disk must not prevent this.
         // The guard reports a failed sync.

@@ -433,11 +433,12 @@ fn takes_back(values: usize, value_bytes: usize) {
         fill(&mut value);
     }
     // Held compactions refuse no write, however many tables are in level 0. So none has to be risked.
-    for n in 0..60 {
+    for n in 0..70 {
         engine.write(&[put(&format!("n{n}"), &value())]).unwrap();
         engine.flush().unwrap();
     }
     assert!(engine.limits(4 << 20).unwrap().held && !engine.stats().stalled);
+    assert_eq!(engine.write_rate_max(), None);
 }
 
 #[test]

@@ -103,7 +103,7 @@ fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
     let _alone = alone();
     let Some(small) = Small::new().map(Arc::new) else { return };
     // Level 0 stays full even if some tables move down without being written again.
-    (0..48).for_each(|_| small.flush(0..1_500, 2_000));
+    (0..72).for_each(|_| small.flush(0..1_000, 2_000));
     small.engine.write(&[WriteOp::Put { key: key(3_000), value: value(3_000, 2_000) }]).unwrap();
     small.disk.leave(RESERVE + MIB).unwrap();
     small.engine.limit_compactions(Limits::default());
@@ -122,6 +122,7 @@ fn after_a_stop_no_flush_waits_for_compactions_that_do_not_fit() {
     until("an abort", || small.engine.take_aborted().then_some(()));
     let waiting = flush();
     assert!(small.engine.stats().stalled, "RocksDB starts no flush while level 0 is full");
+    assert!(small.engine.write_rate_max().is_some_and(|rate| rate < MIB));
     assert!(!waiting.is_finished() && !small.engine.is_flush_waiting(), "it waits, and not for space");
 
     small.engine.stop_compacting();

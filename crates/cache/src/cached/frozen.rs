@@ -11,9 +11,23 @@ use dstore_storage::{Direction, Engine, Reader};
 use super::{Begun, Cached, EngineWrites, Found, Shared, State, is_cacheable, lock};
 use crate::record_cache::Record;
 
-/// A view collects at most so many records and bytes, so that a long search neither empties the cache nor holds up the loop.
-const MISSES_MAX: usize = 128;
-const MISSES_BYTES_MAX: usize = 512 << 10;
+/// A search collects at most so many records and bytes, so that a long one neither empties the cache nor holds up the loop.
+const SEARCH_ROOM: Room = Room { records: 128, bytes: 512 << 10 };
+
+/// A prefetch collects about as much as a turn of the loop may read: the loop would otherwise ask the engine for these records again.
+const PREFETCH_ROOM: Room = Room { records: 8192, bytes: 4 << 20 };
+
+/// How many more records a view may collect, and bytes of their keys and values.
+struct Room {
+    records: usize,
+    bytes: usize,
+}
+
+/// The records that a view has read from the engine so far.
+struct Collected {
+    records: Vec<Record>,
+    room: Room,
+}
 
 /// See the [module](self).
 pub(super) struct Frozen<E> {
@@ -21,13 +35,13 @@ pub(super) struct Frozen<E> {
     /// Taken before the view.
     frozen_at: EngineWrites,
     shared: Arc<Shared<E>>,
-    misses: Option<Arc<Mutex<Vec<Record>>>>,
+    misses: Option<Arc<Mutex<Collected>>>,
 }
 
 /// The first records that a frozen view had to read from the engine.
 pub struct Misses {
     frozen_at: EngineWrites,
-    records: Arc<Mutex<Vec<Record>>>,
+    collected: Arc<Mutex<Collected>>,
 }
 
 impl std::fmt::Debug for Misses {
@@ -53,20 +67,27 @@ impl<E: Engine> Cached<E> {
     /// As [`Engine::freeze`], for a reader whose records should go to [`Cached::cache_misses`] afterwards.
     pub fn freeze_with_misses(&self) -> (Box<dyn Reader + Send + Sync>, Misses) {
         let layers = self.state().buffer.layers();
-        let (below, misses) = self.freeze_inner_with_misses();
+        let (below, misses) = self.collecting(SEARCH_ROOM);
         (self.counted(layers.over_view(below)), misses)
     }
 
     /// The same without the write buffer, as [`Cached::freeze_inner`].
     pub fn freeze_inner_with_misses(&self) -> (Box<dyn Reader + Send + Sync>, Misses) {
+        self.collecting(PREFETCH_ROOM)
+    }
+
+    fn collecting(&self, room: Room) -> (Box<dyn Reader + Send + Sync>, Misses) {
         let frozen = self.frozen();
-        let misses = Misses { frozen_at: frozen.frozen_at, records: Arc::default() };
-        (Box::new(Frozen { misses: Some(misses.records.clone()), ..frozen }), misses)
+        let misses = Misses {
+            frozen_at: frozen.frozen_at,
+            collected: Arc::new(Mutex::new(Collected { records: Vec::new(), room })),
+        };
+        (Box::new(Frozen { misses: Some(misses.collected.clone()), ..frozen }), misses)
     }
 
     /// Caches those of the records that are still current. Returns the number of all.
     pub fn cache_misses(&self, misses: &Misses) -> usize {
-        let records = std::mem::take(&mut *lock(&misses.records));
+        let records = std::mem::take(&mut lock(&misses.collected).records);
         let count = records.len();
         if count > 0 {
             let mut state = self.state_mut();
@@ -90,11 +111,13 @@ impl<E> Frozen<E> {
     fn read_engine(&self, key: &[u8]) -> Found {
         let value = self.view.get(key)?;
         if let Some(mut misses) = self.misses.as_deref().map(lock)
-            && misses.len() < MISSES_MAX
-            && misses.iter().map(Record::value_bytes).sum::<usize>() < MISSES_BYTES_MAX
+            && misses.room.records > 0
+            && misses.room.bytes > 0
             && is_cacheable(key, value.as_ref())
         {
-            misses.push(Record::new(key, value.as_deref()));
+            misses.room.records -= 1;
+            misses.room.bytes = misses.room.bytes.saturating_sub(key.len() + value.as_ref().map_or(0, Bytes::len));
+            misses.records.push(Record::new(key, value.as_deref()));
         }
         Ok(value)
     }

@@ -51,9 +51,10 @@ impl<E: Engine> Shared<E> {
         // This reference outlives the lock below, so the loop does not wait while the memory is freed.
         let Some(outgoing) = self.state.read().buffer.outgoing().cloned() else { return Ok(()) };
         self.engine.write(&outgoing.ops())?;
+        let rate_max = self.engine.write_rate_max();
         let mut state = self.state.write();
         state.engine_writes.0 += 1;
-        state.buffer.drop_outgoing();
+        state.buffer.drop_outgoing(rate_max);
         Ok(())
     }
 

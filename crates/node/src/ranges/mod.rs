@@ -88,8 +88,10 @@ pub(crate) struct Ranges<E> {
     reports_changes: bool,
     /// Set if the node has I/O threads.
     leases: Option<Arc<Leases>>,
-    /// When a batch that the busy engine refused is next submitted.
+    /// No write-back starts before this time: the engine was busy, or has asked for a lower rate.
     next_write_back: Time,
+    /// The number of pauses for such a rate.
+    write_back_pauses: usize,
     /// The bug of the ranges, and of the parts that act on them.
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
@@ -203,6 +205,7 @@ impl<E: Engine> Ranges<E> {
             reports_changes: false,
             leases: None,
             next_write_back: now.mono,
+            write_back_pauses: 0,
             #[cfg(feature = "planted")]
             planted: None,
         };
@@ -497,7 +500,8 @@ impl<E: Engine> Ranges<E> {
 
     /// The batch for the engine is written, or has failed.
     pub(crate) fn handle_written_back(&mut self, now: Time, result: Result<(), EngineError>) -> Result<(), NodeError> {
-        self.engine().handle_written_back();
+        self.next_write_back = now + self.engine().handle_written_back();
+        self.write_back_pauses += usize::from(self.next_write_back > now);
         if let Err(EngineError::Busy(_)) = result {
             self.next_write_back = now + BUSY_RETRY;
             return Ok(());
@@ -508,7 +512,11 @@ impl<E: Engine> Ranges<E> {
 
     /// Applies committed entries that a busy engine refused before.
     pub(crate) fn catch_up(&mut self) -> Result<(), NodeError> {
-        for id in Vec::from_iter(self.summary.behind.iter().copied()) {
+        // At a limited rate, one range may fill the write buffer each time. So the ranges take turns to be first.
+        let mut behind = Vec::from_iter(self.summary.behind.iter().copied());
+        let first = self.write_back_pauses % behind.len().max(1);
+        behind.rotate_left(first);
+        for id in behind {
             self.get_mut(id).map_or(Ok(()), Range::apply)?;
             if let Some(resident) = self.all.get_mut(id) {
                 self.summary.update(id, resident);

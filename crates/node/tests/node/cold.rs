@@ -48,6 +48,28 @@ fn the_engine_is_not_asked_again_for_what_a_prefetch_has_read() {
     assert!(driver.readings.is_empty());
 }
 
+/// The engine refuses every lookup of the loop, so a second read of any record would take a second prefetch.
+#[test]
+fn each_record_of_a_long_cold_pipeline_is_read_once() {
+    for (name, reply) in [("GET", "$1 7"), ("INCR", ":8")] {
+        let mut driver = Driver::new();
+        let client = driver.connect();
+        let pairs = String::from_iter((0..500).map(|number| format!(" key:{number} 7")));
+        assert_eq!(driver.settle(client, &format!("MSET{pairs}")), "+OK");
+        let mut driver = driver.lose_power(1);
+        set_cold(&driver, true);
+        let client = driver.connect();
+        assert_eq!(driver.settle(client, "PING"), "+PONG");
+        (0..500).for_each(|number| driver.request(client, &format!("{name} key:{number}")));
+        driver.end_turn();
+        assert_eq!(driver.readings.len(), 1);
+        driver.read_one();
+        driver.sync_all();
+        assert_eq!(driver.replies(client), vec![reply; 500].join(" | "));
+        assert!(driver.readings.is_empty());
+    }
+}
+
 #[test]
 fn what_is_still_not_in_memory_after_three_prefetches_is_waited_for() {
     let mut driver = cold().restart_with(NodeLimits { caches_prefetched: false, ..limits() });

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use dstore_node::{DiskStatus, Now, Output, RangeStatus, SYSTEM_RANGE, Space, USER_RANGE};
+use dstore_node::{DiskStatus, NodeLimits, Now, Output, RangeStatus, SYSTEM_RANGE, Space, USER_RANGE};
 
-use crate::driver::Driver;
 use crate::driver::cluster::Cluster;
+use crate::driver::{Driver, limits};
 
 /// Three founders, and the leader of the user range.
 fn start() -> (Cluster, u64) {
@@ -300,4 +300,30 @@ fn a_leader_drops_its_lease_when_its_date_or_a_peer_shows_a_pause() {
         cluster.say(peer, leader, report.unwrap());
     };
     assert_eq!(read_after(report_from_later), "");
+}
+
+#[test]
+fn writes_slow_down_to_the_rate_of_an_engine_that_is_behind_and_none_waits_long() {
+    let mut driver = Driver::with_limits(NodeLimits { write_buffer_records_max: 1_000, ..limits() });
+    let (client, value) = (driver.connect(), "v".repeat(10_000));
+    // The milliseconds that each write of 10 MB in all has waited.
+    let mut waits_at = |rate| {
+        driver.engine.set_write_rate_max(rate);
+        let wait_of = |number| {
+            let (mut reply, mut ms) = (driver.settle(client, &format!("SET {number} {value}")), 0);
+            while reply.is_empty() {
+                driver.pass(10);
+                driver.sync_all();
+                (reply, ms) = (driver.replies(client), ms + 10);
+            }
+            assert_eq!(reply, "+OK");
+            ms
+        };
+        Vec::<u64>::from_iter((0..1_000).map(wait_of))
+    };
+    let waits = waits_at(Some(1_000_000));
+    let (all, longest) = (waits[500..].iter().sum::<u64>(), waits[500..].iter().max().copied());
+    assert!((4_500..6_000).contains(&all) && longest <= Some(100), "{all} ms in all, {longest:?} at once");
+    assert!(waits.iter().all(|ms| *ms <= 600));
+    assert_eq!(waits_at(None)[100..], [0; 900]);
 }

@@ -375,7 +375,10 @@ impl<E: Engine> StateMachine<E> {
         };
         for logged in self.logged.iter().take_while(|logged| logged.position.index <= self.committed) {
             let shape = logged.ops.last().and_then(Shape::written_by).map(Box::new);
-            if run.entries > 0 && (run.ops + logged.ops.len() > APPLY_OPS_MAX || shape.is_some()) {
+            let is_full = || {
+                run.ops + logged.ops.len() > APPLY_OPS_MAX || run.bytes + logged.bytes > self.engine.paced_bytes_max()
+            };
+            if run.entries > 0 && (shape.is_some() || is_full()) {
                 break;
             }
             run.shape = shape;

@@ -55,6 +55,7 @@ struct State {
     /// Number of power losses so far. Stages from an earlier life are invalid.
     lives: u64,
     free_bytes: Option<u64>,
+    write_rate_max: Option<u64>,
     /// Records in a damaged block.
     rotten: Arc<BTreeSet<Bytes>>,
     /// Whether checksums are ignored: a planted bug.
@@ -144,6 +145,11 @@ impl MemoryEngine {
     /// Sets the value of [`EngineStats::free_bytes`]; it has no other effect.
     pub fn set_free_bytes(&self, bytes: Option<u64>) {
         self.lock().free_bytes = bytes;
+    }
+
+    /// Sets the answer of [`Engine::write_rate_max`].
+    pub fn set_write_rate_max(&self, bytes_per_second: Option<u64>) {
+        self.lock().write_rate_max = bytes_per_second;
     }
 
     /// From now on one in `one_in` non-blocking reads reports that its data is not in memory, chosen by `seed`; 0
@@ -341,6 +347,10 @@ impl Engine for MemoryEngine {
         let all = state.unflushed.len();
         state.persist(all);
         Ok(())
+    }
+
+    fn write_rate_max(&self) -> Option<u64> {
+        self.lock().write_rate_max
     }
 
     fn stats(&self) -> EngineStats {

@@ -165,6 +165,12 @@ pub trait Engine: Reader + Send + Sync + 'static {
     fn lend_memory(&self, _bytes: usize) -> usize {
         0
     }
+
+    /// The bytes per second that a steady writer should not exceed while compactions are behind; `None` if there is no limit. The engine
+    /// does not enforce this rate. But if it falls much further behind, it refuses all writes until it has caught up.
+    fn write_rate_max(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Records that an engine stores separately from its data until they are committed. Created by [`Engine::stage`], used by [`Install`](crate::snapshot::Install).

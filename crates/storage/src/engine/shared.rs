@@ -60,4 +60,8 @@ impl<T: Engine + ?Sized> Engine for Arc<T> {
     fn lend_memory(&self, bytes: usize) -> usize {
         (**self).lend_memory(bytes)
     }
+
+    fn write_rate_max(&self) -> Option<u64> {
+        (**self).write_rate_max()
+    }
 }
