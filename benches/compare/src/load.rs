@@ -51,6 +51,10 @@ pub enum Verb {
     MultiGet(usize),
     /// A fill with text that compresses to about a half.
     FillText,
+    /// A fill with such text, of the keys from this number on. Their names are scattered, as with UUIDs.
+    FillScattered(usize),
+    /// GET of a random one of the scattered keys.
+    GetScattered,
     /// SET of such text under a random key.
     SetText,
     /// A fill with hashes of such text.
@@ -64,7 +68,10 @@ pub enum Verb {
 impl Verb {
     /// Whether a run ends when as many requests are answered as there are keys.
     fn is_counted(self) -> bool {
-        matches!(self, Verb::Fill(_) | Verb::FillDistinct(_) | Verb::FillText | Verb::FillHashes)
+        matches!(
+            self,
+            Verb::Fill(_) | Verb::FillDistinct(_) | Verb::FillText | Verb::FillScattered(_) | Verb::FillHashes
+        )
     }
 }
 
@@ -108,6 +115,11 @@ impl Figures {
 /// The name of a key. All are equally long.
 pub fn key(number: usize) -> String {
     format!("key:{number:012}")
+}
+
+/// A name whose place in the order of keys says nothing about its number. The factor is odd, so no two are equal.
+fn scattered_key(number: usize) -> String {
+    format!("key:{:016x}", (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }
 
 impl Load {
@@ -216,6 +228,10 @@ impl Run {
                 pack(output, &Vec::from_iter(words.iter().map(String::as_bytes)));
             }
             Verb::FillText => pack(output, &[b"SET", key(number).as_bytes(), self.text(TEXT_BYTES)]),
+            Verb::FillScattered(first) => {
+                pack(output, &[b"SET", scattered_key(first + number).as_bytes(), self.text(TEXT_BYTES)]);
+            }
+            Verb::GetScattered => pack(output, &[b"GET", scattered_key(self.random.choose(keys)).as_bytes()]),
             Verb::SetText => pack(output, &[b"SET", random_key().as_bytes(), self.text(TEXT_BYTES)]),
             Verb::FillHashes => self.set_fields(output, &format!("hash-{}", key(number)), 0..HASH_FIELDS),
             Verb::GetHash => pack(output, &[b"HGETALL", format!("hash-{}", random_key()).as_bytes()]),

@@ -1,18 +1,16 @@
 //! Eight times more data than memory, beside Kvrocks with as much memory. Both sync each write.
 
-use std::fs::File;
-use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::Context;
-use dstore_bench::cap::Cap;
 use dstore_bench::load::{Load, TEXT_BYTES, UNTIL_FILLED, Verb};
 use dstore_bench::report::{Report, print_ratios};
 use dstore_bench::servers::{DATA, start_dstore};
-use dstore_bench::{Run, in_turn, middle, options, usage};
+use dstore_bench::{in_turn, middle, options, usage};
 use dstore_testkit::process::{Server, start_redis_like};
 use dstore_testkit::python::{kvrocks, requirements};
 use dstore_testkit::scratch::Scratch;
+
+use crate::disk_server::DiskServer;
 
 /// The number of keys. One in four is a hash, and the others are strings.
 const KEYS: usize = 1_100_000;
@@ -32,47 +30,6 @@ const ROWS: [(&str, Verb); 6] = [
     ("hset", Verb::SetField),
 ];
 
-/// A server has ended its compactions if it uses less than a tenth of a core for this long.
-const IDLE_LOOK: Duration = Duration::from_millis(500);
-const IDLE_LOOKS_MAX: usize = 600;
-
-/// A server with its files. The fields are dropped in this order.
-struct Side {
-    server: Server,
-    cap: Option<Cap>,
-    scratch: Scratch,
-}
-
-impl Side {
-    fn start(start: impl FnOnce(&Scratch) -> anyhow::Result<Server>) -> anyhow::Result<Side> {
-        let (scratch, cap_mib) = (Scratch::new("bench-large"), options::number("CAP_MIB", 0)?);
-        let server = start(&scratch)?;
-        let cap = (cap_mib > 0).then(|| Cap::of_memory(server.pid(), cap_mib << 20)).transpose()?;
-        Ok(Side { server, cap, scratch })
-    }
-
-    /// Runs a load, and waits for its compactions. Their processor time counts too.
-    fn measure(&self, load: Load, during: Duration, seed: u64) -> anyhow::Result<Run> {
-        if self.cap.is_none() {
-            // Some kernels drop the cached pages of a server that waits for its turn.
-            for mut table in tables(self.scratch.path())?.iter().flat_map(File::open) {
-                std::io::copy(&mut table, &mut std::io::sink())?;
-            }
-        }
-        let cpu = || usage::cpu(&[self.server.pid()]);
-        let before = cpu();
-        let figures = load.run(self.server.address(), during, seed)?;
-        for _ in 0..IDLE_LOOKS_MAX {
-            let spent = cpu();
-            std::thread::sleep(IDLE_LOOK);
-            if cpu() - spent < IDLE_LOOK / 10 {
-                break;
-            }
-        }
-        Ok(Run::of(figures, cpu() - before))
-    }
-}
-
 pub(crate) fn run() -> anyhow::Result<()> {
     let (rows, keys) = (options::rows(&ROWS, |row| row.0)?, options::number("KEYS", KEYS)?.max(4));
     let during = Duration::from_secs(options::number("ROW_SECONDS", ROW_SECONDS)? as u64);
@@ -81,10 +38,10 @@ pub(crate) fn run() -> anyhow::Result<()> {
     println!("{keys} keys with {TEXT_BYTES} bytes of text each, and {memory_mib} MiB of memory\n");
 
     let flags = ["--memory-bytes-max", &format!("{memory_mib}MiB")];
-    let ours = Side::start(|scratch| start_dstore(scratch, None, &flags))?;
+    let ours = DiskServer::start(|scratch| start_dstore(scratch, None, &flags))?;
     let (peer, theirs) = match options::base() {
-        Some(base) => ("base", Side::start(|scratch| start_dstore(scratch, Some(&base), &flags))?),
-        None => ("kvrocks", Side::start(|scratch| start_kvrocks(scratch, memory_mib))?),
+        Some(base) => ("base", DiskServer::start(|scratch| start_dstore(scratch, Some(&base), &flags))?),
+        None => ("kvrocks", DiskServer::start(|scratch| start_kvrocks(scratch, memory_mib))?),
     };
     let (mut report, mut seed) = (Report::new([""; 0]), 0);
     let mut compare = |name, verb, pipeline, during| {
@@ -100,7 +57,7 @@ pub(crate) fn run() -> anyhow::Result<()> {
     };
     compare("fill-hashes", Verb::FillHashes, 16, UNTIL_FILLED)?;
     compare("fill-strings", Verb::FillText, 16, UNTIL_FILLED)?;
-    let files = [table_mib(ours.scratch.path())?, table_mib(theirs.scratch.path())?];
+    let files = [ours.table_mib()?, theirs.table_mib()?];
     for (name, verb) in rows {
         (0..rounds).try_for_each(|_| compare(name, verb, 1, during))?;
     }
@@ -128,23 +85,4 @@ fn start_kvrocks(scratch: &Scratch, memory_mib: usize) -> anyhow::Result<Server>
     let directory = scratch.path().join(DATA);
     std::fs::create_dir(&directory)?;
     Ok(start_redis_like(&kvrocks(&requirements()), scratch, &directory, &Vec::from_iter(settings.split(' '))))
-}
-
-/// RocksDB's table files below a directory. A compaction may delete any of them at any time.
-fn tables(directory: &Path) -> anyhow::Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(directory).with_context(|| directory.display().to_string())? {
-        let path = entry?.path();
-        if path.is_dir() {
-            found.extend(tables(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "sst") {
-            found.push(path);
-        }
-    }
-    Ok(found)
-}
-
-fn table_mib(directory: &Path) -> anyhow::Result<f64> {
-    let bytes: u64 = tables(directory)?.iter().flat_map(std::fs::metadata).map(|file| file.len()).sum();
-    Ok(bytes as f64 / f64::from(1 << 20))
 }

@@ -13,6 +13,7 @@ mod cold;
 mod commands;
 mod contender;
 mod cores;
+mod disk_server;
 mod grow;
 mod idle;
 mod keys;
@@ -26,15 +27,17 @@ mod spread;
 mod steady;
 mod stock;
 mod vectors;
+mod volume;
 
 type Benchmark = fn() -> anyhow::Result<()>;
 
-const BENCHMARKS: [(&str, Benchmark); 18] = [
+const BENCHMARKS: [(&str, Benchmark); 19] = [
     ("single", single::run),
     ("cores", cores::run),
     ("keys", keys::run),
     ("commands", commands::run),
     ("large", large::run),
+    ("volume", volume::run),
     ("cold", cold::run),
     ("steady", steady::run),
     ("cache", cache::run),
