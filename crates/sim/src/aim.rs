@@ -34,7 +34,7 @@ impl Bug {
             (habits.searchers, habits.clear_permille) = (3, 0);
         }
         habits.trims_hash = self == Bug::Core(CoreBug::KeepMergedPage);
-        if habits.trims_hash || self == Bug::Core(CoreBug::ForgetDetachedPages) {
+        if habits.trims_hash || matches!(self, Bug::Core(CoreBug::ForgetDetachedPages | CoreBug::LoseLateCounts)) {
             habits.trimmers = 1;
         }
         if matches!(
