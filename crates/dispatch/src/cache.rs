@@ -16,7 +16,7 @@ use dstore_storage::{RangeId, Term};
 use dstore_transaction::messages::Participant;
 use dstore_wire::PerRange;
 
-use crate::indexes::IndexCache;
+use crate::search::indexes::IndexCache;
 
 /// How requests reach a range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

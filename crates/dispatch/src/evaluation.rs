@@ -23,7 +23,7 @@ pub(crate) struct EvaluationRequest {
     /// The members, if a batch is evaluated.
     pub(crate) members: Option<Arc<Members>>,
     /// For a forwarded request that runs alone: its home range, and the request.
-    pub(crate) guest: Option<(RangeId, Member)>,
+    pub(crate) forwarded: Option<(RangeId, Member)>,
     /// Whether a batch of this work alone has exceeded the limits of a short evaluation.
     pub(crate) is_long: bool,
     /// The leaders' wall-clock time, if they have granted locks. Otherwise this node's clock is used.
@@ -32,23 +32,23 @@ pub(crate) struct EvaluationRequest {
     pub(crate) quota_state: QuotaState,
     /// The evaluation reads these ranges at these stamps or later.
     pub(crate) at_least: BTreeMap<RangeId, u64>,
-    pub(crate) moment: Option<MomentUse>,
+    pub(crate) snapshot: Option<SnapshotUse>,
 }
 
-/// A shared snapshot (*moment*): one consistent state of some keys in all their ranges, for searches. Its data is kept until this value is dropped.
+/// A shared snapshot: one consistent state of some keys in all their ranges, for searches. Its data is kept until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Moment {
+pub(crate) struct SharedSnapshot {
     pub(crate) number: u64,
     pub(crate) keys: KeySet,
 }
 
 /// How an evaluation uses a shared snapshot.
 #[derive(Clone, Debug)]
-pub(crate) enum MomentUse {
+pub(crate) enum SnapshotUse {
     /// The evaluation runs no commands. It takes the snapshot, and counts as a read of the snapshot's keys.
-    Freezes(Arc<Moment>),
+    Freezes(Arc<SharedSnapshot>),
     /// The evaluation runs its commands over the snapshot.
-    Reads(Arc<Moment>),
+    Reads(Arc<SharedSnapshot>),
 }
 
 /// The requests of a batch, with the coordinator's state that their evaluation needs.
@@ -199,6 +199,6 @@ impl Evaluation {
     }
 
     pub(crate) fn writes(&self) -> bool {
-        self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.guests.is_empty())
+        self.parts.values().any(|(locks, part)| !locks.writes.is_empty() || !part.forwarded_requests.is_empty())
     }
 }

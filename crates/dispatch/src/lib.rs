@@ -37,9 +37,9 @@ mod dispatcher;
 mod divide;
 mod evaluate;
 mod evaluation;
-mod indexes;
 #[cfg(feature = "marks")]
 pub mod marks;
+mod search;
 mod send;
 mod status;
 

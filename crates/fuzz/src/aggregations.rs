@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
 use dstore_resp::ProtocolVersion;
-use dstore_search::{Index, MemoryDocuments, aggregate, cursor_options};
+use dstore_search::{IndexDefinition, MemoryDocuments, aggregate, cursor_options};
 
 const WORK_MAX: usize = 10_000_000;
 const BYTES_MAX: usize = 16 << 20;
@@ -24,7 +24,7 @@ pub(crate) fn run(input: &[u8]) {
     let args = words(input);
     assert!(cursor_options(&args).is_none_or(|options| options.count > 0));
     for definition in DEFINITIONS {
-        let index = Index::create(b"i", &words(definition.as_bytes())).unwrap();
+        let index = IndexDefinition::create(b"i", &words(definition.as_bytes())).unwrap();
         let _ = aggregate(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
 }

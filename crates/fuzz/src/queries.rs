@@ -5,21 +5,22 @@ use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
 use dstore_resp::{CommandId, ProtocolVersion};
 use dstore_search::{
-    Dictionaries, Dictionary, Index, MemoryDocuments, explain, hybrid, info, search, spell_check, survey,
+    Dictionaries, Dictionary, IndexDefinition, MemoryDocuments, execute_shard_request, explain, hybrid, info, search,
+    spell_check,
 };
 
 const WORK_MAX: usize = 50_000_000;
 const BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &[u8]) {
-    let _ = Index::decode(input);
+    let _ = IndexDefinition::decode(input);
     let mut lines = input.splitn(3, |&byte| byte == b'\n');
     let [definition, document, args] = [(); 3].map(|()| {
         Vec::from_iter(lines.next().unwrap_or_default().split(|&byte| byte == b'\t').map(Bytes::copy_from_slice))
     });
-    let Ok(mut index) = Index::create(b"i", &definition) else { return };
+    let Ok(mut index) = IndexDefinition::create(b"i", &definition) else { return };
     let _ = index.update_synonyms(&document);
-    assert_eq!(Index::decode(&index.encode()).unwrap().commands(), index.commands());
+    assert_eq!(IndexDefinition::decode(&index.encode()).unwrap().commands(), index.commands());
     let mut documents = MemoryDocuments::default();
     documents.set_hash(b"hash", document.as_chunks().0.iter().cloned().map(|[name, value]| (name, value)).collect());
     documents.set_json(b"json", Value::parse(&document[0], &Unlimited).unwrap_or_default());
@@ -27,7 +28,7 @@ pub(crate) fn run(input: &[u8]) {
         let _ = command(&index, &args, ProtocolVersion::Resp3, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
     for command in [CommandId::FtSearch, CommandId::FtHybrid] {
-        let _ = survey(command, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
+        let _ = execute_shard_request(command, &index, &args, true, &documents.within(&index, WORK_MAX, BYTES_MAX));
     }
     let dictionaries = Dictionaries::from([(&document[0], Dictionary::default().with(&document).unwrap_or_default())]);
     let _ = spell_check(

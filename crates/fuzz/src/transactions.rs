@@ -1,11 +1,11 @@
 //! Transactions across ranges: their messages, their records, and the spans of ranges.
 
 use bytes::Bytes;
-use dstore_kv::{Change, Survey};
+use dstore_kv::{Change, ShardRequest};
 use dstore_range::{Shape, is_prepared, metadata_span, spans_of};
 use dstore_storage::RangeId;
 use dstore_storage::layout::key;
-use dstore_transaction::messages::fetch::{Fetch, SURVEY_PREFIX};
+use dstore_transaction::messages::fetch::{Fetch, SHARD_REQUEST_PREFIX};
 use dstore_transaction::messages::{
     Action, Answer, Envelope, LockRequest, Part, Participant, Pause, Portion, Record, Step, Verdict, Wait, WireChange,
     WireLocks,
@@ -18,8 +18,8 @@ pub(crate) fn envelope(body: &[u8]) {
     let Ok(envelope) = Envelope::decode(body) else { return };
     assert_eq!(Envelope::decode(&envelope.encode_to_vec()[..]).unwrap(), envelope);
     let keys = envelope.fetches.iter().flat_map(|fetch| &fetch.keys);
-    for survey in keys.filter_map(|key| Survey::decode(key.strip_prefix(&SURVEY_PREFIX)?).ok()) {
-        assert_eq!(Survey::decode(&survey.encode_to_vec()[..]).unwrap(), survey);
+    for shard_request in keys.filter_map(|key| ShardRequest::decode(key.strip_prefix(&SHARD_REQUEST_PREFIX)?).ok()) {
+        assert_eq!(ShardRequest::decode(&shard_request.encode_to_vec()[..]).unwrap(), shard_request);
     }
     for action in envelope.steps.into_iter().filter_map(|step| step.action) {
         match action {
@@ -48,8 +48,8 @@ pub(crate) fn envelopes() -> Vec<Vec<u8>> {
     let envelope = |action| Envelope {
         steps: vec![Step { term: 2, action: Some(action), ..Step::default() }],
         answers: vec![Answer { verdict: Some(Verdict::YES), ..Answer::default() }],
-        fetches: vec![Fetch { keys: vec![survey_key()], pins: true, pinned_by: Some(1), ..Fetch::default() }],
-        pauses: vec![Pause { gate: 1, ..Pause::default() }],
+        fetches: vec![Fetch { keys: vec![shard_request_key()], pins: true, pinned_by: Some(1), ..Fetch::default() }],
+        pauses: vec![Pause { pacer: 1, ..Pause::default() }],
         ..Envelope::default()
     };
     actions.map(|action| envelope(action).encode_to_vec()).into()
@@ -103,13 +103,13 @@ fn check_locks(wire: &WireLocks) {
     assert!(!table.conflicts_with(&locks));
 }
 
-fn survey_key() -> Bytes {
-    let survey = Survey {
+fn shard_request_key() -> Bytes {
+    let shard_request = ShardRequest {
         args: ["FT.SEARCH", "i", "*"].map(Bytes::from).into(),
         left_out: vec![b"k".to_vec()],
-        ..Survey::default()
+        ..ShardRequest::default()
     };
-    [&SURVEY_PREFIX[..], &survey.encode_to_vec()].concat().into()
+    [&SHARD_REQUEST_PREFIX[..], &shard_request.encode_to_vec()].concat().into()
 }
 
 fn part() -> Part {

@@ -45,10 +45,10 @@ pub trait LocalNode {
     fn logged_shared(&self) -> Shared;
 
     /// This node's contact with the leader of the range that stores the users, while it lasts.
-    fn library_contact(&self, now: Now) -> Option<LibraryContact>;
+    fn metadata_contact(&self, now: Now) -> Option<MetadataContact>;
 
     /// Whether this node has applied that range's log up to this index, and as far as it knows it to be committed.
-    fn has_library_entry(&self, index: LogIndex) -> bool;
+    fn has_metadata_entry(&self, index: LogIndex) -> bool;
 
     /// A leader that can tell how often users were changed. Another `attempt` may name another leader.
     fn users_witness(&self, now: Now, attempt: usize) -> Option<Witness>;
@@ -91,7 +91,7 @@ pub trait LocalNode {
 
 /// A node's contact with the leader of the range that stores the users.
 #[derive(Clone, Copy, Debug)]
-pub enum LibraryContact {
+pub enum MetadataContact {
     /// It is that leader.
     Leads {
         /// The end of its lease.
@@ -125,7 +125,7 @@ pub enum Witness {
         /// The range that it leads.
         range: RangeId,
         /// Whether that range stores the users.
-        is_library: bool,
+        is_metadata: bool,
     },
 }
 

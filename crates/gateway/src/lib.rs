@@ -47,7 +47,7 @@ mod tracking;
 pub use auth::{Attempt, LogIn, TurnedAway, Viewer, Visitor};
 pub use commands::connection::REDIS_VERSION;
 pub use env::{
-    ClientCounts, ClientStats, ClusterNode, Env, LibraryContact, LocalNode, Replication, ServerInfo, Traffic, Witness,
+    ClientCounts, ClientStats, ClusterNode, Env, LocalNode, MetadataContact, Replication, ServerInfo, Traffic, Witness,
 };
 pub use gateway::{Gateway, GatewayParts};
 pub use lookups::Lookups;

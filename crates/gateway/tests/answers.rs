@@ -47,11 +47,11 @@ impl LocalNode for Alone {
         Shared::default()
     }
 
-    fn library_contact(&self, _: Now) -> Option<dstore_gateway::LibraryContact> {
-        Some(dstore_gateway::LibraryContact::Leads { certain_until: Time::FAR_FUTURE, until: Time::FAR_FUTURE })
+    fn metadata_contact(&self, _: Now) -> Option<dstore_gateway::MetadataContact> {
+        Some(dstore_gateway::MetadataContact::Leads { certain_until: Time::FAR_FUTURE, until: Time::FAR_FUTURE })
     }
 
-    fn has_library_entry(&self, _: dstore_storage::LogIndex) -> bool {
+    fn has_metadata_entry(&self, _: dstore_storage::LogIndex) -> bool {
         true
     }
 

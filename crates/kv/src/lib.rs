@@ -62,7 +62,7 @@ pub use eval::context::{Context, Features, Mode, Outcome, RangeState};
 pub use eval::cursors::{CursorTable, Cursors};
 pub use eval::error::{CorruptReason, ViewError};
 pub use eval::errors::NO_REDIS_8;
-pub use eval::events::{Events, Happening};
+pub use eval::events::{Events, KeyspaceEvent};
 pub use eval::growth::Growth;
 pub use eval::key_sample::KeySample;
 pub use eval::key_use::{KeyHash, USES_TOLD_EVERY_MS, Use, UseRecorder, UseTable};
@@ -70,7 +70,7 @@ pub use eval::layer::{Bounds, Layer, scan_through};
 pub use eval::meter::{Memory, Meter, RECORD_BYTES};
 pub use eval::need::Need;
 pub use eval::overflow::{CHANGE_OVERHEAD_BYTES, Overflow, OverflowView};
-pub use eval::remote::{RemoteRanges, Survey, SurveyAnswer};
+pub use eval::remote::{RemoteRanges, ShardRequest, ShardResponse};
 pub use eval::settings::policy::Policy;
 pub use eval::settings::quota::{DatabaseQuotas, DatabaseSet, PerDatabase, Quota};
 pub use eval::settings::shared::Shared;
@@ -81,7 +81,7 @@ pub use eval::view::{View, Visitor};
 pub use evaluate::{evaluate, evaluates};
 pub use keyspace::dump::{Traversal, each_element};
 pub use keyspace::eviction::ranking::Ranking;
-pub use keyspace::eviction::survey::{Candidate, KnownUses, Lap, Sample, SurveyLimits, known_uses};
+pub use keyspace::eviction::sampling::{Candidate, KnownUses, Lap, Sample, SamplingLimits, known_uses};
 pub use keyspace::eviction::{Evicted, EvictedKey, Wanted, evict};
 pub use keyspace::feed::{FEED_RENEWAL_MS, Feeds, feed_cursor, sweep_feeds};
 pub use keyspace::glob::literal_prefix;
@@ -91,7 +91,7 @@ pub use script::library::declares_no_writes;
 pub use search::indexer::{
     Catalog, Disagreement, IndexCheck, IndexStatus, IndexStep, IndexStepDone, IndexWork, Indexer, check_indexes,
 };
-pub use search::queries::answer_survey;
+pub use search::queries::answer_shard_request;
 pub use types::collection::members::{NamedMember, member_count};
 pub use types::string::commands::get_plain;
 

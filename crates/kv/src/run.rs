@@ -11,7 +11,7 @@ use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, Handler};
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
-use crate::keyspace::happenings;
+use crate::keyspace::events;
 
 /// Runs a command over a view that meters its reads. Its errors and panics are those of [`evaluate`](crate::evaluate).
 #[inline] // An outcome is large. Inlining avoids moving it from function to function.
@@ -47,8 +47,8 @@ pub(crate) fn run(
                 && let Mode::Write { stamp, ordinal } = mode
             {
                 let happened = match evaluation.take_told() {
-                    told if told.is_empty() => happenings::of_command(command, &evaluation.changes, (stamp, ordinal)),
-                    told => happenings::around(told, &evaluation.changes, stamp),
+                    told if told.is_empty() => events::of_command(command, &evaluation.changes, (stamp, ordinal)),
+                    told => events::around(told, &evaluation.changes, stamp),
                 };
                 messages.extend(wanted.messages(&happened));
             }

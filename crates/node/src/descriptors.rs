@@ -47,11 +47,11 @@ impl Descriptors {
 
     /// A range's first data key; empty for the first range.
     pub(crate) fn start_of(&self, id: RangeId) -> Option<&Bytes> {
-        let of_child = || self.plan_of(id).filter(|plan| plan.right == id.0).map(|plan| &plan.cut);
+        let of_child = || self.plan_of(id).filter(|plan| plan.right == id.0).map(|plan| &plan.split_key);
         self.ranges.get(&id).map(|descriptor| &descriptor.start).or_else(of_child)
     }
 
-    /// The range of clients that every node holds: the library, or the only range.
+    /// The range of clients that every node holds: the metadata range, or the only range.
     pub(crate) fn core(&self) -> RangeId {
         if self.ranges.len() > 1 { dstore_range::METADATA_RANGE } else { USER_RANGE }
     }

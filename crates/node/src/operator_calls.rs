@@ -77,7 +77,7 @@ pub(crate) fn relayed(answer: Option<Administered>) -> Reply {
 }
 
 /// A row of the list of ranges. Those of a cut key space also tell what the planner knows.
-pub(crate) fn row(placed: &PlacedRange, is_cut: bool) -> Reply {
+pub(crate) fn row(placed: &PlacedRange, is_split: bool) -> Reply {
     let number = |number: u64| Reply::Integer(number.cast_signed());
     let node = |node: &u64| Reply::Bulk(format!("{node:016x}").into());
     let nodes = |nodes: &[u64]| Reply::Array(nodes.iter().map(node).collect());
@@ -93,7 +93,7 @@ pub(crate) fn row(placed: &PlacedRange, is_cut: bool) -> Reply {
         nodes(&placed.members()),
         Reply::Bulk(placed.state.clone().into()),
     ]);
-    if is_cut {
+    if is_split {
         let to = placed.destination();
         row.extend([
             nodes(&placed.learners),

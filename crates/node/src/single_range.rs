@@ -1,7 +1,7 @@
 //! What is special about a cluster that has never split.
 //!
 //! Its only range has the format of the releases before sharding, which old data and mixed clusters need. That range stores no shape and no
-//! size, contains the library, and has a replica on every node. Elsewhere it is a range like any other, with the [`extent`] of all keys.
+//! size, contains the metadata, and has a replica on every node. Elsewhere it is a range like any other, with the [`extent`] of all keys.
 //!
 //! The remaining differences are the callers of [`KeySpace::only_range`] and [`KeySpace::has_split`]:
 //!
@@ -62,13 +62,16 @@ impl KeySpace {
         id == SYSTEM_RANGE || id == METADATA_RANGE || (id == USER_RANGE && !self.has_split)
     }
 
-    /// Finds the replica with the library. The first range has the library until it applies the first split.
+    /// Finds the replica with the metadata. The first range has the metadata until it applies the first split.
     #[inline]
-    pub(crate) fn library<'a, E: Engine>(self, get: impl Fn(RangeId) -> Option<&'a Range<E>>) -> Option<&'a Range<E>> {
+    pub(crate) fn metadata_range<'a, E: Engine>(
+        self,
+        get: impl Fn(RangeId) -> Option<&'a Range<E>>,
+    ) -> Option<&'a Range<E>> {
         if self.has_split
-            && let Some(library) = get(METADATA_RANGE)
+            && let Some(metadata) = get(METADATA_RANGE)
         {
-            return Some(library);
+            return Some(metadata);
         }
         get(USER_RANGE).filter(|first| first.span().is_none())
     }
@@ -95,7 +98,7 @@ pub(crate) fn may_have(id: RangeId, shape: Option<&Shape>) -> bool {
     shape.is_some() || id == USER_RANGE
 }
 
-/// Whether a split of `parent` can create this child. The first split creates the library, and no other split does.
+/// Whether a split of `parent` can create this child. The first split creates the metadata range, and no other split does.
 pub(crate) fn may_create(parent: Option<&Shape>, child: RangeId, shape: &Shape) -> bool {
     match parent {
         None => child == METADATA_RANGE,

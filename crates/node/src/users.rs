@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_gateway::{LibraryContact, Witness};
+use dstore_gateway::{MetadataContact, Witness};
 use dstore_kv::{Shared, View, ViewError, Visitor};
 use dstore_raft::{NodeId, Time};
 use dstore_range::{METADATA_RANGE, NodeError};
@@ -15,27 +15,27 @@ use dstore_storage::{Direction, Engine, RangeId, WriteOp};
 
 use crate::cluster::store::Store;
 use crate::metadata::{self, USER_RANGE};
-use crate::ranges::{Ranges, libraries};
+use crate::ranges::{Ranges, metadata_replicas};
 
 /// This node's contact with the leader of the range that stores the users.
-pub(crate) fn library_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryContact> {
-    let library = ranges.library()?;
-    if let Some(certain_until) = library.leads_until() {
+pub(crate) fn metadata_contact(now: Time, ranges: &Ranges<impl Engine>) -> Option<MetadataContact> {
+    let metadata = ranges.metadata_range()?;
+    if let Some(certain_until) = metadata.leads_until() {
         // A follower bears a whole election timeout of silence, and so does the leader.
         let limits = &ranges.resources().limits;
         let until = certain_until + limits.election_timeout.saturating_sub(limits.lease);
-        return (now < until).then_some(LibraryContact::Leads { certain_until, until });
+        return (now < until).then_some(MetadataContact::Leads { certain_until, until });
     }
-    let contact = library.contact(now)?;
-    Some(LibraryContact::Follows { since: contact.since, heard_at: contact.heard_at, until: contact.until })
+    let contact = metadata.contact(now)?;
+    Some(MetadataContact::Follows { since: contact.since, heard_at: contact.heard_at, until: contact.until })
 }
 
-/// The leader to ask how often users were changed. That is the library's, if this node hears from it. Otherwise the leaders
-/// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the library has no quorum.
+/// The leader to ask how often users were changed. That is the metadata range's, if this node hears from it. Otherwise the leaders
+/// of the other ranges take turns by `attempt`, so that healthy ranges stay usable while the metadata range has no quorum.
 pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -> Option<Witness> {
-    let (library, me) = (ranges.library()?, ranges.me());
-    if let Some((leader, _)) = library.contact(now).and(library.leader()) {
-        return Some(Witness::Peer { node: leader.0, range: library.id(), is_library: true });
+    let (metadata, me) = (ranges.metadata_range()?, ranges.me());
+    if let Some((leader, _)) = metadata.contact(now).and(metadata.leader()) {
+        return Some(Witness::Peer { node: leader.0, range: metadata.id(), is_metadata: true });
     }
 
     if let Some(user_changes) = ranges.user_ranges().find_map(|replica| vouch(now, ranges, replica.id())) {
@@ -47,16 +47,17 @@ pub(crate) fn witness(now: Time, ranges: &Ranges<impl Engine>, attempt: usize) -
     let mut by_leader = BTreeMap::<NodeId, Vec<RangeId>>::new();
     led.for_each(|(leader, range)| by_leader.entry(leader).or_default().push(range));
     let (node, its) = by_leader.iter().nth(attempt.checked_rem(by_leader.len())?)?;
-    Some(Witness::Peer { node: node.0, range: its[attempt / by_leader.len() % its.len()], is_library: false })
+    Some(Witness::Peer { node: node.0, range: its[attempt / by_leader.len() % its.len()], is_metadata: false })
 }
 
 /// How often users were changed, if this node's lease of the range proves that no later change is confirmed.
 pub(crate) fn vouch(now: Time, ranges: &Ranges<impl Engine>, range: RangeId) -> Option<u64> {
-    let (library, replica) = (ranges.library()?, ranges.get(range)?);
+    let (metadata, replica) = (ranges.metadata_range()?, ranges.get(range)?);
     let has_lease = replica.leads_until().is_some_and(|until| now < until);
     (has_lease
-        && (range == library.id() || (replica.agrees_with_library(library) && libraries::is_latest(now, ranges))))
-    .then(|| library.shared().user_changes)
+        && (range == metadata.id()
+            || (replica.agrees_with_metadata(metadata) && metadata_replicas::is_latest(now, ranges))))
+    .then(|| metadata.shared().user_changes)
 }
 
 /// The users and settings as of the end of this node's log. After a crash the data may be much older than that.
@@ -70,7 +71,7 @@ pub(crate) fn logged(ranges: &Ranges<impl Engine>) -> Result<Shared, NodeError> 
     let copy = |key: &[u8], value: &[u8]| Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
     let mut records = BTreeMap::from_iter(metadata::scan(engine, span.clone(), usize::MAX, copy)?);
     let is_wanted = |key: &[u8]| span.start[..] <= *key && *key < span.end[..];
-    // A crash may have undone the first split. The library's log then continues that of the only range.
+    // A crash may have undone the first split. The metadata range's log then continues that of the only range.
     for range in [USER_RANGE, METADATA_RANGE].into_iter().filter(|range| ranges.is_everywhere(*range)) {
         let applied = metadata::applied(engine, range)?.position.index;
         metadata::visit_logged(log, range, applied, |_, entry| {

@@ -71,7 +71,7 @@ pub(crate) fn split_by_load(round: &mut Round<'_>) {
             && is_saturated_alone(round, leader)
             && leader.sends == 0
             && range.is_measured()
-            && !range.state.lacks_cut
+            && !range.state.lacks_split_key
             && round.may_move(*at)
     });
     // Not the hottest: noise would change the choice while the cut is searched.
@@ -124,7 +124,7 @@ fn mergeable(round: &Round<'_>) -> impl Iterator<Item = usize> {
     (1..round.core()).filter(move |at| {
         let (left, right) = (round.range(at - 1).state, round.range(*at).state);
         let is_needless = || left.bytes + right.bytes <= bytes_max && is_idle(at - 1) && is_idle(*at);
-        right.has_planned_cut && (is_needless() || is_harmful(round, *at))
+        right.has_planned_split && (is_needless() || is_harmful(round, *at))
     })
 }
 
@@ -152,6 +152,6 @@ fn has_spare_nodes(round: &Round<'_>) -> bool {
 
 /// One of the largest ranges that can be split. Sizes count in powers of two, so growth seldom changes the choice.
 fn largest(round: &Round<'_>, ranges: impl Iterator<Item = usize>) -> Option<usize> {
-    let ready = ranges.filter(|at| round.range(*at).is_at_rest() && !round.range(*at).state.lacks_cut);
+    let ready = ranges.filter(|at| round.range(*at).is_at_rest() && !round.range(*at).state.lacks_split_key);
     ready.max_by_key(|at| (round.range(*at).state.bytes.checked_ilog2(), Reverse(round.range(*at).state.id)))
 }

@@ -69,14 +69,14 @@ pub struct RangeState {
     /// Whether it takes part in a split or a merge.
     pub is_reshaping: bool,
     /// Whether the planner has made the cut at its start. It removes no other.
-    pub has_planned_cut: bool,
+    pub has_planned_split: bool,
     /// Whether that cut parts keys which an operator wants together.
     pub parts_prefix: bool,
     /// The reads and writes of this range and its left neighbour that come from requests which need both. Zero if the cut was made in spite
     /// of a lesson: there was no better one then.
     pub crossing: u64,
     /// Whether its leader has lately looked for a cut, and found none.
-    pub lacks_cut: bool,
+    pub lacks_split_key: bool,
     /// The time since its keys last changed, as far as this node has seen.
     pub reshaped_ms: u64,
     /// The time since its leader last changed, or was told to hand over.

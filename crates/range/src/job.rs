@@ -93,8 +93,8 @@ pub(crate) enum Read {
     Records(dstore_cache::Misses),
     /// The result of a long write.
     Written(Box<Written>),
-    /// A sample of keys for eviction (a *survey*): the progress of the scan, and the candidates found.
-    Survey(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
+    /// A sample of keys for eviction: the progress of the scan, and the candidates found.
+    EvictionSample(Box<(dstore_kv::Lap, Vec<dstore_kv::Candidate>)>),
     /// The access statistics of some keys, and the key at which the scan continues.
     Uses(dstore_kv::KnownUses, Option<Bytes>),
     /// The key counts and sizes of a range, or of its future child.

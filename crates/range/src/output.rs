@@ -40,8 +40,8 @@ pub enum Output {
     Read(Reading),
     /// Send the answer to a transaction step to the coordinator on the given node, which may be this one.
     Answer(NodeId, Box<Answer>),
-    /// Forward a request (a *guest*) to this node's coordinator, which queues it for this range's next cross-range batch and answers it.
-    Guest(Box<Member>),
+    /// Forward a request to this node's coordinator, which queues it for this range's next cross-range batch and answers it.
+    ForwardedRequest(Box<Member>),
     /// The coordinator of a transaction has not ended it in time.
     Overdue(Overdue),
     /// Pass a notification to the gateway, such as a Pub/Sub message or the keys that have changed.

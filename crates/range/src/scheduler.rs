@@ -307,7 +307,7 @@ mod tests {
             Batch { first: 0, items: Vec::new(), stopwatch: Default::default() }.into(),
         );
         let request =
-            Request { reply_to, origin: origin(connection), is_remembered: false, way: Default::default(), batch };
+            Request { reply_to, origin: origin(connection), is_remembered: false, routing: Default::default(), batch };
         scheduler.park(Time::default(), Task::new(request), reason, resume)
     }
 

@@ -3,16 +3,16 @@
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
 use crate::error::{Error, refuse};
-use crate::index::Index;
-use crate::matcher::{Analyzer, Detail, Terms};
+use crate::execute::matcher::{Analyzer, Detail, Terms};
+use crate::index::IndexDefinition;
+use crate::index::field_values::{Admission, FieldValues, Item};
+use crate::schema::values::{Loaded, sort_value};
 use crate::schema::{Algorithm, Field, FieldMask, Kind};
 use crate::segment::format::{
     self, ALL_FIELDS, Details, KEYS, NORMS, Norms, PRESENT, SortValue, Term, TermKind, item_table, sort_table,
 };
 use crate::segment::postings::Block;
 use crate::segment::{GroupWriter, ListedField, Page, Segment, SegmentWriter};
-use crate::summary::{Admission, Item, Summary};
-use crate::values::{Loaded, sort_value};
 
 /// A document with more bytes in its indexed fields is *oversized*: it gets no postings, and each search reads it.
 pub const INDEXED_BYTES_MAX: usize = 2 << 20;
@@ -23,7 +23,7 @@ const SORTED_BYTES_MAX: [usize; 2] = [64, 512];
 
 /// Makes one segment, in memory.
 pub struct Builder<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
     terms: Terms<'a>,
@@ -46,7 +46,7 @@ impl<'a> Builder<'a> {
     /// # Errors
     ///
     /// If the budget runs out.
-    pub fn new(index: &'a Index, file: u64, budget: &'a dyn Budget) -> Result<Builder<'a>, Error> {
+    pub fn new(index: &'a IndexDefinition, file: u64, budget: &'a dyn Budget) -> Result<Builder<'a>, Error> {
         let tables = sort_table(index.schema.fields.len());
         Ok(Builder {
             index,
@@ -65,10 +65,10 @@ impl<'a> Builder<'a> {
 
     /// The indexed size of a document in bytes. A builder's memory is at most a small multiple of the sum over its documents. Many fields may index
     /// one value, so the result can far exceed the document's size.
-    pub fn weigh(index: &Index, document: Document<'_>, budget: &dyn Budget) -> usize {
+    pub fn weigh(index: &IndexDefinition, document: Document<'_>, budget: &dyn Budget) -> usize {
         let scope = Scope::new(budget);
-        if let Ok(Admission::Indexed(summary)) = Summary::of(index, document, &scope) {
-            indexed_bytes(index, &summary)
+        if let Ok(Admission::Indexed(field_values)) = FieldValues::of(index, document, &scope) {
+            indexed_bytes(index, &field_values)
         } else {
             0
         }
@@ -81,7 +81,7 @@ impl<'a> Builder<'a> {
     /// If the document is oversized, or the budget ends. [`Builder::add_oversized`] must follow then.
     pub fn add(&mut self, document: Document<'_>, deadline_ms: Option<u64>) -> Result<(), Error> {
         let scope = Scope::new(self.budget);
-        match Summary::of(self.index, document, &scope)? {
+        match FieldValues::of(self.index, document, &scope)? {
             // The filter may accept a hash once a field has expired.
             Admission::Filtered if deadline_ms.is_none() => return Ok(()),
             Admission::Filtered => self.mark(TermKind::Unlisted, 0),
@@ -93,7 +93,7 @@ impl<'a> Builder<'a> {
                 self.mark(TermKind::Unlisted, 0);
                 self.mark(TermKind::Failed, ALL_FIELDS);
             }
-            Admission::Indexed(summary) => self.read(document, &summary)?,
+            Admission::Indexed(field_values) => self.read(document, &field_values)?,
         }
         self.others.extend(deadline_ms.map(|ms| (TermKind::Deadline.term(0, &ms.to_be_bytes()), self.rows)));
         self.end_row(document.key);
@@ -125,16 +125,16 @@ impl<'a> Builder<'a> {
         self.rows += 1;
     }
 
-    fn read(&mut self, document: Document<'_>, summary: &Summary<'_>) -> Result<(), Error> {
-        if is_oversized(self.index, summary) {
+    fn read(&mut self, document: Document<'_>, field_values: &FieldValues<'_>) -> Result<(), Error> {
+        if is_oversized(self.index, field_values) {
             return refuse("The document is too large for a segment");
         }
         for (at, field) in self.index.schema.fields.iter().enumerate() {
             self.read_sort_value(at, field, document)?;
-            self.read_items(at, field, summary)?;
+            self.read_items(at, field, field_values)?;
         }
         self.terms.clear_postings();
-        let length = self.analyzer.read(summary, &mut self.terms)?;
+        let length = self.analyzer.read(field_values, &mut self.terms)?;
         // Synonyms give a word any number of terms.
         self.budget.hold(self.terms.postings().map(|(_, posting)| 4 + posting.positions.len()).sum())?;
         self.words.resize_with(self.terms.all().len(), Block::default);
@@ -145,7 +145,7 @@ impl<'a> Builder<'a> {
             self.words[term].push(self.rows, &details);
         }
         self.strings[NORMS]
-            .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: summary.score }.encode());
+            .extend(Norms { length, frequency_max: self.terms.frequency_max(), score: field_values.score }.encode());
         self.length += u64::from(length);
         Ok(())
     }
@@ -162,10 +162,10 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    fn read_items(&mut self, at: usize, field: &Field, summary: &Summary<'_>) -> Result<(), Error> {
+    fn read_items(&mut self, at: usize, field: &Field, field_values: &FieldValues<'_>) -> Result<(), Error> {
         let items = &mut self.strings[item_table(at)];
-        items.extend((!summary.is_missing(at)).then_some(PRESENT));
-        for item in summary.items(at) {
+        items.extend((!field_values.is_missing(at)).then_some(PRESENT));
+        for item in field_values.items(at) {
             match (item, &field.kind) {
                 (&Item::Number(number), _) => {
                     items.extend(number.to_le_bytes());
@@ -183,7 +183,7 @@ impl<'a> Builder<'a> {
                 _ => {}
             }
         }
-        summary.for_each_tag(self.index, at, self.budget, |tag| {
+        field_values.for_each_tag(self.index, at, self.budget, |tag| {
             self.others.push((TermKind::Tag.term(at, tag), self.rows));
             Ok(())
         })
@@ -214,7 +214,7 @@ impl<'a> Builder<'a> {
 }
 
 /// The fields of an index that ask for HNSW or SVS-VAMANA.
-pub fn listed_fields(index: &Index) -> impl Iterator<Item = ListedField> {
+pub fn listed_fields(index: &IndexDefinition) -> impl Iterator<Item = ListedField> {
     index.schema.fields.iter().enumerate().filter_map(|(field, definition)| match &definition.kind {
         Kind::Vector(options) if options.algorithm != Algorithm::Flat => {
             Some(ListedField { field, dimensions: options.dimensions, metric: options.metric })
@@ -224,13 +224,13 @@ pub fn listed_fields(index: &Index) -> impl Iterator<Item = ListedField> {
 }
 
 /// Whether a document's indexed fields exceed [`INDEXED_BYTES_MAX`].
-pub(crate) fn is_oversized(index: &Index, summary: &Summary<'_>) -> bool {
-    indexed_bytes(index, summary) > INDEXED_BYTES_MAX
+pub(crate) fn is_oversized(index: &IndexDefinition, field_values: &FieldValues<'_>) -> bool {
+    indexed_bytes(index, field_values) > INDEXED_BYTES_MAX
 }
 
-fn indexed_bytes(index: &Index, summary: &Summary<'_>) -> usize {
+fn indexed_bytes(index: &IndexDefinition, field_values: &FieldValues<'_>) -> usize {
     let fields = index.schema.fields.iter().enumerate();
-    fields.flat_map(|(at, field)| summary.items(at).iter().map(|item| size_of_item(field, item))).sum()
+    fields.flat_map(|(at, field)| field_values.items(at).iter().map(|item| size_of_item(field, item))).sum()
 }
 
 fn size_of_item(field: &Field, item: &Item<'_>) -> usize {

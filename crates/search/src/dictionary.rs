@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use crate::arguments::{Arguments, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::text::{PATTERN_BYTES_MAX, Pattern, folded};
+use crate::tokenizer::{PATTERN_BYTES_MAX, Pattern, folded};
 
 /// The maximum size of a stored dictionary. Each change rewrites the whole record.
 pub const DICTIONARY_BYTES_MAX: usize = 1 << 20;

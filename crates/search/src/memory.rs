@@ -8,13 +8,13 @@ use dstore_json::{Node as _, Value};
 
 use crate::budget::{Budget, Scope};
 use crate::builder::Builder;
+use crate::documents::fields::{FieldPath, Fields};
 use crate::documents::{Content, Document, Documents, Selected, Selections, Visitor};
 use crate::error::Error;
-use crate::fields::{FieldPath, Fields};
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::covered_fields;
 use crate::schema::Source;
 use crate::segment::{Page, Pages, Segment, SegmentCache};
-use crate::summary::covered_fields;
 
 /// Hashes and JSON documents in memory.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +52,7 @@ impl MemoryDocuments {
     /// A copy with one more segment, built from the unindexed documents whose keys `takes` accepts. These documents must not change afterwards, and
     /// the copy must not be used with another index.
     #[must_use]
-    pub fn with_segment(&self, index: &Index, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
+    pub fn with_segment(&self, index: &IndexDefinition, mut takes: impl FnMut(&[u8]) -> bool) -> MemoryDocuments {
         let (documents, mut result) =
             (self.of(index), MemoryDocuments { cache: SegmentCache::new(1 << 20), ..self.clone() });
         let built = Builder::new(index, self.segments.len() as u64, &documents).and_then(|mut builder| {
@@ -69,12 +69,12 @@ impl MemoryDocuments {
     }
 
     /// The documents of an index, with an unlimited budget.
-    pub fn of<'a>(&'a self, index: &'a Index) -> impl Documents + 'a {
+    pub fn of<'a>(&'a self, index: &'a IndexDefinition) -> impl Documents + 'a {
         self.within(index, usize::MAX, usize::MAX)
     }
 
     /// The documents of an index, with a budget for one command.
-    pub fn within<'a>(&'a self, index: &'a Index, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
+    pub fn within<'a>(&'a self, index: &'a IndexDefinition, work_max: usize, bytes_max: usize) -> impl Documents + 'a {
         View {
             documents: self,
             index,
@@ -87,7 +87,7 @@ impl MemoryDocuments {
 
 struct View<'a> {
     documents: &'a MemoryDocuments,
-    index: &'a Index,
+    index: &'a IndexDefinition,
     covered: Fields,
     work_left: Cell<usize>,
     bytes_left: Cell<usize>,
@@ -160,8 +160,8 @@ impl Documents for View<'_> {
     }
 
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
-        let mut loose = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
-        loose.try_for_each(|(key, stored)| self.show(key, stored, &self.covered, each))
+        let mut unindexed = self.documents.values.iter().filter(|(key, _)| !self.documents.covered.contains(*key));
+        unindexed.try_for_each(|(key, stored)| self.show(key, stored, &self.covered, each))
     }
 
     fn load(&self, key: &[u8], each: &mut Visitor<'_>) -> Result<(), Error> {

@@ -100,7 +100,7 @@ impl Bug {
     }
 
     /// Whether its outage must strike the metadata range.
-    pub(crate) fn needs_lost_library(self) -> bool {
+    pub(crate) fn needs_lost_metadata(self) -> bool {
         self == Bug::Core(CoreBug::AwaitLibraryFinish)
     }
 

@@ -91,7 +91,7 @@ impl Churn {
         cut.truncate(self.random.below(2 * cut.len() as u64) as usize);
         cut.extend((0..self.random.below(4)).map(|_| *self.random.pick(&[0, 0, 1, 3, 0xff])));
         let (kind, plan) = (*self.random.pick(&[1, 1, 1, 2, 3, -1]), *self.random.pick(&[0, 0, 3, u64::MAX]));
-        Reshape { kind, cut: cut.into(), plan }
+        Reshape { kind, split_key: cut.into(), plan }
     }
 
     /// Requests that must all succeed in a sound cluster, in this order.
@@ -105,13 +105,13 @@ impl Churn {
     pub(crate) fn answered(&mut self, asked: &Reshape, is_done: bool) {
         match asked.kind() {
             ReshapeKind::Allow => self.is_allowed |= is_done,
-            ReshapeKind::Split if is_done => self.done.0 += u64::from(self.cuts.insert(asked.cut.clone())),
+            ReshapeKind::Split if is_done => self.done.0 += u64::from(self.cuts.insert(asked.split_key.clone())),
             ReshapeKind::Split => {}
             ReshapeKind::Merge => {
-                self.done.1 += u64::from(is_done && self.cuts.contains(&asked.cut));
+                self.done.1 += u64::from(is_done && self.cuts.contains(&asked.split_key));
                 // A repeated request is refused if the first one has removed the cut.
                 if is_done || self.random.one_in(4) {
-                    self.cuts.remove(&asked.cut);
+                    self.cuts.remove(&asked.split_key);
                 }
             }
         }
@@ -149,6 +149,6 @@ impl Churn {
     }
 }
 
-fn request(kind: ReshapeKind, cut: Bytes) -> Reshape {
-    Reshape { kind: kind.into(), cut, plan: 0 }
+fn request(kind: ReshapeKind, split_key: Bytes) -> Reshape {
+    Reshape { kind: kind.into(), split_key, plan: 0 }
 }

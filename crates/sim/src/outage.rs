@@ -53,7 +53,7 @@ impl Trouble {
 pub(crate) struct Outage {
     pub(crate) trouble: Trouble,
     /// Whether it aims at the library, and not at a range of the probers.
-    pub(crate) hits_library: bool,
+    pub(crate) hits_metadata: bool,
     pub(crate) begins: Moment,
     /// When another node is killed and starts again at once.
     pub(crate) restart: Option<Moment>,
@@ -88,7 +88,7 @@ impl Outage {
         let begins = random.between(3500 * MILLI, 5 * SECOND);
         Outage {
             trouble,
-            hits_library: random.one_in(4),
+            hits_metadata: random.one_in(4),
             begins,
             restart: (!trouble.is_slowness() && random.one_in(4)).then(|| begins + random.between(SECOND, 2 * SECOND)),
             nodes: *random.pick(&[5, 5, 5, 6]),
@@ -122,7 +122,7 @@ impl Outage {
     /// Adds the probers and their ranges, and lifts the limits under which clients wait for each other by design.
     pub(crate) fn adjust_cluster(&self, settings: &mut ClusterSettings, habits: &mut Habits) {
         // All founders vote in the library, and nodes that join do not.
-        settings.founders = if self.hits_library && !self.trouble.is_slowness() { 3 } else { self.nodes };
+        settings.founders = if self.hits_metadata && !self.trouble.is_slowness() { 3 } else { self.nodes };
         settings.machines = self.nodes;
         settings.lossy_until = 0;
         settings.cuts.truncate(2);

@@ -52,8 +52,8 @@ impl Catalog {
     }
 
     /// The cuts that the planner has made.
-    pub(crate) fn planned_cuts(&self) -> impl Iterator<Item = Bytes> {
-        self.descriptors.values().filter(|it| it.has_planned_cut).map(|it| it.start.clone())
+    pub(crate) fn planned_splits(&self) -> impl Iterator<Item = Bytes> {
+        self.descriptors.values().filter(|it| it.has_planned_split).map(|it| it.start.clone())
     }
 
     /// Whether a node may vote.

@@ -288,7 +288,7 @@ fn draw_outage(options: &Options) -> Option<Outage> {
             restart: None,
             has_searchers: false,
             has_tenant: trouble == crate::outage::Trouble::Lag,
-            hits_library: drawn.hits_library || bug.needs_lost_library(),
+            hits_metadata: drawn.hits_metadata || bug.needs_lost_metadata(),
             ..drawn
         });
     }

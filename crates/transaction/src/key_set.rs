@@ -41,8 +41,8 @@ impl KeySet {
         set
     }
 
-    /// Stands for the version of the library. Every change of the library locks it in all its ranges, so that two changes exclude each other.
-    pub fn library_version() -> KeySet {
+    /// Stands for the version of the metadata. Every change of the metadata locks it in all its ranges, so that two changes exclude each other.
+    pub fn metadata_version() -> KeySet {
         let Range { start, end } = library::span(Table::UserChanges);
         (Bytes::from(start)..Bytes::from(end)).into()
     }

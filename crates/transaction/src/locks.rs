@@ -32,9 +32,9 @@ impl Locks {
         Locks::from(part.held_locks())
     }
 
-    /// Whether these are locks of a change of the library.
-    pub fn change_library(&self) -> bool {
-        !self.writes.spans().is_empty() && self.writes.covers(&KeySet::library_version())
+    /// Whether these are locks of a change of the metadata.
+    pub fn change_metadata(&self) -> bool {
+        !self.writes.spans().is_empty() && self.writes.covers(&KeySet::metadata_version())
     }
 
     /// Adds the keys of other locks.
@@ -48,7 +48,7 @@ impl Locks {
         self.reads.is_within(span) && self.writes.is_within(span)
     }
 
-    /// Whether these are the locks of a change of the library, in a range whose keys it does not use.
+    /// Whether these are the locks of a change of the metadata, in a range whose keys it does not use.
     pub fn only_pause_range(&self) -> bool {
         self.reads.is_empty() && self.writes == KeySet::everything()
     }

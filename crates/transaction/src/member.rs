@@ -12,7 +12,7 @@ use crate::messages::batch::Ticket;
 pub struct Member {
     /// The request.
     pub request: Request,
-    /// Set for a *guest*: the leader of the batch's home has handed it over.
+    /// Set for a *forwarded request*: the leader of the batch's home has handed it over.
     pub ticket: Option<Ticket>,
 }
 
@@ -35,12 +35,12 @@ pub struct Waiters {
 }
 
 impl Waiters {
-    /// Takes the clients of a line up to the first that is none, or that is too far behind for one batch.
-    pub fn of(line: impl IntoIterator<Item = Option<Waiter>>) -> Waiters {
+    /// Takes the clients of a queue up to the first that is none, or that is too far behind for one batch.
+    pub fn of(queue: impl IntoIterator<Item = Option<Waiter>>) -> Waiters {
         const FIRST_MAX: usize = 128;
-        let mut line = line.into_iter().peekable();
-        let first = std::iter::from_fn(|| line.next_if(Option::is_some)?).take(FIRST_MAX).collect();
-        Waiters { first, has_more: line.peek().is_some() }
+        let mut queue = queue.into_iter().peekable();
+        let first = std::iter::from_fn(|| queue.next_if(Option::is_some)?).take(FIRST_MAX).collect();
+        Waiters { first, has_more: queue.peek().is_some() }
     }
 }
 

@@ -1,4 +1,4 @@
-//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance. A *centre* is a centroid.
+//! [`cluster`]: deterministic hierarchical k-means over codes (8-bit quantized vectors), with the Euclidean distance. A *centroid* is a centroid.
 //!
 //! Plain k-means compares each code with each centroid. Here the codes are split recursively into a few clusters. That leaves some on the wrong side
 //! of the early boundaries, so they are then reassigned among neighbouring clusters. A code costs about 280 comparisons in all.
@@ -25,7 +25,7 @@ const NOISE: f64 = 1e-6;
 #[derive(Clone, Debug)]
 pub struct Cluster {
     /// The centroid, as a code. [`error_of`](crate::error_of) returns the members' RMS distance from it.
-    pub centre: Vec<u8>,
+    pub centroid: Vec<u8>,
     /// The members' indices in the input, ascending. Never empty.
     pub members: Vec<u32>,
 }
@@ -42,18 +42,18 @@ pub fn cluster(codes: &[&[u8]], size: usize) -> Vec<Cluster> {
     clusters
 }
 
-/// The index of the centroid nearest to `code`. The first wins a tie. Returns 0 if `centres` is empty.
-pub fn nearest_centre(code: &[u8], centres: &[&[u8]]) -> usize {
-    let centres = Vec::from_iter(centres.iter().map(|centre| Code::new(centre)));
-    dispatch!(Level::new(), simd => nearest(simd, &mut Rounded::default(), code, &centres))
+/// The index of the centroid nearest to `code`. The first wins a tie. Returns 0 if `centroids` is empty.
+pub fn nearest_centroid(code: &[u8], centroids: &[&[u8]]) -> usize {
+    let centroids = Vec::from_iter(centroids.iter().map(|centroid| Code::new(centroid)));
+    dispatch!(Level::new(), simd => nearest(simd, &mut Rounded::default(), code, &centroids))
 }
 
 #[inline(always)]
-fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centres: &[Code<'_>]) -> usize {
+fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centroids: &[Code<'_>]) -> usize {
     spare.load(code);
     let (mut best, mut bar) = (0, f64::INFINITY);
-    for (at, &centre) in centres.iter().enumerate() {
-        let distance = spare.squared_distance(simd, centre);
+    for (at, &centroid) in centroids.iter().enumerate() {
+        let distance = spare.squared_distance(simd, centroid);
         if distance < bar {
             best = at;
             bar = distance - NOISE * spare.norm * spare.norm;
@@ -63,11 +63,11 @@ fn nearest<S: Simd>(simd: S, spare: &mut Rounded, code: &[u8], centres: &[Code<'
 }
 
 /// Partitions `members` by their nearest centroid.
-fn assign<'c>(codes: &[&[u8]], members: &[u32], centres: impl Iterator<Item = &'c Cluster>) -> Vec<Vec<u32>> {
-    let centres = Vec::from_iter(centres.map(|cluster| Code::new(&cluster.centre)));
-    let (mut parts, mut spare) = (vec![Vec::new(); centres.len()], Rounded::default());
+fn assign<'c>(codes: &[&[u8]], members: &[u32], centroids: impl Iterator<Item = &'c Cluster>) -> Vec<Vec<u32>> {
+    let centroids = Vec::from_iter(centroids.map(|cluster| Code::new(&cluster.centroid)));
+    let (mut parts, mut spare) = (vec![Vec::new(); centroids.len()], Rounded::default());
     for &member in members {
-        parts[dispatch!(Level::new(), simd => nearest(simd, &mut spare, codes[member as usize], &centres))]
+        parts[dispatch!(Level::new(), simd => nearest(simd, &mut spare, codes[member as usize], &centroids))]
             .push(member);
     }
     parts
@@ -82,10 +82,10 @@ pub(crate) fn gather(codes: &[&[u8]], members: Vec<u32>) -> Option<Cluster> {
         dispatch!(Level::new(), _simd => code.add_to(&mut mean, share));
         squares += code.norm * code.norm * share;
     }
-    let (mean, mut centre) = (Vec::from_iter(mean.into_iter().map(f64::from)), Vec::new());
+    let (mean, mut centroid) = (Vec::from_iter(mean.into_iter().map(f64::from)), Vec::new());
     let error = (squares - crate::kernels::sum(&mean, &mean, |a, b| a * b)).max(0.0).sqrt();
-    Rounded { error, ..Rounded::of(&mean, Metric::L2, i8::MAX.into()) }.store(&mut centre);
-    Some(Cluster { centre, members })
+    Rounded { error, ..Rounded::of(&mean, Metric::L2, i8::MAX.into()) }.store(&mut centroid);
+    Some(Cluster { centroid, members })
 }
 
 /// A stratified sample: one member from each of `count` equal chunks. The offset within the chunk varies, since data may be periodic.
@@ -117,11 +117,11 @@ fn divide(codes: &[&[u8]], members: Vec<u32>, size: usize, depth: usize, out: &m
 }
 
 fn move_between_neighbours(codes: &[&[u8]], clusters: &[Cluster]) -> Vec<Cluster> {
-    let (mut parts, mut centre) = (vec![Vec::new(); clusters.len()], Rounded::default());
+    let (mut parts, mut centroid) = (vec![Vec::new(); clusters.len()], Rounded::default());
     for (own, cluster) in clusters.iter().enumerate() {
-        centre.load(&cluster.centre);
+        centroid.load(&cluster.centroid);
         let mut around = Vec::from_iter(clusters.iter().enumerate().map(|(at, other)| {
-            let distance = dispatch!(Level::new(), simd => centre.squared_distance(simd, Code::new(&other.centre)));
+            let distance = dispatch!(Level::new(), simd => centroid.squared_distance(simd, Code::new(&other.centroid)));
             // The cluster's own centroid sorts first, so that ties do not move codes. Non-negative floats sort as their bits do.
             (if at == own { 0 } else { distance.abs().to_bits() + 1 }, at)
         }));

@@ -8,7 +8,7 @@
 //! The quantized vector is the elements times `step`. `norm` is its length, and `error` is its distance from the original vector. For COSINE, vectors
 //! are first scaled to length 1. The bounds follow from the triangle and Cauchy-Schwarz inequalities.
 //!
-//! `norm` is NaN if every distance to the vector is NaN. A centroid (*centre*) has the same format; its `error` is the RMS distance of the cluster's
+//! `norm` is NaN if every distance to the vector is NaN. A centroid has the same format; its `error` is the RMS distance of the cluster's
 //! members from it.
 
 use std::ops::RangeInclusive;

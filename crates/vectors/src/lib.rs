@@ -1,10 +1,10 @@
 //! Approximate nearest-neighbour search for indexes and vector sets: an inverted file (IVF) with RaBitQ quantization. The crate is pure: its callers
 //! store the bytes.
 //!
-//! A *code* is a vector quantized to 8 bits per element, a *centre* is a cluster's centroid, and a *list* is a cluster's IVF list.
+//! A *code* is a vector quantized to 8 bits per element, a *centroid* is a cluster's centroid, and a *list* is a cluster's IVF list.
 //!
 //! ```text
-//!  vector ──encode──> code, 8 bits an element ──cluster──> centres ──ListWriter──> lists, 1 bit an element
+//!  vector ──encode──> code, 8 bits an element ──cluster──> centroids ──ListWriter──> lists, 1 bit an element
 //!
 //!  query ──Scan──> the nearest lists ──> near entries ──refinements, a second bit──> candidates ──true vectors──> neighbours
 //! ```
@@ -19,18 +19,18 @@
 //!     encode(&[f64::from(number), 1.0], Metric::L2, &mut codes);
 //! }
 //! let codes = Vec::from_iter(codes.chunks(code_bytes(2)));
-//! let (mut centres, mut lists) = (Vec::new(), Vec::new());
+//! let (mut centroids, mut lists) = (Vec::new(), Vec::new());
 //! for part in cluster(&codes, 10) {
-//!     let (mut writer, mut list) = (ListWriter::new(&part.centre, Metric::L2), Vec::new());
+//!     let (mut writer, mut list) = (ListWriter::new(&part.centroid, Metric::L2), Vec::new());
 //!     for member in part.members {
 //!         writer.push(member, codes[member as usize], &mut list);
 //!     }
-//!     centres.extend(part.centre);
+//!     centroids.extend(part.centroid);
 //!     lists.push(list);
 //! }
 //!
 //! let mut scan = Scan::new(&[42.1, 1.0], Metric::L2, Goal::Nearest { count: 1, effort: 10 });
-//! scan.add_centres(0, &centres);
+//! scan.add_centroids(0, &centroids);
 //! while let Some(list) = scan.next_list() {
 //!     scan.read(&lists[list.number as usize], &mut |_| true);
 //! }
@@ -47,7 +47,7 @@ mod outline;
 mod refinement;
 mod scan;
 
-pub use cluster::{Cluster, cluster, nearest_centre};
+pub use cluster::{Cluster, cluster, nearest_centroid};
 pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;

@@ -8,7 +8,7 @@
 //! The bits are the signs of the residual (vector minus centroid), after a random rotation. With the signs as ±1, and the query rotated too,
 //!
 //! ```text
-//!  distance ≈ distance to the centre + base - factor × <query, signs>
+//!  distance ≈ distance to the centroid + base - factor × <query, signs>
 //! ```
 //!
 //! This estimate has no bias and a known deviation: Gao and Long, "RaBitQ", SIGMOD 2024. An unused entry has all bits of its id, base and
@@ -74,28 +74,28 @@ pub(crate) fn raise(list: &mut [u8], dimensions: usize, entry: usize, amount: f3
 #[derive(Debug)]
 pub struct ListWriter {
     metric: Metric,
-    negated_centre: Vec<f32>,
-    rotated_centre: Vec<f32>,
+    negated_centroid: Vec<f32>,
+    rotated_centroid: Vec<f32>,
     offset: Vec<f32>,
     spare: Vec<f32>,
 }
 
 impl ListWriter {
-    /// Creates a writer for the centroid `centre`, which may be any code with a finite error.
-    pub fn new(centre: &[u8], metric: Metric) -> ListWriter {
-        let (centre, mut spare) = (Code::new(centre), Vec::new());
-        let [negated_centre, mut rotated_centre] = [-1.0, 1.0].map(|multiple| {
-            let mut numbers = vec![0.0; centre.elements.len().next_multiple_of(STRIDE)];
-            centre.add_to(&mut numbers, multiple);
+    /// Creates a writer for the centroid `centroid`, which may be any code with a finite error.
+    pub fn new(centroid: &[u8], metric: Metric) -> ListWriter {
+        let (centroid, mut spare) = (Code::new(centroid), Vec::new());
+        let [negated_centroid, mut rotated_centroid] = [-1.0, 1.0].map(|multiple| {
+            let mut numbers = vec![0.0; centroid.elements.len().next_multiple_of(STRIDE)];
+            centroid.add_to(&mut numbers, multiple);
             numbers
         });
-        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centre, &mut spare));
-        ListWriter { metric, negated_centre, rotated_centre, offset: Vec::new(), spare }
+        dispatch!(Level::new(), simd => rotate(simd, &mut rotated_centroid, &mut spare));
+        ListWriter { metric, negated_centroid, rotated_centroid, offset: Vec::new(), spare }
     }
 
     /// Appends the entry for a code to a list, or to its last piece. The id is below `u32::MAX`.
     pub fn push(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>) {
-        let bytes = block_bytes(self.rotated_centre.len());
+        let bytes = block_bytes(self.rotated_centroid.len());
         let last = list.rchunks_exact(bytes).next();
         let free = last.and_then(|block| (0..BLOCK_ENTRIES).find(|&entry| id_at(block, entry).is_none()));
         if free.is_none() {
@@ -108,20 +108,20 @@ impl ListWriter {
     /// Like `push`, but also appends the entry's second bit per element to `refinements`.
     pub fn push_refined(&mut self, id: u32, code: &[u8], list: &mut Vec<u8>, refinements: &mut Vec<u8>) {
         self.push(id, code, list);
-        let ListWriter { metric, rotated_centre, offset, spare, .. } = self;
-        dispatch!(Level::new(), simd => Refinement::write(simd, (offset, rotated_centre), *metric, spare, refinements));
+        let ListWriter { metric, rotated_centroid, offset, spare, .. } = self;
+        dispatch!(Level::new(), simd => Refinement::write(simd, (offset, rotated_centroid), *metric, spare, refinements));
     }
 
     #[inline(always)]
     fn write<S: Simd>(&mut self, simd: S, id: u32, code: Code<'_>, block: &mut [u8], entry: usize) {
-        let ListWriter { metric, negated_centre, rotated_centre, offset, spare } = self;
-        offset.clone_from(negated_centre);
+        let ListWriter { metric, negated_centroid, rotated_centroid, offset, spare } = self;
+        offset.clone_from(negated_centroid);
         code.add_to(offset, 1.0);
         rotate(simd, offset, spare);
         let [base, factor] = metric.base_and_factor(
             sum(offset, offset, |a, b| a * b),
             sum(offset, offset, |a, _| a.abs()),
-            sum(offset, rotated_centre, |a, b| if a > 0.0 { b } else { -b }),
+            sum(offset, rotated_centroid, |a, b| if a > 0.0 { b } else { -b }),
         );
         let (head, bits) = block.split_at_mut(HEAD_BYTES);
         for (column, word) in head.chunks_mut(COLUMN_BYTES).zip([id, base.to_bits(), factor.to_bits()]) {

@@ -25,12 +25,12 @@ impl Metric {
     }
 
     /// The coefficients `base` and `factor` of the distance estimate for a residual (vector minus centroid). `squares` is the residual's squared
-    /// norm. `with_offset` and `with_centre` are the dot products of the quantized residual with the exact one and with the centroid.
+    /// norm. `with_offset` and `with_centroid` are the dot products of the quantized residual with the exact one and with the centroid.
     #[inline(always)]
-    pub(crate) fn base_and_factor(self, squares: f32, with_offset: f32, with_centre: f32) -> [f32; 2] {
+    pub(crate) fn base_and_factor(self, squares: f32, with_offset: f32, with_centroid: f32) -> [f32; 2] {
         let factor = squares / with_offset.max(f32::MIN_POSITIVE);
-        // With this term, the error grows with the query's distance from the centre, and not with its length.
-        let base = squares / 2.0 + factor * with_centre;
+        // With this term, the error grows with the query's distance from the centroid, and not with its length.
+        let base = squares / 2.0 + factor * with_centroid;
         match self {
             Metric::L2 => [2.0 * base, 2.0 * factor],
             Metric::Cosine => [base, factor],

@@ -2,7 +2,7 @@
 //! 8-bit code of every centroid.
 //!
 //! ```text
-//!  outline = the code of the mean | list      an entry for each centre, in order; it estimates the rank of that list
+//!  outline = the code of the mean | list      an entry for each centroid, in order; it estimates the rank of that list
 //! ```
 
 use fearless_simd::prelude::*;
@@ -20,16 +20,16 @@ const LEAD_MIN: usize = 32;
 /// The approximate number of centroids handed to a scan per batch, or a quarter of the total handed over so far if that is more.
 const PORTION_MIN: usize = 80;
 
-/// Builds the outline (1-bit index) of `centres`, the concatenated codes of centroids.
-pub fn outline(centres: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
-    let centres = Vec::from_iter(centres.chunks_exact(code_bytes(dimensions)));
-    let Some(all) = gather(&centres, Vec::from_iter(0..centres.len() as u32)) else { return Vec::new() };
-    let (mut writer, mut list) = (ListWriter::new(&all.centre, metric), Vec::new());
-    for (number, centre) in (0..).zip(centres) {
-        writer.push(number, centre, &mut list);
-        raise(&mut list, dimensions, number as usize, spread_of(Code::new(centre), metric) as f32);
+/// Builds the outline (1-bit index) of `centroids`, the concatenated codes of centroids.
+pub fn outline(centroids: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
+    let centroids = Vec::from_iter(centroids.chunks_exact(code_bytes(dimensions)));
+    let Some(all) = gather(&centroids, Vec::from_iter(0..centroids.len() as u32)) else { return Vec::new() };
+    let (mut writer, mut list) = (ListWriter::new(&all.centroid, metric), Vec::new());
+    for (number, centroid) in (0..).zip(centroids) {
+        writer.push(number, centroid, &mut list);
+        raise(&mut list, dimensions, number as usize, spread_of(Code::new(centroid), metric) as f32);
     }
-    [all.centre, list].concat()
+    [all.centroid, list].concat()
 }
 
 /// Feeds centroids to a [`Scan`] on demand, roughly in the order of their 1-bit distance estimates.
@@ -37,7 +37,7 @@ pub fn outline(centres: &[u8], dimensions: usize, metric: Metric) -> Vec<u8> {
 /// Sorting all estimates would take longer than computing them. So each batch is the centroids below a threshold taken from a sample.
 #[derive(Debug, Default)]
 pub struct Outlined<'a> {
-    /// The centres of each source.
+    /// The centroids of each source.
     sources: Vec<&'a [u8]>,
     blocks: Vec<Estimates>,
     /// The first estimate of each block, for choosing thresholds. Estimates up to the last threshold have been removed.
@@ -52,17 +52,17 @@ pub struct Outlined<'a> {
 struct Estimates {
     ranks: [f32; BLOCK_ENTRIES],
     first: ListId,
-    /// A bit for each centre that the scan does not have yet.
+    /// A bit for each centroid that the scan does not have yet.
     waiting: u64,
 }
 
 impl<'a> Outlined<'a> {
     /// Adds the centroids and outline of one source. Sources are numbered from 0, and must all be added before the first list is read.
-    pub fn add(&mut self, scan: &mut Scan, centres: &'a [u8], outline: &[u8]) {
+    pub fn add(&mut self, scan: &mut Scan, centroids: &'a [u8], outline: &[u8]) {
         let (dimensions, source) = (scan.dimensions(), self.sources.len() as u32);
         let (mean, list) = outline.split_at_checked(code_bytes(dimensions)).unwrap_or_default();
         let blocks = list.chunks_exact(block_bytes(dimensions));
-        let count = (centres.len() / code_bytes(dimensions)).min(blocks.len() * BLOCK_ENTRIES);
+        let count = (centroids.len() / code_bytes(dimensions)).min(blocks.len() * BLOCK_ENTRIES);
         let mut ahead = blocks.clone().skip(BLOCKS_AHEAD);
         self.blocks.reserve(blocks.len());
         dispatch!(Level::new(), simd => {
@@ -75,7 +75,7 @@ impl<'a> Outlined<'a> {
                 self.blocks.push(Estimates { ranks, first: ListId { source, number: first as u32 }, waiting });
             }
         });
-        self.sources.push(centres);
+        self.sources.push(centroids);
         self.waiting += count;
         scan.expect_lists(count);
     }
@@ -85,7 +85,7 @@ impl<'a> Outlined<'a> {
         while self.waiting > 0 && self.given < self.used + LEAD_MIN + self.used / 3 && !scan.is_satisfied() {
             let bar = self.next_bar();
             let portion = dispatch!(Level::new(), simd => self.take_below(simd, bar, code_bytes(scan.dimensions())));
-            scan.push_centres(&portion);
+            scan.push_centroids(&portion);
             self.waiting -= portion.len();
             self.given += portion.len();
         }

@@ -3,7 +3,7 @@
 //! ```text
 //!  refinement = base:f32 | factor:f32 | bits      little-endian; those of a list follow each other in the order of its entries
 //!
-//!  distance ≈ distance to the centre + base - factor × (<query, signs> + <query, second signs> / 2)
+//!  distance ≈ distance to the centroid + base - factor × (<query, signs> + <query, second signs> / 2)
 //! ```
 //!
 //! So an element of the rotated offset is rounded to -1.5, -0.5, 0.5 or 1.5 times the root of the elements' mean square. A scan reads thousands
@@ -34,11 +34,11 @@ pub(crate) struct Refinement<'a> {
 }
 
 impl Refinement<'_> {
-    /// Appends the refinement of the residual `offset`. `offset` and `centre` must be rotated already. `rounded` is a scratch buffer.
+    /// Appends the refinement of the residual `offset`. `offset` and `centroid` must be rotated already. `rounded` is a scratch buffer.
     #[inline(always)]
     pub(crate) fn write<S: Simd>(
         simd: S,
-        (offset, centre): (&[f32], &[f32]),
+        (offset, centroid): (&[f32], &[f32]),
         metric: Metric,
         rounded: &mut [f32],
         out: &mut Vec<u8>,
@@ -54,7 +54,7 @@ impl Refinement<'_> {
             out.extend((are_above.to_bitmask() as u16).to_le_bytes());
         }
         let head =
-            metric.base_and_factor(squares, sum(rounded, offset, |a, b| a * b), sum(rounded, centre, |a, b| a * b));
+            metric.base_and_factor(squares, sum(rounded, offset, |a, b| a * b), sum(rounded, centroid, |a, b| a * b));
         out[start..][..HEAD_BYTES].copy_from_slice(head.map(f32::to_le_bytes).as_flattened());
     }
 
@@ -96,25 +96,25 @@ mod tests {
         code
     }
 
-    /// A centre, its list, and their refinements.
+    /// A centroid, its list, and their refinements.
     fn write(metric: Metric) -> [Vec<u8>; 3] {
         let codes = Vec::from_iter((0..VECTORS).map(|id| code(&point(id), metric)));
-        let centre = crate::cluster(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centre;
-        let (mut writer, mut list, mut refinements) = (ListWriter::new(&centre, metric), Vec::new(), Vec::new());
+        let centroid = crate::cluster(&Vec::from_iter(codes.iter().map(Vec::as_slice)), codes.len()).remove(0).centroid;
+        let (mut writer, mut list, mut refinements) = (ListWriter::new(&centroid, metric), Vec::new(), Vec::new());
         for (id, code) in (0..).zip(&codes) {
             writer.push_refined(id, code, &mut list, &mut refinements);
         }
-        [centre, list, refinements]
+        [centroid, list, refinements]
     }
 
     #[test]
     fn refined_bounds_are_twice_as_tight_and_fail_as_rarely() {
         for metric in [Metric::L2, Metric::Cosine, Metric::InnerProduct] {
-            let ([centre, list, refinements], query) = (write(metric), point(VECTORS));
+            let ([centroid, list, refinements], query) = (write(metric), point(VECTORS));
             // With this effort, a bound is one standard deviation below its estimate, and fails for about a sixth.
             let [coarse, fine] = [(); 2].map(|()| {
                 let mut scan = Scan::new(&query, metric, Goal::Nearest { count: VECTORS as usize, effort: 4 });
-                scan.add_centres(0, &centre);
+                scan.add_centroids(0, &centroid);
                 scan.next_list();
                 scan.read(&list, &mut |_| true);
                 scan

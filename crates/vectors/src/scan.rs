@@ -35,7 +35,7 @@ const EPSILON_EFFORT: f64 = 3000.0;
 const EFFORT_MAX: f32 = 1e9;
 /// The prefetch distances, in blocks and in centroids. A large index does not fit in the CPU cache.
 pub(crate) const BLOCKS_AHEAD: usize = 3;
-const CENTRES_AHEAD: usize = 6;
+const CENTROIDS_AHEAD: usize = 6;
 
 /// What a scan looks for.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,7 @@ pub enum Goal {
 /// A list that a scan wants to read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ListId {
-    /// The caller's number for the set of centroids that the list belongs to, as passed to `add_centres`.
+    /// The caller's number for the set of centroids that the list belongs to, as passed to `add_centroids`.
     pub source: u32,
     /// The index of the list's centroid within the source.
     pub number: u32,
@@ -80,14 +80,14 @@ pub struct Candidate {
 #[derive(Clone, Copy, Debug)]
 struct NearEntry {
     candidate: Candidate,
-    /// The index of the entry's centroid in `Scan::centres`. `place` is the entry's index in its list.
-    centre: u32,
+    /// The index of the entry's centroid in `Scan::centroids`. `place` is the entry's index in its list.
+    centroid: u32,
     place: u32,
     product: f32,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Centre {
+struct Centroid {
     list: ListId,
     distance: f32,
     /// The centroid's quantization step. `error` is the cluster's RMS radius.
@@ -97,8 +97,8 @@ struct Centre {
 
 /// The query-independent penalty for a cluster's width, added to its centroid's distance to rank its list.
 #[inline(always)]
-pub(crate) fn spread_of(centre: Code<'_>, metric: Metric) -> f64 {
-    let spread = SPREAD * centre.error * centre.error;
+pub(crate) fn spread_of(centroid: Code<'_>, metric: Metric) -> f64 {
+    let spread = SPREAD * centroid.error * centroid.error;
     match metric {
         Metric::L2 => spread,
         Metric::Cosine => spread / 2.0,
@@ -138,10 +138,10 @@ impl Patience {
 pub struct Scan {
     estimator: Estimator,
     pub(crate) tables: Tables,
-    centres: Vec<Centre>,
-    /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centres` in the low 32 bits.
+    centroids: Vec<Centroid>,
+    /// A min-heap of the unread lists: the rank in the high 32 bits, and the index in `centroids` in the low 32 bits.
     unread: BinaryHeap<Reverse<u64>>,
-    /// The index in `centres` of the list being read.
+    /// The index in `centroids` of the list being read.
     current: u32,
     patience: Patience,
     /// An entry is a candidate if its estimate exceeds the pruning threshold by at most this many standard deviations.
@@ -170,7 +170,7 @@ impl Scan {
         Scan {
             tables: dispatch!(Level::new(), simd => Tables::new(simd, &estimator.origin)),
             estimator,
-            centres: Vec::new(),
+            centroids: Vec::new(),
             unread: BinaryHeap::new(),
             current: 0,
             patience: Patience { effort, ..Patience::default() },
@@ -192,18 +192,18 @@ impl Scan {
         50 + bytes / 12
     }
 
-    /// The memory that grows with the centres and the candidates.
+    /// The memory that grows with the centroids and the candidates.
     pub fn bytes_len(&self) -> usize {
-        self.centres.capacity() * (size_of::<Centre>() + size_of::<u64>())
+        self.centroids.capacity() * (size_of::<Centroid>() + size_of::<u64>())
             + self.near.capacity() * size_of::<NearEntry>()
             + self.best.bytes_len()
     }
 
-    /// Adds one list for each centroid code in `centres`. More may be added while the scan runs.
-    pub fn add_centres(&mut self, source: u32, centres: &[u8]) {
-        let codes = centres.chunks_exact(code_bytes(self.dimensions()));
+    /// Adds one list for each centroid code in `centroids`. More may be added while the scan runs.
+    pub fn add_centroids(&mut self, source: u32, centroids: &[u8]) {
+        let codes = centroids.chunks_exact(code_bytes(self.dimensions()));
         self.expect_lists(codes.len());
-        self.push_centres(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
+        self.push_centroids(&Vec::from_iter((0..).map(|number| ListId { source, number }).zip(codes)));
     }
 
     pub(crate) fn dimensions(&self) -> usize {
@@ -214,27 +214,27 @@ impl Scan {
         self.patience.lists += count;
     }
 
-    pub(crate) fn push_centres(&mut self, centres: &[(ListId, &[u8])]) {
-        let mut added = Vec::with_capacity(centres.len());
-        dispatch!(Level::new(), simd => for (at, &(list, code)) in centres.iter().enumerate() {
-            prefetch(simd, centres.get(at + CENTRES_AHEAD).map_or(&[], |later| later.1));
+    pub(crate) fn push_centroids(&mut self, centroids: &[(ListId, &[u8])]) {
+        let mut added = Vec::with_capacity(centroids.len());
+        dispatch!(Level::new(), simd => for (at, &(list, code)) in centroids.iter().enumerate() {
+            prefetch(simd, centroids.get(at + CENTROIDS_AHEAD).map_or(&[], |later| later.1));
             let code = Code::new(code);
             let (distance, rank) = self.measure(simd, code);
-            added.push(Reverse(Ordered::of(rank).with(self.centres.len())));
-            self.centres.push(Centre { list, distance, step: code.step as f32, error: code.error as f32 });
+            added.push(Reverse(Ordered::of(rank).with(self.centroids.len())));
+            self.centroids.push(Centroid { list, distance, step: code.step as f32, error: code.error as f32 });
         });
         self.unread.extend(added);
     }
 
     /// The query's distance to a centroid, and the rank of the centroid's list. Lists with lower ranks are read first.
     #[inline(always)]
-    pub(crate) fn measure<S: Simd>(&self, simd: S, centre: Code<'_>) -> (f32, f32) {
+    pub(crate) fn measure<S: Simd>(&self, simd: S, centroid: Code<'_>) -> (f32, f32) {
         let Estimator { metric, origin, .. } = &self.estimator;
-        let spread = spread_of(centre, *metric);
+        let spread = spread_of(centroid, *metric);
         let (distance, handicap) = match metric {
-            Metric::L2 => (origin.squared_distance(simd, centre), spread),
-            Metric::Cosine => (origin.squared_distance(simd, centre) / 2.0, spread),
-            Metric::InnerProduct => (1.0 - origin.product(simd, centre), -REACH * origin.norm * centre.error),
+            Metric::L2 => (origin.squared_distance(simd, centroid), spread),
+            Metric::Cosine => (origin.squared_distance(simd, centroid) / 2.0, spread),
+            Metric::InnerProduct => (1.0 - origin.product(simd, centroid), -REACH * origin.norm * centroid.error),
         };
         (distance as f32, (distance + handicap) as f32)
     }
@@ -250,12 +250,12 @@ impl Scan {
             return None;
         }
         self.current = self.unread.pop()?.0 as u32;
-        Some(self.centres[self.current as usize].list)
+        Some(self.centroids[self.current as usize].list)
     }
 
     /// Peeks at the list that `next_list` will return, unless the scan ends or gets a better centroid first.
     pub fn following_list(&self) -> Option<ListId> {
-        self.unread.peek().map(|rank| self.centres[rank.0 as u32 as usize].list)
+        self.unread.peek().map(|rank| self.centroids[rank.0 as u32 as usize].list)
     }
 
     /// Reads the list that [`Scan::next_list`] has returned, or a piece of it. `admits` is the filter on ids. It is called for each entry within the
@@ -271,8 +271,8 @@ impl Scan {
 
     #[inline(always)]
     fn read_blocks<S: Simd>(&mut self, simd: S, list: &[u8], following: &[u8], admits: &mut dyn FnMut(u32) -> bool) {
-        let centre @ Centre { list: ListId { source, .. }, distance, .. } = self.centres[self.current as usize];
-        let (squares, rounding) = self.uncertainty(centre);
+        let centroid @ Centroid { list: ListId { source, .. }, distance, .. } = self.centroids[self.current as usize];
+        let (squares, rounding) = self.uncertainty(centroid);
         let deviation = self.tables.deviation(squares);
         let bytes = block_bytes(self.dimensions());
         for (at, block) in list.chunks_exact(bytes).enumerate() {
@@ -295,7 +295,7 @@ impl Scan {
                     let (candidate, place) = (Candidate { source, id, low: lows[entry] }, at * BLOCK_ENTRIES + entry);
                     self.near.push(NearEntry {
                         candidate,
-                        centre: self.current,
+                        centroid: self.current,
                         place: place as u32,
                         product: products[entry],
                     });
@@ -307,7 +307,7 @@ impl Scan {
 
     /// Returns a list's `squares` for [`Tables::deviation`], and the error of its estimates due to building entries from 8-bit codes. This error
     /// matters only in a dense cluster, whose members have about the same quantization step as the centroid.
-    fn uncertainty(&self, Centre { distance, step, error: radius, .. }: Centre) -> (f32, f32) {
+    fn uncertainty(&self, Centroid { distance, step, error: radius, .. }: Centroid) -> (f32, f32) {
         let Estimator { metric, origin, .. } = &self.estimator;
         let root = (self.dimensions() as f32).sqrt();
         // The norm of a code's quantization error, and the largest likely component of that error in one direction.
@@ -356,15 +356,16 @@ impl Scan {
         let (bar, mut best, mut candidates) = (self.bar(), Best::new(self.count), Vec::new());
         self.near.retain(|entry| entry.candidate.low <= bar);
         self.near.sort_by_key(|entry| Ordered::of(entry.candidate.low));
-        for &NearEntry { mut candidate, centre, place, product } in &self.near {
+        for &NearEntry { mut candidate, centroid, place, product } in &self.near {
             if candidate.low > best.worst() {
                 break;
             }
-            let centre = self.centres[centre as usize];
-            if let Some(refinement) = Refinement::at(&refinements_of(centre.list)?, self.dimensions(), place as usize) {
-                let (squares, rounding) = self.uncertainty(centre);
+            let centroid = self.centroids[centroid as usize];
+            if let Some(refinement) = Refinement::at(&refinements_of(centroid.list)?, self.dimensions(), place as usize)
+            {
+                let (squares, rounding) = self.uncertainty(centroid);
                 let (offset, deviation) = self.tables.refine(&refinement, product, squares);
-                let estimate = centre.distance + offset;
+                let estimate = centroid.distance + offset;
                 candidate.low = estimate - deviations_for(self.patience.effort) * deviation - rounding;
                 best.offer(candidate.source, candidate.id, estimate + rounding);
             }

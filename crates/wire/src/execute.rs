@@ -45,13 +45,13 @@ pub struct Execute {
     /// Whether the gateway can fetch a [large answer](crate::large_answer).
     #[prost(bool, tag = "9")]
     pub fetches: bool,
-    /// If the key space is cut: the highest stamp that the gateway knows. Writes get higher versions.
+    /// If the key space is split: the highest stamp that the gateway knows. Writes get higher versions.
     #[prost(uint64, tag = "10")]
     pub stamp: u64,
-    /// If the key space is cut: a leader of a lower generation may lack request records, and refuses the batch.
+    /// If the key space is split: a leader of a lower generation may lack request records, and refuses the batch.
     #[prost(uint64, tag = "11")]
     pub generation: u64,
-    /// From feature level 10 on: see [`Way::ToHome`](crate::Way::ToHome).
+    /// From feature level 10 on: see [`Routing::ToHome`](crate::Routing::ToHome).
     #[prost(bool, tag = "12")]
     pub is_for_home: bool,
     /// If the leader takes so many microseconds, it tells what the batch has waited for.
@@ -71,7 +71,7 @@ pub struct Executed {
     /// Set if the leader keeps the bytes of the replies.
     #[prost(message, optional, tag = "3")]
     pub kept: Option<KeptAnswer>,
-    /// If the key space is cut: no version that the batch has read or written is higher.
+    /// If the key space is split: no version that the batch has read or written is higher.
     #[prost(uint64, tag = "4")]
     pub stamp: u64,
     /// What its scripts have called.

@@ -53,7 +53,7 @@ pub use origin::{LaneId, Origin, SessionId, SessionLane};
 pub use planted::Planted;
 pub use refusal::{RefusalCode, Refused};
 pub use reply_budget::{CLAIM_INTERVAL, Charge, Claim, ReplyBudget, Shortage};
-pub use request::{AppliedChanges, AppliedEntry, Outcome, Outgoing, ReplyTo, Request, Told, Touched, Way};
+pub use request::{AppliedChanges, AppliedEntry, Outcome, Outgoing, ReplyTo, Request, Routing, Told, Touched};
 pub use tables::{PerRange, PerSession};
 
 /// Whether a planted bug is active. Without the feature `planted` this is the constant `false`.

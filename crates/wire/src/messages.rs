@@ -575,7 +575,7 @@ pub struct Descriptor {
     pub assignment: Option<crate::placement::Assignment>,
     /// Whether the planner has made the cut at its start.
     #[prost(bool, tag = "7")]
-    pub has_planned_cut: bool,
+    pub has_planned_split: bool,
 }
 
 /// Closed connections of a gateway, whose request records can be deleted.

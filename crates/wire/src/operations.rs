@@ -151,9 +151,9 @@ pub struct Inspect {
     /// The replicas that continue without a majority.
     #[prost(message, repeated, tag = "3")]
     pub revivals: Vec<Revival>,
-    /// The library's leader raises it to this version.
+    /// The metadata range's leader raises it to this version.
     #[prost(uint64, tag = "4")]
-    pub library_version: u64,
+    pub metadata_version: u64,
 }
 
 /// The order to make one replica the only voter of its range.
@@ -232,9 +232,9 @@ pub struct ReplicaReport {
     /// The ranges that its unapplied entries create.
     #[prost(message, repeated, tag = "7")]
     pub children: Vec<RangeShape>,
-    /// Its version of the library.
+    /// Its version of the metadata.
     #[prost(uint64, tag = "8")]
-    pub library_version: u64,
+    pub metadata_version: u64,
     /// For the system range: the number of the latest plan.
     #[prost(uint64, tag = "9")]
     pub plan: u64,

@@ -251,7 +251,7 @@ pub struct RangeOverview {
     /// The members whose replicas were found to differ.
     #[prost(fixed64, repeated, tag = "7")]
     pub suspects: Vec<u64>,
-    /// Its share of the clients' keys; none for the system range, the library, and a replica without data.
+    /// Its share of the clients' keys; none for the system range, the metadata range, and a replica without data.
     #[prost(message, optional, tag = "8")]
     pub share: Option<Share>,
     /// The nodes with a replica.

@@ -118,9 +118,9 @@ impl Policy {
     }
 
     /// Whether a cut would part keys that must stay together.
-    pub fn forbids_cut(&self, cut: &[u8]) -> bool {
-        let is_within = |prefix: Vec<u8>| cut.len() > prefix.len() && cut.starts_with(&prefix);
-        cut.get(1).is_some_and(|db| self.together.iter().any(|name| is_within(key::encode_prefix(*db, name))))
+    pub fn forbids_split_at(&self, split_key: &[u8]) -> bool {
+        let is_within = |prefix: Vec<u8>| split_key.len() > prefix.len() && split_key.starts_with(&prefix);
+        split_key.get(1).is_some_and(|db| self.together.iter().any(|name| is_within(key::encode_prefix(*db, name))))
     }
 
     /// The spans of the lessons that count at this date.
@@ -285,14 +285,14 @@ pub struct NodeReport {
     /// The free space on its disk above `free_bytes_floor`, if measured.
     #[prost(uint64, optional, tag = "4")]
     pub free_bytes: Option<u64>,
-    /// Its replica of the library. A node below feature level 11 tells none.
+    /// Its replica of the metadata range. A node below feature level 11 tells none.
     #[prost(message, optional, tag = "5")]
-    pub library: Option<LibraryReport>,
+    pub metadata: Option<MetadataReport>,
 }
 
-/// The applied state of a node's replica of the library.
+/// The applied state of a node's replica of the metadata range.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct LibraryReport {
+pub struct MetadataReport {
     /// The term of its last entry.
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -302,7 +302,7 @@ pub struct LibraryReport {
     /// Its version.
     #[prost(uint64, tag = "3")]
     pub version: u64,
-    /// The highest version in the node's ranges, in its log of the library, or in the library of a peer that it hears.
+    /// The highest version in the node's ranges, in its log of the metadata range, or in the metadata of a peer that it hears.
     #[prost(uint64, tag = "4")]
     pub latest_version: u64,
     /// The key of the transaction record that has `version`, if that change is committed but only prepared in the replica.
@@ -348,7 +348,7 @@ pub struct RangeReport {
     pub writes: u64,
     /// The answer to an [`Order`] to find a cut; empty if there is none.
     #[prost(bytes = "bytes", optional, tag = "12")]
-    pub cut: Option<Bytes>,
+    pub split_key: Option<Bytes>,
     /// Its size in each database, without zeros at the end. Empty if that is not measured, and from a node below feature level 9.
     #[prost(uint64, repeated, tag = "13")]
     pub database_bytes: Vec<u64>,
@@ -401,7 +401,7 @@ pub enum Directive {
     HandOver(u64),
     /// Find a cut that halves the requests if true, else the bytes.
     #[prost(bool, tag = "4")]
-    FindCut(bool),
+    FindSplitKey(bool),
 }
 
 /// A node that a range is assigned to tells its leader that it has an empty replica, and room. Only then is it added.

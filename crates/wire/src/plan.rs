@@ -13,7 +13,7 @@ pub struct Reshape {
     pub kind: i32,
     /// The cut to make or to remove, as a [prefix](dstore_storage::layout::key::encode_prefix).
     #[prost(bytes = "bytes", tag = "2")]
-    pub cut: Bytes,
+    pub split_key: Bytes,
     /// The plan whose result is wanted; 0 to begin one.
     #[prost(uint64, tag = "3")]
     pub plan: u64,
@@ -34,7 +34,7 @@ pub enum ReshapeKind {
 /// The latest split or merge. A cluster has this record once sharding is allowed.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Plan {
-    /// The generation of the ranges that it changes, and the id of a new one. The library has a fixed id.
+    /// The generation of the ranges that it changes, and the id of a new one. The metadata range has a fixed id.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// What it does: see [`ReshapeKind`].
@@ -42,7 +42,7 @@ pub struct Plan {
     pub kind: i32,
     /// The first data key of the right range.
     #[prost(bytes = "bytes", tag = "3")]
-    pub cut: Bytes,
+    pub split_key: Bytes,
     /// The range that is split, or that absorbs the other.
     #[prost(uint64, tag = "4")]
     pub left: u64,

@@ -224,11 +224,11 @@ SectionsStayBehind,
     CursorPassesSlowRange,
 /// The changes of a transaction across ranges are missing in the journals of indexes.
 FinishWithoutJournal,
-    /// The Finish of a batch stores no request records for its guests.
+    /// The Finish of a batch stores no request records for its forwarded requests.
     ForgetGuests,
     /// A request that comes again runs although a prepared part has it.
     IgnorePreparedGuests,
-    /// A home runs a guest that has come again, or came in an earlier term.
+    /// A home runs a forwarded request that has come again, or came in an earlier term.
     IgnoreTickets,
     /// An evaluation that has read a committed batch counts as current, whatever has changed behind that batch.
     IgnoreChangesAfterBatch,
@@ -260,17 +260,17 @@ FinishWithoutJournal,
     SilenceAllWriters,
     /// The leaders do not validate the documents that an aggregation has read.
     SkipSearchedKeys,
-    /// A search joins a moment whose data may be frozen already.
+    /// A search joins a shared snapshot whose data may be frozen already.
     JoinFrozenMoment,
-    /// A search that has waited for a moment reads the latest data instead, without validation.
+    /// A search that has waited for a shared snapshot reads the latest data instead, without validation.
     SearchPastMoment,
     /// A transaction keeps its holds while it waits behind long work.
     KeepHoldsWhileQueued,
     /// A coordinator never revokes a transaction, so a silent range keeps the keys of the others locked.
     NeverRevoke,
-    /// A node uses a committed change of the library only after its Finish in the metadata range.
+    /// A node uses a committed change of the metadata only after its Finish in the metadata range.
     AwaitLibraryFinish,
-    /// A prepared change of the library keeps all keys of its ranges locked.
+    /// A prepared change of the metadata keeps all keys of its ranges locked.
     HoldAllKeysForLibrary,
     /// A node counts a range by its own replica, although the leader has reported a later size.
     CountStaleReplica,

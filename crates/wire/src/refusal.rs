@@ -5,7 +5,7 @@
 pub enum Refused {
     /// The node does not lead the range in the given term, or does not serve yet.
     NotLeader,
-    /// The request was a guest, and its ticket has ended.
+    /// The request was forwarded, and its ticket has ended.
     Dismissed,
     /// The receiver is overloaded.
     Busy,

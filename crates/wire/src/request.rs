@@ -39,14 +39,14 @@ pub struct Request {
     /// Whether the range keeps a record of the result, since the batch may be resent through another path.
     pub is_remembered: bool,
     /// Why it goes to this receiver.
-    pub way: Way,
+    pub routing: Routing,
     /// The work.
     pub batch: Arc<Batch>,
 }
 
 /// Why a gateway sends a request to its receiver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Way {
+pub enum Routing {
     /// A range has all keys that it names; or none has, and the receiver is the coordinator.
     #[default]
     Direct,

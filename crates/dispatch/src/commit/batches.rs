@@ -1,31 +1,30 @@
 //! [`Batches`]: decides which requests run together as one transaction (a *batch*), and where they are retried when a batch fails.
 //!
-//! Requests that contend for a key are forwarded to the leader of one range, their *home*. These forwarded requests (*guests*) wait in the home's
-//! queue (its *line*).
+//! Requests that contend for a key are forwarded to the leader of one range, their *home*. These forwarded requests wait in the home's queue.
 //!
 //! ```text
-//!  own clients ──> gathered in a turn ──> batch ── a conflict ──> the home of the key, through the gateway
-//!  guests ───────> the line of a range ─> batch ── a conflict ──> the line again, which then locks the key
-//!                                           └───── anything else ─> apart: alone, or back to the gateway
+//!  own clients ──> gathered in a turn ───> batch ── a conflict ──> the home of the key, through the gateway
+//!  forwarded ────> the queue of a range ─> batch ── a conflict ──> the queue again, which then locks the key
+//!                                            └───── anything else ─> apart: alone, or back to the gateway
 //! ```
 //!
-//! Local requests are gathered during one event loop turn, and any number of their batches may be in flight. A [`Line`] runs one batch at a time.
+//! Local requests are gathered during one event loop turn, and any number of their batches may be in flight. A [`BatchQueue`] runs one batch at a time.
 //!
-//! One conflict fails a whole batch. When too many members fail without a conflict of their own, local writes queue in [`LineId::Reserving`].
+//! One conflict fails a whole batch. When too many members fail without a conflict of their own, local writes queue in [`QueueId::Reserving`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_transaction::messages::{Refusal, TransactionName, Why};
-use dstore_wire::{Hint, Refused, Request, Way};
+use dstore_transaction::messages::{Refusal, RefusalReason, TransactionName};
+use dstore_wire::{Hint, Refused, Request, Routing};
 
-use super::clients::{ActiveTransaction, BatchClient, BatchFailure, Seat};
+use super::clients::{ActiveTransaction, BatchClient, BatchFailure, BatchMember};
 use super::conflicts::Conflicts;
-use super::line::{Line, LineId};
 use super::locking::BatchLocks;
 use super::outbox::{Outbox, Output};
+use super::queue::{BatchQueue, QueueId};
 use super::scatter::Scatter;
 use crate::evaluation::Regroup;
 
@@ -57,8 +56,8 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(seat: &Seat) -> Kind {
-        match &seat.member.request.batch {
+    fn of(member: &BatchMember) -> Kind {
+        match &member.inner.request.batch {
             batch if !batch.writes() => Kind::Reads,
             batch if batch.is_tracking() => Kind::TrackedWrites,
             _ => Kind::Writes,
@@ -69,17 +68,17 @@ impl Kind {
 /// The requests that wait to be batched, and the conflict statistics that size and route their batches.
 #[derive(Debug, Default)]
 pub(super) struct Batches {
-    gathered: BTreeMap<Kind, VecDeque<Seat>>,
+    gathered: BTreeMap<Kind, VecDeque<BatchMember>>,
     /// Subtracted from `MEMBERS_MAX` to limit the batches of `gathered`. A large batch meets more conflicts.
     shrinkage: usize,
     conflicts: Conflicts,
-    lines: BTreeMap<LineId, Line>,
+    queues: BTreeMap<QueueId, BatchQueue>,
     /// The queues that may be ready for their next batch.
-    due: BTreeSet<LineId>,
+    due: BTreeSet<QueueId>,
     /// The queues that delay their next batch to collect more requests, each with the end of its delay.
-    resting: BTreeMap<LineId, Time>,
+    resting: BTreeMap<QueueId, Time>,
     /// Requests that have left their batch, and will each run as a separate transaction.
-    alone: VecDeque<Seat>,
+    alone: VecDeque<BatchMember>,
     count: u64,
     /// Whether all nodes support forwarding to home ranges (feature level 10).
     pub(super) has_homes: bool,
@@ -92,47 +91,47 @@ impl Batches {
     }
 
     /// Adds a request of this node's gateway.
-    pub(super) fn gather(&mut self, seat: Seat) {
-        let kind = Kind::of(&seat);
+    pub(super) fn gather(&mut self, member: BatchMember) {
+        let kind = Kind::of(&member);
         if kind == Kind::Writes && self.conflicts.need_reservations() {
-            return self.line(LineId::Reserving).waiting.push_back(seat);
+            return self.queue(QueueId::Reserving).waiting.push_back(member);
         }
-        self.gathered.entry(kind).or_default().push_back(seat);
+        self.gathered.entry(kind).or_default().push_back(member);
     }
 
     /// Queues a forwarded request at its home range, or redirects it if it names a contended key of a range with a lower id. Under locks, two homes
     /// would take turns without any conflict, so the client's node would never learn of the lower home.
-    pub(super) fn admit(&mut self, now: Time, home: RangeId, seat: Seat, outbox: &mut Outbox<'_>) {
-        match self.line(LineId::Home(home)).lower_home(now, home, &seat, outbox) {
-            Some(cause) => self.send_home(now, seat, cause, outbox),
-            None => self.line_up(LineId::Home(home), seat, outbox),
+    pub(super) fn admit(&mut self, now: Time, home: RangeId, member: BatchMember, outbox: &mut Outbox<'_>) {
+        match self.queue(QueueId::Home(home)).lower_home(now, home, &member, outbox) {
+            Some(cause) => self.send_home(now, member, cause, outbox),
+            None => self.enqueue(QueueId::Home(home), member, outbox),
         }
     }
 
     /// Appends a request to a queue, or refuses it as busy if the queue is full.
-    pub(super) fn line_up(&mut self, id: LineId, seat: Seat, outbox: &mut Outbox<'_>) {
-        match self.line(id) {
-            line if line.waiting.len() < WAITING_MAX => line.waiting.push_back(seat),
-            _ => outbox.answer(seat.member.request, Err(Refused::Busy)),
+    pub(super) fn enqueue(&mut self, id: QueueId, member: BatchMember, outbox: &mut Outbox<'_>) {
+        match self.queue(id) {
+            queue if queue.waiting.len() < WAITING_MAX => queue.waiting.push_back(member),
+            _ => outbox.answer(member.inner.request, Err(Refused::Busy)),
         }
     }
 
-    fn line(&mut self, id: LineId) -> &mut Line {
+    fn queue(&mut self, id: QueueId) -> &mut BatchQueue {
         self.due.insert(id);
-        self.lines.entry(id).or_default()
+        self.queues.entry(id).or_default()
     }
 
     /// Drops the request of a client that has left, unless its batch has begun.
     pub(super) fn leave(&mut self, is_its: impl Fn(&Request) -> bool) {
-        let lines = self.lines.values_mut().map(|line| &mut line.waiting);
-        for seats in self.gathered.values_mut().chain(lines).chain([&mut self.alone]) {
-            seats.retain(|seat| !is_its(&seat.member.request));
+        let queues = self.queues.values_mut().map(|queue| &mut queue.waiting);
+        for members in self.gathered.values_mut().chain(queues).chain([&mut self.alone]) {
+            members.retain(|member| !is_its(&member.inner.request));
         }
     }
 
     /// The queued requests, each with the home range of its queue, if any.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
-        self.lines.iter().flat_map(|(id, line)| line.waiting.iter().map(|seat| (id.home(), seat)))
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
+        self.queues.iter().flat_map(|(id, queue)| queue.waiting.iter().map(|member| (id.home(), member)))
     }
 
     /// Takes up to one batch of gathered reads for a scatter-gather to the leaders. Unsuitable reads are queued for evaluation.
@@ -143,7 +142,7 @@ impl Batches {
         }
         let mut scatter = Scatter::new(now, outbox);
         let evaluated = Vec::from_iter(
-            take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|seat| scatter.add(seat, outbox.ranges)),
+            take_batch(reads, MEMBERS_MAX).into_iter().filter_map(|member| scatter.add(member, outbox.ranges)),
         );
         self.gathered.entry(Kind::EvaluatedReads).or_default().extend(evaluated);
         Some((self.next_name(), scatter))
@@ -157,45 +156,45 @@ impl Batches {
 
     /// The next transaction to begin.
     pub(super) fn poll(&mut self, now: Time, outbox: &Outbox<'_>) -> Option<ActiveTransaction> {
-        if let Some(seat) = self.alone.pop_front() {
-            return Some(ActiveTransaction::alone(seat));
+        if let Some(member) = self.alone.pop_front() {
+            return Some(ActiveTransaction::alone(member));
         }
         let name = self.next_name();
-        let (seats, line, locks) = self.next_of_line(now, name, outbox).or_else(|| self.next_gathered())?;
-        if seats.len() > 1 {
+        let (members, queue, locks) = self.next_of_queue(now, name, outbox).or_else(|| self.next_gathered())?;
+        if members.len() > 1 {
             mark!(RequestsBatched);
         }
-        Some(ActiveTransaction::of_batch(now, name, seats, line, locks))
+        Some(ActiveTransaction::of_batch(now, name, members, queue, locks))
     }
 
-    fn next_of_line(
+    fn next_of_queue(
         &mut self,
         now: Time,
         name: TransactionName,
         outbox: &Outbox<'_>,
-    ) -> Option<(Vec<Seat>, Option<LineId>, BatchLocks)> {
+    ) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         while let Some(id) = self.due.pop_first() {
-            let Some(line) = self.lines.get_mut(&id).filter(|line| line.running.is_none()) else { continue };
-            if let Some(until) = line.rests_until(now) {
+            let Some(queue) = self.queues.get_mut(&id).filter(|queue| queue.running.is_none()) else { continue };
+            if let Some(until) = queue.rests_until(now) {
                 self.resting.insert(id, until);
                 continue;
             }
             self.resting.remove(&id);
-            let seats = take_batch(&mut line.waiting, MEMBERS_MAX - line.shrinkage);
-            if !seats.is_empty() {
-                line.begin(now, name, &seats);
-                let locks = line.locks(now, id, &seats, outbox);
-                return Some((seats, Some(id), locks));
+            let members = take_batch(&mut queue.waiting, MEMBERS_MAX - queue.shrinkage);
+            if !members.is_empty() {
+                queue.begin(now, name, &members);
+                let locks = queue.locks(now, id, &members, outbox);
+                return Some((members, Some(id), locks));
             }
         }
         None
     }
 
-    fn next_gathered(&mut self) -> Option<(Vec<Seat>, Option<LineId>, BatchLocks)> {
+    fn next_gathered(&mut self) -> Option<(Vec<BatchMember>, Option<QueueId>, BatchLocks)> {
         while let Some(mut gathered) = self.gathered.first_entry() {
             match take_batch(gathered.get_mut(), MEMBERS_MAX - self.shrinkage) {
-                seats if seats.is_empty() => _ = gathered.remove(),
-                seats => return Some((seats, None, BatchLocks::default())),
+                members if members.is_empty() => _ = gathered.remove(),
+                members => return Some((members, None, BatchLocks::default())),
             }
         }
         None
@@ -212,13 +211,13 @@ impl Batches {
 
     /// Drops the idle queues.
     pub(super) fn tidy(&mut self, now: Time) {
-        self.lines.retain(|_, line| !line.is_unused(now));
+        self.queues.retain(|_, queue| !queue.is_unused(now));
     }
 
     /// Lets a queue start its next batch, because this one has ended or is slow. The queued requests may not need the range that delays it.
     pub(super) fn pass(&mut self, name: TransactionName, batch: &BatchClient) {
-        if let Some(id) = batch.line {
-            self.line(id).running.take_if(|running| *running == name);
+        if let Some(id) = batch.queue {
+            self.queue(id).running.take_if(|running| *running == name);
         }
     }
 
@@ -231,55 +230,57 @@ impl Batches {
         outbox: &mut Outbox<'_>,
     ) {
         self.pass(name, &batch);
-        if let Some(id) = batch.line {
+        if let Some(id) = batch.queue {
             if !batch.woken.is_empty() {
                 mark!(WokenReturned);
             }
             let lent = batch.woken.drain(..).filter(|woken| woken.transaction.is_none());
             outbox.outputs.extend(lent.filter_map(|woken| Some(Output::Return(id.home()?, woken.member))));
             if !batch.ranges.is_empty() {
-                self.line(id).note_ranges(std::mem::take(&mut batch.ranges));
+                self.queue(id).note_ranges(std::mem::take(&mut batch.ranges));
             }
         }
         self.resize(&batch);
-        if batch.writes && batch.line.is_none_or(|id| id == LineId::Reserving) {
+        if batch.writes && batch.queue.is_none_or(|id| id == QueueId::Reserving) {
             self.count_conflicts(&batch, outbox);
         }
-        let mut seats = std::mem::take(&mut batch.seats);
-        batch.postponed.retain(|seat| !seat.has_left);
+        let mut members = std::mem::take(&mut batch.members);
+        batch.postponed.retain(|member| !member.has_left);
         self.handle_taken(now, &mut batch, outbox);
-        if seats.extract_if(.., |seat| seat.has_left).count() > 0 {
+        if members.extract_if(.., |member| member.has_left).count() > 0 {
             // The removed members may have caused the failure, and the member positions in it are no longer valid.
             batch.failure = Some(BatchFailure::Regroup(Regroup::Outdated));
         }
         match batch.failure.take() {
-            None => batch.line.into_iter().for_each(|id| self.line(id).note_success(now)),
+            None => batch.queue.into_iter().for_each(|id| self.queue(id).note_success(now)),
             Some(BatchFailure::Regroup(Regroup::Outdated)) => {}
-            Some(BatchFailure::Apart) => seats.drain(..).for_each(|seat| self.set_apart(seat, outbox)),
+            Some(BatchFailure::Apart) => members.drain(..).for_each(|member| self.set_apart(member, outbox)),
             Some(BatchFailure::Regroup(Regroup::TooMany)) => {
-                let is_long = seats.len() == 1;
-                seats.drain(..).for_each(|seat| self.set_apart(Seat { is_long, ..seat }, outbox));
+                let is_long = members.len() == 1;
+                members.drain(..).for_each(|member| self.set_apart(BatchMember { is_long, ..member }, outbox));
             }
             Some(BatchFailure::Regroup(Regroup::Leaving(places))) => {
                 let mut at = 0..;
-                let leaving = seats.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
-                leaving.for_each(|seat| self.set_apart(seat, outbox));
+                let leaving = members.extract_if(.., |_| at.next().is_some_and(|at| places.contains(&at)));
+                leaving.for_each(|member| self.set_apart(member, outbox));
             }
             Some(BatchFailure::Regroup(Regroup::Fewer(count))) => {
-                seats.get_mut(count).into_iter().for_each(|seat| seat.begins_batch = true)
+                members.get_mut(count).into_iter().for_each(|member| member.begins_batch = true)
             }
-            Some(BatchFailure::Refused(refusal)) => seats = self.handle_refusal(now, &batch, seats, refusal, outbox),
+            Some(BatchFailure::Refused(refusal)) => {
+                members = self.handle_refusal(now, &batch, members, refusal, outbox)
+            }
         }
-        seats.append(&mut batch.postponed);
-        self.retry(batch.line, seats);
+        members.append(&mut batch.postponed);
+        self.retry(batch.queue, members);
     }
 
     /// Counts the conflicts of a batch of this node's own writes.
     fn count_conflicts(&mut self, batch: &BatchClient, outbox: &Outbox<'_>) {
         let (mut met, mut is_refused) =
-            (Vec::from_iter(batch.postponed.iter().filter_map(|seat| seat.taken.clone())), false);
+            (Vec::from_iter(batch.postponed.iter().filter_map(|member| member.taken.clone())), false);
         if let Some(BatchFailure::Refused(Refusal { why: None, keys })) = &batch.failure {
-            met.extend(causes(&batch.seats, keys, outbox).into_iter().flatten());
+            met.extend(causes(&batch.members, keys, outbox).into_iter().flatten());
             is_refused = true;
         }
         let spared = if outbox.has_isolation && (is_refused || !met.is_empty()) { batch.size - met.len() } else { 0 };
@@ -288,21 +289,23 @@ impl Batches {
 
     /// Keeps the members that could not reserve a key for the next batch, or forwards them to the key's home range if conflicts are frequent.
     fn handle_taken(&mut self, now: Time, batch: &mut BatchClient, outbox: &mut Outbox<'_>) {
-        let taken = batch.postponed.iter().filter(|seat| seat.taken.is_some()).count();
+        let taken = batch.postponed.iter().filter(|member| member.taken.is_some()).count();
         let is_accident = self.conflicts.is_accident(taken, batch.size);
-        for mut seat in std::mem::take(&mut batch.postponed) {
-            seat.refusals += u32::from(seat.taken.is_some());
-            match seat.taken.take() {
-                Some(cause) if !is_accident || seat.refusals >= TAKEN_MAX => self.send_home(now, seat, cause, outbox),
-                _ => batch.postponed.push(seat),
+        for mut member in std::mem::take(&mut batch.postponed) {
+            member.refusals += u32::from(member.taken.is_some());
+            match member.taken.take() {
+                Some(cause) if !is_accident || member.refusals >= TAKEN_MAX => {
+                    self.send_home(now, member, cause, outbox)
+                }
+                _ => batch.postponed.push(member),
             }
         }
     }
 
     /// Adapts the batch size limit: half the batch's size after a failure, one more after a success.
     fn resize(&mut self, batch: &BatchClient) {
-        let half = batch.seats.len().div_ceil(2);
-        if let Some(Line { shrinkage, .. }) = batch.line.map(|id| self.line(id)) {
+        let half = batch.members.len().div_ceil(2);
+        if let Some(BatchQueue { shrinkage, .. }) = batch.queue.map(|id| self.queue(id)) {
             if matches!(batch.failure, Some(BatchFailure::Apart | BatchFailure::Regroup(Regroup::TooMany)))
                 && half >= MEMBERS_MIN
             {
@@ -327,20 +330,20 @@ impl Batches {
     }
 
     /// Requeues members for another batch: at the front of their queue, or among the gathered requests if they had none.
-    fn retry(&mut self, line: Option<LineId>, seats: Vec<Seat>) {
-        match line {
-            Some(id) => seats.into_iter().rev().for_each(|seat| self.line(id).waiting.push_front(seat)),
-            None => seats.into_iter().for_each(|seat| self.gather(seat)),
+    fn retry(&mut self, queue: Option<QueueId>, members: Vec<BatchMember>) {
+        match queue {
+            Some(id) => members.into_iter().rev().for_each(|member| self.queue(id).waiting.push_front(member)),
+            None => members.into_iter().for_each(|member| self.gather(member)),
         }
     }
 
     /// Lets a member run as its own transaction. Forwarded requests and pipelines are returned to their gateway instead.
-    fn set_apart(&mut self, seat: Seat, outbox: &mut Outbox<'_>) {
+    fn set_apart(&mut self, member: BatchMember, outbox: &mut Outbox<'_>) {
         mark!(MemberLeaves);
-        if seat.member.ticket.is_none() && seat.member.request.batch.items.len() == 1 {
-            self.alone.push_back(seat);
+        if member.inner.ticket.is_none() && member.inner.request.batch.items.len() == 1 {
+            self.alone.push_back(member);
         } else {
-            outbox.answer(seat.member.request, Err(Refused::Unbatched));
+            outbox.answer(member.inner.request, Err(Refused::Unbatched));
         }
     }
 
@@ -349,41 +352,42 @@ impl Batches {
         &mut self,
         now: Time,
         batch: &BatchClient,
-        seats: Vec<Seat>,
+        members: Vec<BatchMember>,
         Refusal { why, keys }: Refusal,
         outbox: &mut Outbox<'_>,
-    ) -> Vec<Seat> {
-        let is_repeated = batch.line.is_none_or(|id| self.note_refusal(now, id, batch, (&why, &keys), outbox));
-        let (causes, mut staying) = (causes(&seats, &keys, outbox), Vec::new());
-        let reserves = batch.line.is_none()
-            && seats.first().map(Kind::of) == Some(Kind::Writes)
+    ) -> Vec<BatchMember> {
+        let is_repeated = batch.queue.is_none_or(|id| self.note_refusal(now, id, batch, (&why, &keys), outbox));
+        let (causes, mut staying) = (causes(&members, &keys, outbox), Vec::new());
+        let reserves = batch.queue.is_none()
+            && members.first().map(Kind::of) == Some(Kind::Writes)
             && self.conflicts.need_reservations();
-        let is_accident = self.conflicts.is_accident(causes.iter().flatten().count(), seats.len());
-        for (mut seat, cause) in seats.into_iter().zip(causes) {
-            seat.refusals += 1;
-            let is_dismissed = |all: &[_]| seat.member.ticket.is_some_and(|ticket| all.contains(&ticket));
+        let is_accident = self.conflicts.is_accident(causes.iter().flatten().count(), members.len());
+        for (mut member, cause) in members.into_iter().zip(causes) {
+            member.refusals += 1;
+            let is_dismissed = |all: &[_]| member.inner.ticket.is_some_and(|ticket| all.contains(&ticket));
             // When two home ranges keep conflicting, the one with the lower id takes the contended requests.
-            let is_better =
-                |(range, _): &(RangeId, Bytes)| batch.line.is_none_or(|own| LineId::Home(*range) < own && is_repeated);
+            let is_better = |(range, _): &(RangeId, Bytes)| {
+                batch.queue.is_none_or(|own| QueueId::Home(*range) < own && is_repeated)
+            };
             match (&why, cause) {
-                (Some(Why::Dismissed(tickets)), _) if is_dismissed(&tickets.all) => {
+                (Some(RefusalReason::Dismissed(tickets)), _) if is_dismissed(&tickets.all) => {
                     mark!(GuestDismissed);
-                    outbox.answer(seat.member.request, Err(Refused::Dismissed));
+                    outbox.answer(member.inner.request, Err(Refused::Dismissed));
                 }
-                _ if seat.refusals >= REFUSALS_MAX => self.set_apart(seat, outbox),
-                (Some(Why::Dismissed(_)), _) => staying.push(seat),
-                (None, _) if reserves && seat.refusals == 1 && is_accident => staying.push(seat),
-                (None | Some(Why::Observed(())), Some(cause)) if is_better(&cause) => {
-                    self.send_home(now, seat, cause, outbox)
+                _ if member.refusals >= REFUSALS_MAX => self.set_apart(member, outbox),
+                (Some(RefusalReason::Dismissed(_)), _) => staying.push(member),
+                (None, _) if reserves && member.refusals == 1 && is_accident => staying.push(member),
+                (None | Some(RefusalReason::Observed(())), Some(cause)) if is_better(&cause) => {
+                    self.send_home(now, member, cause, outbox)
                 }
-                (None, None) if batch.line.is_none() && keys.is_empty() && !reserves => {
-                    let id = batch.locks.keys().next().copied().map_or(LineId::Reserving, LineId::Home);
-                    self.line(id).want(&batch.locks);
-                    self.line_up(id, seat, outbox);
+                (None, None) if batch.queue.is_none() && keys.is_empty() && !reserves => {
+                    let id = batch.locks.keys().next().copied().map_or(QueueId::Reserving, QueueId::Home);
+                    self.queue(id).want(&batch.locks);
+                    self.enqueue(id, member, outbox);
                 }
-                (None, _) => staying.push(seat),
-                (Some(_), None) if !keys.is_empty() => staying.push(seat),
-                (Some(_), _) => self.set_apart(seat, outbox),
+                (None, _) => staying.push(member),
+                (Some(_), None) if !keys.is_empty() => staying.push(member),
+                (Some(_), _) => self.set_apart(member, outbox),
             }
         }
         staying
@@ -393,69 +397,69 @@ impl Batches {
     fn note_refusal(
         &mut self,
         now: Time,
-        id: LineId,
+        id: QueueId,
         batch: &BatchClient,
-        (why, keys): (&Option<Why>, &[Bytes]),
+        (why, keys): (&Option<RefusalReason>, &[Bytes]),
         outbox: &Outbox<'_>,
     ) -> bool {
-        let line = self.line(id);
+        let queue = self.queue(id);
         if why.is_some() {
-            keys.iter().for_each(|key| line.forget(key));
+            keys.iter().for_each(|key| queue.forget(key));
             return true;
         }
-        let was_last = std::mem::replace(&mut line.has_conflicted, true);
+        let was_last = std::mem::replace(&mut queue.has_conflicted, true);
         if keys.is_empty() || was_last {
-            line.want(&batch.locks);
+            queue.want(&batch.locks);
         }
-        keys.iter().fold(was_last, |is_repeated, key| line.note_conflict(now, key, outbox) | is_repeated)
+        keys.iter().fold(was_last, |is_repeated, key| queue.note_conflict(now, key, outbox) | is_repeated)
     }
 
     /// Moves a member to the queue of a contended key's range: at that range's leader if the request can be forwarded, else on this node.
-    fn send_home(&mut self, now: Time, seat: Seat, (range, key): (RangeId, Bytes), outbox: &mut Outbox<'_>) {
-        let request = &seat.member.request;
-        if seat.member.ticket.is_some() || (self.has_homes && request.way == Way::Direct) {
+    fn send_home(&mut self, now: Time, member: BatchMember, (range, key): (RangeId, Bytes), outbox: &mut Outbox<'_>) {
+        let request = &member.inner.request;
+        if member.inner.ticket.is_some() || (self.has_homes && request.routing == Routing::Direct) {
             mark!(MemberSentHome);
-            let is_crowded = seat.member.ticket.is_none() && self.conflicts.are_crowded();
+            let is_crowded = member.inner.ticket.is_none() && self.conflicts.are_crowded();
             outbox.refuse(
-                seat.member.request,
+                member.inner.request,
                 Refused::Contended,
                 Hint { contended: Some(key), is_crowded, ..Hint::default() },
             );
         } else {
-            self.line(LineId::Home(range)).note_conflict(now, &key, outbox);
-            self.line_up(LineId::Home(range), seat, outbox);
+            self.queue(QueueId::Home(range)).note_conflict(now, &key, outbox);
+            self.enqueue(QueueId::Home(range), member, outbox);
         }
     }
 }
 
 /// Takes the members for one batch from the front.
-fn take_batch(waiting: &mut VecDeque<Seat>, members_max: usize) -> Vec<Seat> {
-    let (mut seats, mut bytes) = (Vec::new(), 0);
-    while seats.len() < members_max
+fn take_batch(waiting: &mut VecDeque<BatchMember>, members_max: usize) -> Vec<BatchMember> {
+    let (mut members, mut bytes) = (Vec::new(), 0);
+    while members.len() < members_max
         && bytes < BYTES_MAX
-        && let Some(seat) = waiting.pop_front_if(|seat| seats.is_empty() || !seat.begins_batch)
+        && let Some(member) = waiting.pop_front_if(|member| members.is_empty() || !member.begins_batch)
     {
-        bytes += seat.member.request.batch.items.iter().map(|item| item.work.bytes()).sum::<usize>();
-        seats.push(Seat { begins_batch: false, ..seat });
+        bytes += member.inner.request.batch.items.iter().map(|item| item.work.bytes()).sum::<usize>();
+        members.push(BatchMember { begins_batch: false, ..member });
     }
-    seats
+    members
 }
 
 /// For each member, the conflicting key that it names, with the key's range; of several, the one with the lowest range id. A key that no member names
 /// is attributed to all members that may use undeclared keys.
-fn causes(seats: &[Seat], keys: &[Bytes], outbox: &Outbox<'_>) -> Vec<Option<(RangeId, Bytes)>> {
+fn causes(members: &[BatchMember], keys: &[Bytes], outbox: &Outbox<'_>) -> Vec<Option<(RangeId, Bytes)>> {
     let located = keys.iter().filter_map(|key| Some((&key[..], (outbox.ranges.owner_of(key)?, key.clone()))));
     let located: BTreeMap<&[u8], (RangeId, Bytes)> = located.collect();
     let mut unnamed = located.clone();
-    let named = |seat: &Seat| {
-        let own = seat.member.request.batch.data_keys().filter_map(|key| located.get(&key[..]));
+    let named = |member: &BatchMember| {
+        let own = member.inner.request.batch.data_keys().filter_map(|key| located.get(&key[..]));
         own.inspect(|(_, key)| _ = unnamed.remove(&key[..])).min().cloned()
     };
-    let causes = Vec::from_iter(seats.iter().map(named));
+    let causes = Vec::from_iter(members.iter().map(named));
     let unnamed = unnamed.into_values().min();
-    let with_unnamed = |(seat, cause): (&Seat, Option<_>)| {
-        let names_all = seat.member.request.batch.commands().all(|command| command.names_all_keys());
+    let with_unnamed = |(member, cause): (&BatchMember, Option<_>)| {
+        let names_all = member.inner.request.batch.commands().all(|command| command.names_all_keys());
         cause.or_else(|| unnamed.clone().filter(|_| !names_all))
     };
-    seats.iter().zip(causes).map(with_unnamed).collect()
+    members.iter().zip(causes).map(with_unnamed).collect()
 }

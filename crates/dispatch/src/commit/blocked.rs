@@ -1,4 +1,4 @@
-//! [`BlockedGuests`]: blocking commands on keys of several ranges, which were forwarded to this node (*guests*) because it leads their home range.
+//! [`BlockedRequests`]: blocking commands on keys of several ranges, which were forwarded to this node because it leads their home range.
 //!
 //! Each command is a transaction that is registered as a blocked client in all these ranges, so any of their leaders can wake it. But that takes
 //! several commits, so the leaders redirect writes of these keys here. The batch that pushes to a key then serves the blocked client too. It
@@ -16,7 +16,7 @@ use dstore_wire::{Command, LaneId, Origin};
 
 use super::Coordinator;
 use super::clients::{ActiveTransaction, BatchClient};
-use super::line::LineId;
+use super::queue::QueueId;
 use crate::cache::RangeCache;
 
 /// With this many clients blocked on each of its keys, a new blocking command will get no element soon.
@@ -27,7 +27,7 @@ const PATIENCE: Duration = Duration::from_millis(20);
 
 /// The transactions of forwarded blocking commands, indexed by key and by connection.
 #[derive(Debug, Default)]
-pub(super) struct BlockedGuests {
+pub(super) struct BlockedRequests {
     /// For each home range and data key: the arrival time and the transaction of each blocked command.
     by_key: BTreeMap<RangeId, BTreeMap<Bytes, BTreeSet<(Time, TransactionName)>>>,
     /// The name of the latest transaction of each lane.
@@ -36,9 +36,9 @@ pub(super) struct BlockedGuests {
     borrowed: BTreeMap<TransactionName, Vec<(TransactionName, ActiveTransaction)>>,
 }
 
-impl BlockedGuests {
+impl BlockedRequests {
     fn add(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
-        let Some((home, Member { request, .. })) = transaction.guest() else { return };
+        let Some((home, Member { request, .. })) = transaction.forwarded() else { return };
         self.by_lane.insert((request.origin.node, request.origin.lane), name);
         for key in request.batch.commands().flat_map(awaited_keys) {
             self.by_key.entry(home).or_default().entry(key).or_default().insert((request.batch.items[0].arrived, name));
@@ -46,21 +46,21 @@ impl BlockedGuests {
     }
 
     pub(super) fn remove(&mut self, name: TransactionName, transaction: &ActiveTransaction) {
-        let Some((home, Member { request, .. })) = transaction.guest() else { return };
+        let Some((home, Member { request, .. })) = transaction.forwarded() else { return };
         let lane = (request.origin.node, request.origin.lane);
         if self.by_lane.get(&lane) == Some(&name) {
             self.by_lane.remove(&lane);
         }
-        let Some(lines) = self.by_key.get_mut(&home) else { return };
+        let Some(queues) = self.by_key.get_mut(&home) else { return };
         for key in request.batch.commands().flat_map(awaited_keys) {
-            if lines
+            if queues
                 .get_mut(&key)
-                .is_some_and(|line| line.remove(&(request.batch.items[0].arrived, name)) && line.is_empty())
+                .is_some_and(|queue| queue.remove(&(request.batch.items[0].arrived, name)) && queue.is_empty())
             {
-                lines.remove(&key);
+                queues.remove(&key);
             }
         }
-        if lines.is_empty() {
+        if queues.is_empty() {
             self.by_key.remove(&home);
         }
     }
@@ -79,7 +79,7 @@ impl BlockedGuests {
 
 impl Coordinator {
     /// Whether any command that was forwarded to this home range is blocked here.
-    pub(crate) fn has_blocked_guests(&self, home: RangeId) -> bool {
+    pub(crate) fn has_blocked_forwarded(&self, home: RangeId) -> bool {
         self.blocked.by_key.contains_key(&home)
     }
 
@@ -87,15 +87,14 @@ impl Coordinator {
     pub(crate) fn waiters(&self, home: RangeId, data_key: &[u8]) -> Option<Waiters> {
         // Skip a client that is taking an element offered by a leader. If it kept batches from serving the clients behind it,
         // the leader would have to offer their elements too, and so on.
-        let is_in_line =
-            |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_taking);
-        let line = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_in_line);
-        Some(Waiters::of(line.map(|name| self.waiter(home, name))))
+        let is_queued = |name: &TransactionName| !self.transactions.get(name).is_some_and(ActiveTransaction::is_taking);
+        let queue = self.blocked.by_key.get(&home)?.get(data_key)?.iter().map(|(_, name)| *name).filter(is_queued);
+        Some(Waiters::of(queue.map(|name| self.waiter(home, name))))
     }
 
     /// The blocked client of transaction `name`, if it was forwarded to `home` and a batch may serve it now.
     pub(crate) fn waiter(&self, home: RangeId, name: TransactionName) -> Option<Waiter> {
-        let (own, member) = self.transactions.get(&name).filter(|it| it.may_be_served())?.guest()?;
+        let (own, member) = self.transactions.get(&name).filter(|it| it.may_be_served())?.forwarded()?;
         (own == home).then_some(Waiter { member, transaction: Some(name) })
     }
 
@@ -106,8 +105,11 @@ impl Coordinator {
         ranges: &mut RangeCache,
         mut is_valid: impl FnMut(RangeId, &Member) -> bool,
     ) {
-        let guests = self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.guest()?)));
-        for name in Vec::from_iter(guests.filter(|(_, (home, guest))| !is_valid(*home, guest)).map(|(name, _)| name)) {
+        let forwarded_requests =
+            self.transactions.iter().filter_map(|(name, transaction)| Some((*name, transaction.forwarded()?)));
+        for name in Vec::from_iter(
+            forwarded_requests.filter(|(_, (home, forwarded))| !is_valid(*home, forwarded)).map(|(name, _)| name),
+        ) {
             self.with(now, ranges, name, ActiveTransaction::dismiss);
         }
     }
@@ -118,7 +120,7 @@ impl Coordinator {
         let is_its = |name: &TransactionName| {
             self.transactions
                 .get(name)
-                .and_then(ActiveTransaction::guest)
+                .and_then(ActiveTransaction::forwarded)
                 .is_some_and(|(_, it)| it.request.origin == origin)
         };
         if let Some(name) = self.blocked.name_of(origin.node, origin.lane).filter(is_its) {
@@ -146,20 +148,20 @@ impl Coordinator {
         client: &mut BatchClient,
     ) {
         for (name, transaction) in self.blocked.borrowed.remove(&batch).unwrap_or_default() {
-            let event = match transaction.guest() {
+            let event = match transaction.forwarded() {
                 _ if client.woken.is_empty() => ActiveTransaction::end,
-                Some((_, guest)) if client.has_dismissed(&guest) => ActiveTransaction::dismiss,
+                Some((_, forwarded)) if client.has_dismissed(&forwarded) => ActiveTransaction::dismiss,
                 _ => ActiveTransaction::resume_wait,
             };
             self.transactions.insert(name, transaction);
             self.with(now, ranges, name, event);
         }
-        let Some(home) = client.line.and_then(LineId::home) else { return };
-        for (seat, nothing) in client.blocked.drain(..) {
+        let Some(home) = client.queue.and_then(QueueId::home) else { return };
+        for (member, nothing) in client.blocked.drain(..) {
             // An earlier copy of the request has lost its ticket.
-            self.dismiss(now, ranges, seat.member.request.origin);
+            self.dismiss(now, ranges, member.inner.request.origin);
             let name = self.batches.next_name();
-            let transaction = ActiveTransaction::of_blocked(name, home, seat, nothing);
+            let transaction = ActiveTransaction::of_blocked(name, home, member, nothing);
             self.blocked.add(name, &transaction);
             self.transactions.insert(name, transaction);
             self.with(now, ranges, name, ActiveTransaction::begin_wait);

@@ -17,7 +17,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
-use dstore_transaction::messages::{Action, Id, Participant, Refusal, Subject, TransactionName, Verdict, Why};
+use dstore_transaction::messages::{
+    Action, Id, Participant, Refusal, RefusalReason, Subject, TransactionName, Verdict,
+};
 use dstore_transaction::{LockBag, Locks, Overdue};
 use dstore_wire::{Outgoing, Told, planted};
 use prost::Message as _;
@@ -235,7 +237,7 @@ impl Commits {
             (phase, Verdict::No(mut refusal)) if commit.is_undecided() => {
                 mark!(TransactionAborted);
                 if let Phase::Revoking { silent } = phase {
-                    refusal = Refusal { why: Some(Why::Stalled(silent.0)), keys: Vec::new() };
+                    refusal = Refusal { why: Some(RefusalReason::Stalled(silent.0)), keys: Vec::new() };
                 }
                 if commit.participants.len() > 1 {
                     commit.participants.retain(|participant| participant.range != range);

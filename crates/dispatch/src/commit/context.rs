@@ -8,9 +8,9 @@ use dstore_transaction::messages::Id;
 
 use super::commits::Commits;
 use super::crossings::Crossings;
-use super::moments::Moments;
 use super::outbox::{Outbox, Output};
 use crate::cache::RangeCache;
+use crate::search::shared_snapshots::SharedSnapshots;
 use crate::status::TransactionCounts;
 
 /// The state that the transactions share.
@@ -25,7 +25,7 @@ pub(super) struct Shared {
     pub(super) commits: Commits,
     pub(super) counts: TransactionCounts,
     pub(super) crossings: Crossings,
-    pub(super) moments: Moments,
+    pub(super) shared_snapshots: SharedSnapshots,
 }
 
 /// The shared state during one event, with the time and the ranges.
@@ -39,7 +39,7 @@ pub(super) struct Context<'a> {
     pub(super) commits: &'a mut Commits,
     pub(super) counts: &'a mut TransactionCounts,
     pub(super) crossings: &'a mut Crossings,
-    pub(super) moments: &'a mut Moments,
+    pub(super) shared_snapshots: &'a mut SharedSnapshots,
 }
 
 impl Shared {
@@ -67,7 +67,7 @@ impl Shared {
             commits: &mut self.commits,
             counts: &mut self.counts,
             crossings: &mut self.crossings,
-            moments: &mut self.moments,
+            shared_snapshots: &mut self.shared_snapshots,
         }
     }
 }

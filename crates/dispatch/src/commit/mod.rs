@@ -1,7 +1,7 @@
 //! [`Coordinator`]: runs the requests of this node's clients that need several ranges.
 //!
 //! A request is evaluated optimistically, and its result counts only once the leaders of all its ranges have validated or prepared it. Contending
-//! requests are forwarded to the coordinator at the leader of one range, their *home*; the code calls them *guests*.
+//! requests are forwarded to the coordinator at the leader of one range, their *home*.
 
 mod batches;
 mod blocked;
@@ -11,10 +11,9 @@ mod conflicts;
 mod context;
 mod crossings;
 mod group_pause;
-mod line;
 mod locking;
-mod moments;
 mod outbox;
+mod queue;
 mod scatter;
 mod staging;
 mod transaction;
@@ -30,8 +29,8 @@ use dstore_wire::traffic::Traffic;
 use dstore_wire::{LaneId, NodeLimits, Origin, Request};
 
 use self::batches::Batches;
-use self::blocked::BlockedGuests;
-use self::clients::{ActiveTransaction, MomentClient, Seat};
+use self::blocked::BlockedRequests;
+use self::clients::{ActiveTransaction, BatchMember, SnapshotClient};
 use self::context::{Context, Shared};
 
 pub(crate) use self::outbox::Output;
@@ -47,7 +46,7 @@ pub(crate) struct Coordinator {
 
     transactions: BTreeMap<TransactionName, ActiveTransaction>,
     batches: Batches,
-    blocked: BlockedGuests,
+    blocked: BlockedRequests,
     /// The scatter-gather reads in flight. Their names rise, so the oldest is first.
     scatters: BTreeMap<TransactionName, Scatter>,
     timers: BTreeSet<(Time, TransactionName)>,
@@ -110,30 +109,34 @@ impl Coordinator {
         let (name, deadline) = (TransactionName::Lane(request.origin.lane), now + self.shared.request_timeout);
         self.with(now, ranges, name, ActiveTransaction::end);
         if request.batch.may_join() || dstore_wire::planted!(self.shared.commits, BatchWatched) {
-            self.batches.gather(Seat::new(Member { request, ticket: None }, deadline));
+            self.batches.gather(BatchMember::new(Member { request, ticket: None }, deadline));
         } else {
-            self.begin(now, ranges, ActiveTransaction::alone(Seat::new(Member { request, ticket: None }, deadline)));
+            self.begin(
+                now,
+                ranges,
+                ActiveTransaction::alone(BatchMember::new(Member { request, ticket: None }, deadline)),
+            );
         }
     }
 
     /// Queues a request that was forwarded to `home`, a range that this node leads. Its result follows as [`Output::Outcome`].
-    pub(crate) fn handle_guest(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, guest: Member) {
+    pub(crate) fn handle_forwarded(&mut self, now: Time, ranges: &mut RangeCache, home: RangeId, forwarded: Member) {
         self.shared.counts.guests += 1;
-        let rests_until = guest.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
-        let seat = Seat { rests_until, ..Seat::new(guest, now + self.shared.request_timeout) };
-        self.batches.admit(now, home, seat, &mut self.shared.outbox(ranges));
+        let rests_until = forwarded.request.batch.taker().map_or(now, |taker| now + self.blocked.patience(home, taker));
+        let member = BatchMember { rests_until, ..BatchMember::new(forwarded, now + self.shared.request_timeout) };
+        self.batches.admit(now, home, member, &mut self.shared.outbox(ranges));
     }
 
     /// Begins the batches of the queued requests; false if there are none. The later in a loop turn this is called, the larger the batches.
     /// `has_homes`: whether all nodes support forwarding to home ranges.
     #[inline]
     pub(crate) fn begin_batches(&mut self, now: Time, ranges: &mut RangeCache, has_homes: bool) -> bool {
-        if !self.batches.has_work() && !self.shared.moments.has_work() {
+        if !self.batches.has_work() && !self.shared.shared_snapshots.has_work() {
             return false;
         }
-        while let Some((moment, work)) = self.shared.moments.poll() {
+        while let Some((snapshot, work)) = self.shared.shared_snapshots.poll() {
             let (name, deadline) = (self.batches.next_name(), now + self.shared.request_timeout);
-            self.begin(now, ranges, ActiveTransaction::of_moment(name, moment, work, deadline));
+            self.begin(now, ranges, ActiveTransaction::of_shared_snapshot(name, snapshot, work, deadline));
         }
         self.batches.has_homes = has_homes;
         while let Some((number, mut scatter)) = self.batches.scatter(now, &mut self.shared.outbox(ranges)) {
@@ -156,8 +159,8 @@ impl Coordinator {
     }
 
     /// The home range of a batch, if the batch is waiting for its evaluation.
-    pub(crate) fn evaluating_line(&self, name: TransactionName) -> Option<RangeId> {
-        self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.line?.home()
+    pub(crate) fn evaluating_queue(&self, name: TransactionName) -> Option<RangeId> {
+        self.transactions.get(&name).filter(|active| active.transaction.awaits_evaluation())?.batch()?.queue?.home()
     }
 
     /// Takes the result of [`Output::Evaluate`].
@@ -218,11 +221,11 @@ impl Coordinator {
         }
         for scattered in ended {
             match scattered {
-                Scattered::Done(seat, done) => {
+                Scattered::Done(member, done) => {
                     context.counts.reads += 1;
-                    context.outbox.answer(seat.member.request, Ok(done));
+                    context.outbox.answer(member.inner.request, Ok(done));
                 }
-                Scattered::Failed(seat) => self.batches.gather(seat),
+                Scattered::Failed(member) => self.batches.gather(member),
             }
         }
     }
@@ -303,7 +306,7 @@ impl Coordinator {
 
     /// The next time at which [`Coordinator::handle_timeout`] has work.
     pub(crate) fn deadline(&self) -> Time {
-        if !self.shared.outputs.is_empty() || self.batches.has_work() || self.shared.moments.has_work() {
+        if !self.shared.outputs.is_empty() || self.batches.has_work() || self.shared.shared_snapshots.has_work() {
             return Time::default();
         }
         let repeat = if self.shared.commits.is_empty() { Time::FAR_FUTURE } else { self.repeats_at };
@@ -348,10 +351,10 @@ impl Coordinator {
         }
         let queued = self.batches.waiting().map(|waiting| ("queued", waiting));
         let reading = self.scatters.values().flat_map(Scatter::waiting).map(|waiting| ("validating", waiting));
-        for (phase, (range, seat)) in queued.chain(reading) {
+        for (phase, (range, member)) in queued.chain(reading) {
             add(
-                &seat.member.request,
-                OpenTransaction { conflicts: seat.refusals, ..OpenTransaction::waiting(phase, range) },
+                &member.inner.request,
+                OpenTransaction { conflicts: member.refusals, ..OpenTransaction::waiting(phase, range) },
             );
         }
         open
@@ -377,8 +380,8 @@ impl Coordinator {
             self.catching_up.extend(active.is_catching_up().then_some(name));
         } else if let Some(active) = self.transactions.remove(&name) {
             self.blocked.remove(name, &active);
-            if let Some(ended) = active.moment() {
-                self.end_moment(now, ranges, ended);
+            if let Some(ended) = active.snapshot() {
+                self.end_shared_snapshot(now, ranges, ended);
             } else if let Some(mut batch) = active.into_batch() {
                 self.settle_blocked(now, ranges, name, &mut batch);
                 self.batches.handle_ended(now, name, batch, &mut self.shared.outbox(ranges));
@@ -387,9 +390,9 @@ impl Coordinator {
     }
 
     /// Resumes the searches that have waited for a shared snapshot.
-    fn end_moment(&mut self, now: Time, ranges: &mut RangeCache, ended: &MomentClient) {
-        for name in self.shared.moments.end(ended.moment.number) {
-            self.with(now, ranges, name, |active, context| active.handle_moment(ended, context));
+    fn end_shared_snapshot(&mut self, now: Time, ranges: &mut RangeCache, ended: &SnapshotClient) {
+        for name in self.shared.shared_snapshots.end(ended.snapshot.number) {
+            self.with(now, ranges, name, |active, context| active.handle_shared_snapshot(ended, context));
         }
     }
 

@@ -1,4 +1,4 @@
-//! [`Line`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they do not conflict with each other.
+//! [`BatchQueue`]: the queue of requests that contend for the keys of one range. Its batches run one at a time, so they do not conflict with each other.
 //! Only a batch that has exceeded its time is not waited for.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -11,23 +11,23 @@ use dstore_transaction::Locks;
 use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
-use super::clients::Seat;
+use super::clients::BatchMember;
 use super::group_pause::{CLIENTS_MAX, GroupPause};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 
 /// Identifies a request queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LineId {
+pub(super) enum QueueId {
     /// The queue for the contended keys of a range, which is called the requests' *home*.
     Home(RangeId),
     /// The queue for this node's own writes while they meet many conflicts. Its batches reserve (try-lock) their keys in all ranges.
     Reserving,
 }
 
-impl LineId {
+impl QueueId {
     pub(super) fn home(self) -> Option<RangeId> {
-        if let LineId::Home(range) = self { Some(range) } else { None }
+        if let QueueId::Home(range) = self { Some(range) } else { None }
     }
 }
 
@@ -40,10 +40,10 @@ const CONTENDED_MAX: usize = 64;
 /// After this many single-range batches in a row, the leader stops forwarding plain writes to the queue. They are cheaper in their range.
 const SINGLE_BATCHES_MAX: u32 = 4;
 
-/// A queue (*line*) of contending requests, with the conflict history that decides which keys its next batch locks.
+/// A queue of contending requests, with the conflict history that decides which keys its next batch locks.
 #[derive(Debug, Default)]
-pub(super) struct Line {
-    pub(super) waiting: VecDeque<Seat>,
+pub(super) struct BatchQueue {
+    pub(super) waiting: VecDeque<BatchMember>,
     /// The batch that the next one waits for.
     pub(super) running: Option<TransactionName>,
     /// Whether the last batch has met a conflict.
@@ -61,7 +61,7 @@ pub(super) struct Line {
     group_pause: GroupPause,
 }
 
-impl Line {
+impl BatchQueue {
     /// Expires old conflicts. True if the queue then has no requests, no running batch and no contended keys.
     pub(super) fn is_unused(&mut self, now: Time) -> bool {
         self.contended.retain(|_, (until, _)| now < *until);
@@ -71,17 +71,17 @@ impl Line {
     /// The time until which the next batch is delayed to collect more requests; none if there is no delay.
     pub(super) fn rests_until(&self, now: Time) -> Option<Time> {
         let first = self.waiting.front()?;
-        let of_blocking = self.waiting.iter().all(|seat| now < seat.rests_until).then_some(first.rests_until);
+        let of_blocking = self.waiting.iter().all(|member| now < member.rests_until).then_some(first.rests_until);
         of_blocking.or_else(|| self.group_pause.pause(now, writers(&self.waiting)))
     }
 
     /// Marks a batch as running, and records its members' time in the queue.
-    pub(super) fn begin(&mut self, now: Time, name: TransactionName, seats: &[Seat]) {
+    pub(super) fn begin(&mut self, now: Time, name: TransactionName, members: &[BatchMember]) {
         self.running = Some(name);
-        for seat in seats {
-            seat.member.request.batch.stopwatch.note_until(now, Cause::Lock, None);
+        for member in members {
+            member.inner.request.batch.stopwatch.note_until(now, Cause::Lock, None);
         }
-        self.group_pause.note_begun(now, writers(seats));
+        self.group_pause.note_begun(now, writers(members));
     }
 
     /// Records that a batch has succeeded, and plans the group commit delay.
@@ -112,10 +112,10 @@ impl Line {
         &self,
         now: Time,
         home: RangeId,
-        seat: &Seat,
+        member: &BatchMember,
         outbox: &Outbox<'_>,
     ) -> Option<(RangeId, Bytes)> {
-        let batch = &seat.member.request.batch;
+        let batch = &member.inner.request.batch;
         if self.contended.is_empty() || batch.taker().is_some() {
             return None;
         }
@@ -138,17 +138,17 @@ impl Line {
 
     /// The locks and stamps that a batch needs before its evaluation. It locks its members' keys in the home range, which is usually led here.
     /// Otherwise a plain write of a hot key would always come between the evaluation and the Prepare.
-    pub(super) fn locks(&mut self, now: Time, id: LineId, seats: &[Seat], outbox: &Outbox<'_>) -> BatchLocks {
+    pub(super) fn locks(&mut self, now: Time, id: QueueId, members: &[BatchMember], outbox: &Outbox<'_>) -> BatchLocks {
         let mut wanted = std::mem::take(&mut self.wanted);
         self.contended.retain(|_, (until, _)| now < *until);
         self.contended
             .iter()
             .filter(|(_, (_, is_repeated))| *is_repeated)
             .for_each(|(key, _)| want_key(&mut wanted, key, outbox));
-        let is_reservation = id == LineId::Reserving && outbox.has_isolation;
+        let is_reservation = id == QueueId::Reserving && outbox.has_isolation;
         let is_locked =
-            |range: &RangeId| id == LineId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
-        for command in seats.iter().flat_map(|seat| seat.member.request.batch.commands()) {
+            |range: &RangeId| id == QueueId::Home(*range) || (is_reservation && outbox.ranges.leader(*range).is_some());
+        for command in members.iter().flat_map(|member| member.inner.request.batch.commands()) {
             for key in command.data_keys() {
                 let Some(owner) = outbox.ranges.owner_of(&key).filter(is_locked) else { continue };
                 let locks = wanted.entry(owner).or_default();
@@ -169,8 +169,8 @@ impl Line {
 }
 
 /// Counts the non-blocking requests, up to one more than the client limit of [`GroupPause`].
-fn writers<'a>(seats: impl IntoIterator<Item = &'a Seat>) -> usize {
-    seats.into_iter().filter(|seat| seat.member.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
+fn writers<'a>(members: impl IntoIterator<Item = &'a BatchMember>) -> usize {
+    members.into_iter().filter(|member| member.inner.request.batch.taker().is_none()).take(CLIENTS_MAX + 1).count()
 }
 
 fn want_key(wanted: &mut BTreeMap<RangeId, Locks>, data_key: &[u8], outbox: &Outbox<'_>) {

@@ -12,7 +12,7 @@ use dstore_transaction::messages::read::{OUTDATED, Read, Reads, Replies};
 use dstore_transaction::messages::{Action, Id, Participant, TransactionName};
 use dstore_wire::{Batch, Done};
 
-use super::clients::Seat;
+use super::clients::BatchMember;
 use super::outbox::Outbox;
 use crate::cache::RangeCache;
 use crate::divide::{self, Divided, Merge, divide};
@@ -22,28 +22,28 @@ const ROUNDS_MAX: u32 = 3;
 
 /// The outcome of one scatter-gather read.
 pub(super) enum Scattered {
-    Done(Seat, Vec<Done>),
-    /// The request has no result. `Seat::rounds` decides whether it may be scattered again.
-    Failed(Seat),
+    Done(BatchMember, Vec<Done>),
+    /// The request has no result. `BatchMember::rounds` decides whether it may be scattered again.
+    Failed(BatchMember),
 }
 
 impl Scattered {
     /// Notes that the request has waited for a leader's answer.
     pub(super) fn note_wait(&self, period: Range<Time>, leader: Option<NodeId>) {
-        let (Scattered::Done(seat, _) | Scattered::Failed(seat)) = self;
-        seat.member.request.batch.stopwatch.note_answer(period, leader, &[]);
+        let (Scattered::Done(member, _) | Scattered::Failed(member)) = self;
+        member.inner.request.batch.stopwatch.note_answer(period, leader, &[]);
     }
 
     /// The request's work, if the read has succeeded.
     pub(super) fn done(&self) -> Option<&Batch> {
-        if let Scattered::Done(seat, _) = self { Some(&seat.member.request.batch) } else { None }
+        if let Scattered::Done(member, _) = self { Some(&member.inner.request.batch) } else { None }
     }
 }
 
 /// A request whose commands are under way.
 #[derive(Debug)]
 struct Reader {
-    seat: Seat,
+    member: BatchMember,
     /// For each item: how the replies of its per-range commands merge, their positions in [`Reader::shares`], and the order of its keys.
     items: Vec<(Merge, Range<usize>, Vec<usize>)>,
     /// For each per-range command, the positions of its reply fragments in [`Scatter::pieces`].
@@ -92,16 +92,16 @@ impl Scatter {
 
     /// Adds a read-only request. Returns it if it must be evaluated instead: it has failed too often, does not divide, or needs only local replicas,
     /// where an evaluation moves no values between nodes.
-    pub(super) fn add(&mut self, seat: Seat, cache: &RangeCache) -> Option<Seat> {
-        if seat.rounds >= ROUNDS_MAX {
-            return Some(seat);
+    pub(super) fn add(&mut self, member: BatchMember, cache: &RangeCache) -> Option<BatchMember> {
+        if member.rounds >= ROUNDS_MAX {
+            return Some(member);
         }
         let locate =
             |key: &[u8]| self.ranges.binary_search_by_key(&cache.owner_of(key)?, |asked| asked.participant.range).ok();
-        let items = seat.member.request.batch.items.iter().map(|item| divide(item, locate));
+        let items = member.inner.request.batch.items.iter().map(|item| divide(item, locate));
         let is_remote = |item: &Divided| item.shares.iter().any(|share| self.ranges[share.range].is_remote);
         let Some(divided) = items.collect::<Option<Vec<_>>>().filter(|all| all.iter().any(is_remote)) else {
-            return Some(seat);
+            return Some(member);
         };
         let (mut items, mut count) = (Vec::with_capacity(divided.len()), 0);
         for Divided { merge, shares, order } in divided {
@@ -112,7 +112,13 @@ impl Scatter {
                 count += 1;
             }
         }
-        self.readers.push(Some(Reader { seat, items, shares: vec![0..0; count], missing: count, is_outdated: false }));
+        self.readers.push(Some(Reader {
+            member,
+            items,
+            shares: vec![0..0; count],
+            missing: count,
+            is_outdated: false,
+        }));
         None
     }
 
@@ -133,9 +139,9 @@ impl Scatter {
     }
 
     /// The requests without a result, each with a range that it may wait for.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &Seat)> {
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (Option<RangeId>, &BatchMember)> {
         let range = self.ranges.first().map(|asked| asked.participant.range);
-        self.readers.iter().flatten().map(move |reader| (range, &reader.seat))
+        self.readers.iter().flatten().map(move |reader| (range, &reader.member))
     }
 
     /// Takes the answer of a range; none if it has refused all commands. Returns the requests that this completes.
@@ -168,10 +174,10 @@ impl Scatter {
 
 impl Reader {
     fn end(self, is_refused: bool, pieces: &[Bytes]) -> Scattered {
-        let Reader { seat, items, shares, is_outdated, .. } = self;
+        let Reader { member, items, shares, is_outdated, .. } = self;
         if is_outdated && !is_refused {
             mark!(ReadOutdated);
-            return Scattered::Failed(Seat { rounds: seat.rounds + 1, ..seat });
+            return Scattered::Failed(BatchMember { rounds: member.rounds + 1, ..member });
         }
         let mut of_item = Vec::new();
         let done = items.into_iter().map(|(merge, places, order)| {
@@ -180,8 +186,8 @@ impl Reader {
             divide::merge(merge, &order, &of_item).map(Done::Reply)
         });
         match (!is_refused).then(|| done.collect()).flatten() {
-            Some(done) => Scattered::Done(seat, done),
-            None => Scattered::Failed(Seat { rounds: ROUNDS_MAX, ..seat }),
+            Some(done) => Scattered::Done(member, done),
+            None => Scattered::Failed(BatchMember { rounds: ROUNDS_MAX, ..member }),
         }
     }
 }

@@ -1,6 +1,5 @@
 //! [`Dispatcher`]: owns the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
 
-mod gates;
 mod host;
 mod links;
 mod transport;
@@ -21,12 +20,12 @@ use dstore_transaction::{Member, Overdue};
 use dstore_wire::traffic::Traffic;
 use dstore_wire::{Batch, NodeLimits, Request, SessionId, SessionLane};
 
-use self::gates::Gates;
 pub use self::host::{Event, LocalRanges, Output};
 use self::links::Links;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
 use crate::evaluate::{Evaluations, Pages};
+use crate::search::pacers::Pacers;
 use crate::send::{Sender, Target};
 use crate::status::{OpenTransaction, TransactionCounts};
 
@@ -41,7 +40,7 @@ pub struct Dispatcher {
     coordinator: Coordinator,
     evaluations: Evaluations,
     pages: Pages,
-    gates: Gates,
+    pacers: Pacers,
     links: Links,
     me: Identity,
     /// Answers from leaders. They are buffered until the log entries that arrived with them are applied.
@@ -59,7 +58,7 @@ impl Dispatcher {
             coordinator: Coordinator::new(last_id, limits),
             evaluations: Evaluations::new(last_id, limits, pool.clone(), seed),
             pages: Pages::new(pool.clone(), limits),
-            gates: Gates::new(limits.election_timeout),
+            pacers: Pacers::new(limits.election_timeout),
             links: Links::default(),
             me,
             answers: VecDeque::new(),
@@ -81,8 +80,8 @@ impl Dispatcher {
     }
 
     /// Queues a request that was forwarded to `home`, a range that this node leads.
-    pub fn handle_guest(&mut self, now: Time, home: RangeId, guest: Member) {
-        self.coordinator.handle_guest(now, self.sender.ranges_mut(), home, guest);
+    pub fn handle_forwarded(&mut self, now: Time, home: RangeId, forwarded: Member) {
+        self.coordinator.handle_forwarded(now, self.sender.ranges_mut(), home, forwarded);
     }
 
     /// Later transactions get versions above this stamp, which this node's replicas may not have reached.
@@ -152,7 +151,7 @@ impl Dispatcher {
     pub fn handle_timeout(&mut self, now: Time) {
         self.coordinator.handle_timeout(now, self.sender.ranges_mut());
         self.sender.handle_timeout(now);
-        self.gates.handle_timeout(now);
+        self.pacers.handle_timeout(now);
     }
 
     /// Time until [`Dispatcher::handle_timeout`] or [`Dispatcher::poll`] has work.
@@ -160,7 +159,7 @@ impl Dispatcher {
         self.coordinator
             .deadline()
             .min(self.sender.next_due(now))
-            .min(self.gates.deadline())
+            .min(self.pacers.deadline())
             .since(now)
             .min(self.evaluations.poll_timeout(now))
             .min(self.pages.poll_timeout())

@@ -102,7 +102,7 @@ impl Dispatcher {
             self.pages.handle_pin(now.mono, pin);
         }
         for pause in envelope.pauses.into_iter().filter(|pause| pause.subject.id.node == from) {
-            self.gates.handle_pause(now.mono, pause);
+            self.pacers.handle_pause(now.mono, pause);
         }
         for step in envelope.steps {
             // This node lacks the range, so it does not vote. The coordinator's own node answers for merged ranges.
@@ -146,9 +146,10 @@ impl Dispatcher {
         if let Evaluated::Done(evaluation) = &evaluated
             && !evaluation.woken.is_empty()
         {
-            let mut guests = evaluation.woken.iter().filter_map(|woken| woken.transaction);
-            let home = self.coordinator.evaluating_line(name);
-            let home = home.filter(|home| guests.all(|name| self.coordinator.waiter(*home, name).is_some()));
+            let mut forwarded_requests = evaluation.woken.iter().filter_map(|woken| woken.transaction);
+            let home = self.coordinator.evaluating_queue(name);
+            let home =
+                home.filter(|home| forwarded_requests.all(|name| self.coordinator.waiter(*home, name).is_some()));
             if !home
                 .and_then(|home| ranges.replica(home))
                 .is_some_and(|home| home.hand_over_woken(now, &evaluation.woken))
@@ -192,7 +193,7 @@ impl Dispatcher {
 
     /// Renews the commit tickets of forwarded blocking commands, and ends the commands whose ticket is invalid. Called once a second.
     pub fn renew_tickets(&mut self, now: Now, ranges: &mut impl LocalRanges) {
-        let is_valid = |home, guest: &_| ranges.replica(home).is_some_and(|home| home.renew_ticket(now, guest));
+        let is_valid = |home, forwarded: &_| ranges.replica(home).is_some_and(|home| home.renew_ticket(now, forwarded));
         self.coordinator.check_tickets(now.mono, self.sender.ranges_mut(), is_valid);
     }
 
@@ -202,7 +203,7 @@ impl Dispatcher {
         !self.coordinator.has_output()
             && self.evaluations.is_idle()
             && self.unsent.is_empty()
-            && !self.gates.has_admitted()
+            && !self.pacers.has_admitted()
             && !self.pages.poll_timeout().is_zero()
     }
 
@@ -219,7 +220,7 @@ impl Dispatcher {
                     return Ok(event);
                 }
             }
-            if let Some(subject) = self.gates.poll_admitted() {
+            if let Some(subject) = self.pacers.poll_admitted() {
                 let earlier = self.answer_count();
                 self.handle_answer(subject.id.node, Answer::new(subject, Verdict::YES), out);
                 self.take_answers_behind(now.mono, earlier);
@@ -260,7 +261,7 @@ impl Dispatcher {
                 return Ok(is_lock.then_some(Event::Asked(range)));
             }
             FromCoordinator::Step(to, step) => self.links.envelope(to, step.encoded_len(), out).steps.push(step),
-            FromCoordinator::Pause(to, pause) if to == self.me.node => self.gates.handle_pause(now.mono, pause),
+            FromCoordinator::Pause(to, pause) if to == self.me.node => self.pacers.handle_pause(now.mono, pause),
             FromCoordinator::Pause(to, pause) => self.links.envelope(to, pause.encoded_len(), out).pauses.push(pause),
             FromCoordinator::Return(range, woken) => match ranges.replica(range) {
                 Some(home) => home.take_back(now, woken)?,

@@ -15,15 +15,15 @@ use dstore_range::eval::{
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
-use dstore_transaction::messages::batch::{Guest, Writer};
+use dstore_transaction::messages::batch::{ForwardedRequest, Writer};
 use dstore_transaction::messages::{Assumptions, Part};
 use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
 use super::filled::Filled;
-use super::library::{LibraryUse, needs_library_version};
-use super::sources::{HAVE_ALL_KEYS, Sources, guest_of};
+use super::metadata::{MetadataUse, needs_metadata_version};
+use super::sources::{HAVE_ALL_KEYS, Sources, forwarded_of};
 use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};
 
 /// A batch takes no further member once its changes and replies have this size.
@@ -58,7 +58,7 @@ struct BatchPass<'a, 'b> {
     spent: u64,
     reply_bytes: usize,
     messages: Vec<Outgoing>,
-    guests: Vec<Guest>,
+    forwarded_requests: Vec<ForwardedRequest>,
     woken: Vec<(Waiter, MemberResult)>,
     /// The blocking commands that have found no data so far, each with its position in `results`.
     blocked: Vec<(usize, Member)>,
@@ -79,8 +79,8 @@ impl Sources {
         cursors: &mut Cursors,
         meter: &Meter<'_>,
     ) -> Result<Evaluated, ViewError> {
-        let library = LibraryUse::new(data);
-        let view = Recorder::new(&library, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
+        let metadata = MetadataUse::new(data);
+        let view = Recorder::new(&metadata, Granularity::Key(Stamp::from_u64(self.assumptions().stamp)));
         let mut pass = BatchPass::new(self, members, data, cursors, Block::new(&view));
         let mut ends = None;
         let results = pass.members(&members.all, || ends = view.ends());
@@ -89,7 +89,7 @@ impl Sources {
             ControlFlow::Continue(results) => results,
             ControlFlow::Break(evaluated) => return Ok(evaluated),
         };
-        let BatchPass { block, filled, messages, guests, woken, deleted, writers, .. } = pass;
+        let BatchPass { block, filled, messages, forwarded_requests, woken, deleted, writers, .. } = pass;
         let Outcome { mut changes, versions_used, needs_time, .. } = block.into_outcome(Reply::Null);
         if !planted!(self, HidePassingKeys) {
             add_passing_keys(&mut changes, deleted);
@@ -106,15 +106,15 @@ impl Sources {
         let mut shares = self.share(read.keys(), changes).expect(HAVE_ALL_KEYS);
         self.share_named_key(members.all.iter().flat_map(|member| member.request.batch.commands()), &mut shares);
         self.share_notes(&mut shares, members.home, filled, writers.unwrap_or_default());
-        if !guests.is_empty() {
+        if !forwarded_requests.is_empty() {
             let Some(home) = members.home.and_then(|home| self.place_of(home)) else {
                 return Ok(Evaluated::Unavailable);
             };
-            shares[home].1.guests = guests;
+            shares[home].1.forwarded_requests = forwarded_requests;
         }
         let results = results.into_iter().chain(of_woken).collect();
         let evaluation = Box::new(Evaluation { results, woken, messages, ends, ..Evaluation::default() });
-        Ok(self.with_parts(evaluation, shares, &assumptions, library.extent(), data))
+        Ok(self.with_parts(evaluation, shares, &assumptions, metadata.extent(), data))
     }
 
     /// Adds to each range's part the keys that concern blocked clients, and the keys that only one NOLOOP client has written.
@@ -154,7 +154,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             members.all.iter().chain(sources.waiters.values().flat_map(|waiters| &waiters.first).map(|it| &it.member));
         let mut items = clients.flat_map(|member| &member.request.batch.items);
         let writers = items.any(|item| item.tracks == Tracks::WritesOfOthers).then(BTreeMap::new);
-        let (versions, spent, reply_bytes, messages, guests, woken, deleted) = Default::default();
+        let (versions, spent, reply_bytes, messages, forwarded_requests, woken, deleted) = Default::default();
         let filled = Filled::new(&sources.waiters);
         BatchPass {
             sources,
@@ -166,7 +166,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             spent,
             reply_bytes,
             messages,
-            guests,
+            forwarded_requests,
             woken,
             blocked: Vec::new(),
             results: Vec::with_capacity(members.all.len()),
@@ -246,7 +246,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
             }
         }
         if has_changed {
-            self.add_guest(member, &result.done);
+            self.add_forwarded(member, &result.done);
         }
         Ok(Ok(result))
     }
@@ -272,7 +272,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         // EVAL stores a script that is new.
         let is_plain = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => {
-                key::is_users(key) || (is_of_script(key) && !needs_library_version(change))
+                key::is_users(key) || (is_of_script(key) && !needs_metadata_version(change))
             }
             Change::Emptied { .. } => false,
         };
@@ -321,10 +321,10 @@ impl<'a, 'b> BatchPass<'a, 'b> {
         has_changed
     }
 
-    fn add_guest(&mut self, member: &Member, done: &[Done]) {
-        if let Some(guest) = guest_of(member, done) {
-            self.reply_bytes += guest.record.as_ref().map_or(0, Bytes::len);
-            self.guests.push(guest);
+    fn add_forwarded(&mut self, member: &Member, done: &[Done]) {
+        if let Some(forwarded) = forwarded_of(member, done) {
+            self.reply_bytes += forwarded.record.as_ref().map_or(0, Bytes::len);
+            self.forwarded_requests.push(forwarded);
         }
     }
 
@@ -367,7 +367,7 @@ impl<'a, 'b> BatchPass<'a, 'b> {
     fn add_served(&mut self, member: &Member, item_result: ItemResult) -> MemberResult {
         let mut result = MemberResult::default();
         self.add(member, item_result, &mut result);
-        self.add_guest(member, &result.done);
+        self.add_forwarded(member, &result.done);
         result
     }
 

@@ -9,12 +9,12 @@ use std::cell::{Cell, RefCell};
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_kv::{Direction, Need, RemoteRanges, Survey, SurveyAnswer, View, ViewError, Visitor};
+use dstore_kv::{Direction, Need, RemoteRanges, ShardRequest, ShardResponse, View, ViewError, Visitor};
 use dstore_range::eval::WorkMemory;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Generation, Stamp, key};
 use dstore_transaction::KeySet;
-use dstore_transaction::messages::fetch::{SURVEY_PREFIX, Scan, Stub};
+use dstore_transaction::messages::fetch::{SHARD_REQUEST_PREFIX, Scan, Stub};
 use prost::Message as _;
 
 use super::job::Pass;
@@ -41,7 +41,7 @@ pub(super) struct AllData<'a> {
     /// The spans that were read through indexes.
     pub(super) searched: RefCell<KeySet>,
     /// The earliest expiry time that any shard request of a search has seen.
-    pub(super) surveyed_deadline_ms: Cell<Option<u64>>,
+    pub(super) shard_deadline_ms: Cell<Option<u64>>,
 }
 
 /// A view of one range's records, including its range-local ones.
@@ -61,7 +61,7 @@ impl<'a> AllData<'a> {
             need: Cell::default(),
             memory: None,
             searched: RefCell::default(),
-            surveyed_deadline_ms: Cell::new(None),
+            shard_deadline_ms: Cell::new(None),
         }
     }
 
@@ -233,22 +233,22 @@ impl RemoteRanges for AllData<'_> {
         self.within(&span).iter().filter(|source| !source.is_local()).map(|source| source.span().clone()).collect()
     }
 
-    /// Looks up the answer to a shard request (*survey*). All passes must make the same request, but their time advances unless the sources are
+    /// Looks up the answer to a shard request. All passes must make the same request, but their time advances unless the sources are
     /// frozen. So the request first assumes that nothing has expired. If that is wrong, the evaluation restarts as a long one, with a fixed time.
-    fn ask(&self, start: &[u8], survey: Survey) -> Result<Option<SurveyAnswer>, ViewError> {
+    fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError> {
         let source = &self.sources.all[self.sources.owner(start).expect(HAVE_ALL_KEYS)];
         let now_ms = Stamp::from_u64(self.sources.assumptions().stamp).ms();
-        let survey = Survey { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..survey };
-        let stored = self.of(source).get(&[&SURVEY_PREFIX[..], &survey.encode_to_vec()].concat())?;
+        let shard_request = ShardRequest { time_ms: if self.sources.are_frozen { now_ms } else { 0 }, ..shard_request };
+        let stored = self.of(source).get(&[&SHARD_REQUEST_PREFIX[..], &shard_request.encode_to_vec()].concat())?;
         if stored.is_none() && self.has_misses() {
             return Ok(None);
         }
         // An answer that cannot be read counts as declined.
-        let answer = stored.and_then(|stored| SurveyAnswer::decode(stored).ok()).unwrap_or_default();
+        let answer = stored.and_then(|stored| ShardResponse::decode(stored).ok()).unwrap_or_default();
         if answer.first_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= now_ms) {
             return Err(ViewError::TooMuch);
         }
-        self.surveyed_deadline_ms.update(|first| first.into_iter().chain(answer.first_deadline_ms).min());
+        self.shard_deadline_ms.update(|first| first.into_iter().chain(answer.first_deadline_ms).min());
         Ok(Some(answer))
     }
 

@@ -1,4 +1,4 @@
-//! The locks for an evaluation's use of the metadata (the *library*): users, settings and *code*, which means scripts, functions and indexes.
+//! The locks for an evaluation's use of the metadata: users, settings and *code*, which means scripts, functions and indexes.
 //!
 //! A metadata change has a part in every range. That part needs all keys of its range at Prepare, so that no older transaction is under way.
 //! Afterwards it locks only the keys that it uses itself, and the code that it removes. So a change that is left in doubt stops no other work.
@@ -51,7 +51,7 @@ impl Extent {
 /// Adds the locks of a metadata change to a range's part. `removed`: the scripts, functions and indexes that the change removes or replaces.
 pub(super) fn lock_for_change((locks, part): &mut (Locks, Part), removed: &KeySet) {
     locks.writes.join(removed);
-    locks.writes.join(&KeySet::library_version());
+    locks.writes.join(&KeySet::metadata_version());
     part.held = Some(Box::new((&*locks).into()));
     locks.writes = KeySet::everything();
 }
@@ -68,7 +68,7 @@ pub(super) fn used_code(reads: &KeySet) -> KeySet {
 }
 
 /// Whether all ranges must see a change at once. True for any metadata change, except for storing or evicting single scripts.
-pub(super) fn needs_library_version(change: &Change) -> bool {
+pub(super) fn needs_metadata_version(change: &Change) -> bool {
     let Change::Sub { key, record } = change else { return false };
     let flushes_scripts = || record.is_none() && *key == library::key(Table::Counts, b"");
     key.first() == Some(&tag::LIBRARY) && (!is_of_script(key) || flushes_scripts())
@@ -77,7 +77,7 @@ pub(super) fn needs_library_version(change: &Change) -> bool {
 /// The scripts, functions and indexes that changes remove or replace. A range that missed this would go on using the old ones.
 pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet, ViewError> {
     let mut removed = KeySet::default();
-    for change in changes.iter().filter(|change| needs_library_version(change)) {
+    for change in changes.iter().filter(|change| needs_metadata_version(change)) {
         let Change::Sub { key, record } = change else { continue };
         if is_of_script(key) {
             removed.join(&KeySet::scripts());
@@ -89,15 +89,15 @@ pub(super) fn removed_code(changes: &[Change], view: &dyn View) -> Result<KeySet
 }
 
 /// A view that derives from an evaluation's reads how much of the metadata range it must lock.
-pub(super) struct LibraryUse<'a> {
+pub(super) struct MetadataUse<'a> {
     data: &'a dyn View,
     /// Covers the reads that the metadata version cannot validate: scans and absent records.
     extent: Cell<Extent>,
 }
 
-impl<'a> LibraryUse<'a> {
-    pub(super) fn new(data: &'a dyn View) -> LibraryUse<'a> {
-        LibraryUse { data, extent: Cell::new(Extent::Nothing) }
+impl<'a> MetadataUse<'a> {
+    pub(super) fn new(data: &'a dyn View) -> MetadataUse<'a> {
+        MetadataUse { data, extent: Cell::new(Extent::Nothing) }
     }
 
     /// How much of the metadata range the evaluation must lock.
@@ -106,7 +106,7 @@ impl<'a> LibraryUse<'a> {
     }
 }
 
-impl View for LibraryUse<'_> {
+impl View for MetadataUse<'_> {
     fn announce(&self, need: Need) {
         self.data.announce(need);
     }

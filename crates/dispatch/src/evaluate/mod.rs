@@ -12,11 +12,11 @@ mod data;
 mod feeds;
 mod filled;
 pub(crate) mod job;
-mod library;
+mod metadata;
 mod misses;
-mod moments;
 mod point;
 mod remote;
+mod shared_snapshots;
 mod source;
 mod sources;
 mod staging;
@@ -38,14 +38,14 @@ use dstore_wire::{Batch, CLAIM_INTERVAL, Claim, Done, NodeLimits, Now};
 
 use self::data::AllData;
 use self::job::{JobDone, JobResult, Pass, job};
-use self::moments::FrozenMoments;
 pub(crate) use self::remote::fetches::EvaluationOutput;
 use self::remote::fetches::{Fetches, RoundEnd};
 pub(crate) use self::remote::pages::{PageOutput, Pages};
+use self::shared_snapshots::FrozenSnapshots;
 use self::sources::Sources;
 use crate::cache::RangeCache;
 use crate::commit::Coordinator;
-use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, MomentUse, Regroup};
+use crate::evaluation::{Evaluated, Evaluation, EvaluationRequest, Regroup, SnapshotUse};
 
 /// The most concurrent long evaluations. Fewer than there are reader threads, so that other reads still get through.
 const LONG_MAX: usize = 3;
@@ -99,7 +99,7 @@ pub(crate) struct Evaluations {
     /// The tasks that wait for pages.
     fetching: BTreeMap<TransactionName, Task>,
     fetches: Fetches,
-    moments: FrozenMoments,
+    shared_snapshots: FrozenSnapshots,
     /// The tasks that are on other threads.
     jobs: BTreeMap<u64, (Task, CancelOnDrop)>,
     /// A semaphore by reference count: each long evaluation holds a clone, and so does each evaluation whose portions are being staged.
@@ -122,7 +122,7 @@ impl Task {
     /// Records a pass on another thread as a wait for the disk, unless it ran there because it is long or reads a shared snapshot.
     fn note_pass(&mut self, now: Time) {
         let since = std::mem::replace(&mut self.since, now);
-        if self.long.is_none() && self.request.moment.is_none() {
+        if self.long.is_none() && self.request.snapshot.is_none() {
             self.request.batches().for_each(|batch| batch.stopwatch.note(since..now, Cause::Read, None));
         }
     }
@@ -138,10 +138,23 @@ impl Task {
 impl Evaluations {
     /// Creates the state for a start of a node. The seed must differ at every start.
     pub(crate) fn new(last_id: Id, limits: &NodeLimits, pool: NodePool, seed: u64) -> Evaluations {
-        let (new, throttled, long, fetching, moments, jobs, slots, last_token, passed) = Default::default();
+        let (new, throttled, long, fetching, shared_snapshots, jobs, slots, last_token, passed) = Default::default();
         let fetches = Fetches::new(last_id, limits, pool.replies.clone(), pool.scratch.clone());
         let cursors = Cursors::new(seed);
-        Evaluations { pool, cursors, new, throttled, long, fetching, fetches, moments, jobs, slots, last_token, passed }
+        Evaluations {
+            pool,
+            cursors,
+            new,
+            throttled,
+            long,
+            fetching,
+            fetches,
+            shared_snapshots,
+            jobs,
+            slots,
+            last_token,
+            passed,
+        }
     }
 
     /// Later evaluations get versions above this stamp, which this node's replicas may not have reached.
@@ -200,7 +213,7 @@ impl Evaluations {
             && self.long.is_empty()
             && self.throttled.is_empty()
             && self.fetches.is_idle()
-            && self.moments.is_empty()
+            && self.shared_snapshots.is_empty()
     }
 
     /// The next output to carry out.
@@ -237,7 +250,7 @@ impl Evaluations {
         }) {
             self.new.push_back(Task::new(request));
         }
-        self.moments.tidy(&mut self.fetches);
+        self.shared_snapshots.tidy(&mut self.fetches);
         self.fetches.maybe_tick(now.mono, cache);
         loop {
             let (task, pass) = if let Some((name, round)) = self.fetches.poll_round() {
@@ -295,8 +308,9 @@ impl Evaluations {
         cache: &RangeCache,
         coordinator: &Coordinator,
     ) -> Result<Begun, NodeError> {
-        if let Some(MomentUse::Reads(moment)) = &task.request.moment {
-            let (sources, data) = self.moments.open(moment, (&task.request, task.long.is_some()), &mut self.fetches);
+        if let Some(SnapshotUse::Reads(snapshot)) = &task.request.snapshot {
+            let (sources, data) =
+                self.shared_snapshots.open(snapshot, (&task.request, task.long.is_some()), &mut self.fetches);
             return Ok(Begun::Elsewhere { sources: sources.into(), data, is_first: false });
         } else if let Some((sources, data)) = task.long.as_ref().and_then(|long| long.frozen.clone()) {
             let sources = sources.with_fetched(&task.request, &self.fetches);
@@ -307,9 +321,14 @@ impl Evaluations {
         };
         #[cfg(feature = "planted")]
         self.fetches.planted.clone_from(&bare.planted);
-        bare.are_frozen = task.long.is_some() || task.request.moment.is_some();
-        if let Some(MomentUse::Freezes(moment)) = &task.request.moment {
-            return Ok(Begun::Ended(self.moments.freeze(moment, &task.request, (bare, engine), &self.fetches)?));
+        bare.are_frozen = task.long.is_some() || task.request.snapshot.is_some();
+        if let Some(SnapshotUse::Freezes(snapshot)) = &task.request.snapshot {
+            return Ok(Begun::Ended(self.shared_snapshots.freeze(
+                snapshot,
+                &task.request,
+                (bare, engine),
+                &self.fetches,
+            )?));
         } else if let Some(long) = &mut task.long {
             // The evaluation's locks may end as soon as it is frozen, so their ranges are pinned first.
             let sources = bare.clone().with_fetched(&task.request, &self.fetches);
@@ -362,7 +381,7 @@ impl Evaluations {
                 return None;
             }
         };
-        if !self.moments.need_pins_of(task.request.name) {
+        if !self.shared_snapshots.need_pins_of(task.request.name) {
             self.fetches.end(task.request.name);
         }
         self.admit(task.request, task.long.map(|long| long.claim), evaluated)

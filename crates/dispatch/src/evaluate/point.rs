@@ -27,7 +27,7 @@ pub(super) fn evaluate<'a>(sources: &'a Sources, data: &AllData<'a>) -> Evaluate
         let (state, locks) = (source.state(), Locks::shared(source.span().clone().into()));
         evaluation.locked_ranges.extend(state.has_locks.then_some(range));
         // A prepared metadata change locks no key of the span, but it must not straddle the backup point.
-        let used_code = Some((&KeySet::library_version()).into());
+        let used_code = Some((&KeySet::metadata_version()).into());
         let part = Part {
             assumptions: assumptions.clone(),
             since: state.stamp,

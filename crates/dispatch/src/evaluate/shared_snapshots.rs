@@ -1,4 +1,4 @@
-//! [`FrozenMoments`]: keeps the local data and the remote pins of each [shared snapshot](Moment) for as long as a search uses it.
+//! [`FrozenSnapshots`]: keeps the local data and the remote pins of each [shared snapshot](SharedSnapshot) for as long as a search uses it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -13,13 +13,13 @@ use dstore_transaction::messages::{Assumptions, TransactionName};
 use super::FrozenEngine;
 use super::data::AllData;
 use super::job::Pass;
-use super::library::Extent;
+use super::metadata::Extent;
 use super::remote::fetches::Fetches;
 use super::sources::{HAVE_ALL_KEYS, Sources};
-use crate::evaluation::{Evaluated, EvaluationRequest, Moment};
+use crate::evaluation::{Evaluated, EvaluationRequest, SharedSnapshot};
 
-struct FrozenMoment {
-    users: Weak<Moment>,
+struct FrozenSnapshot {
+    users: Weak<SharedSnapshot>,
     /// The transaction whose fetches have pinned the remote ranges.
     name: TransactionName,
     /// The range states of the snapshot, without fetched records.
@@ -29,9 +29,9 @@ struct FrozenMoment {
 
 /// The data of this node's shared snapshots, by their numbers.
 #[derive(Default)]
-pub(super) struct FrozenMoments(BTreeMap<u64, FrozenMoment>);
+pub(super) struct FrozenSnapshots(BTreeMap<u64, FrozenSnapshot>);
 
-impl FrozenMoments {
+impl FrozenSnapshots {
     pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -44,7 +44,7 @@ impl FrozenMoments {
     /// Takes a shared snapshot, in a pass that counts as a read of its keys. The local data is frozen only once the remote ranges are pinned.
     pub(super) fn freeze(
         &mut self,
-        moment: &Arc<Moment>,
+        snapshot: &Arc<SharedSnapshot>,
         request: &EvaluationRequest,
         (bare, engine): (Sources, &impl Engine),
         fetches: &Fetches,
@@ -56,13 +56,13 @@ impl FrozenMoments {
         let assumptions = Assumptions { needs_time: true, ..sources.assumptions().clone() };
         // Any search or script may use the snapshot, so all scripts, functions and indexes count as read.
         let mut reads = KeySet::code();
-        reads.join(&moment.keys);
+        reads.join(&snapshot.keys);
         let shares = sources.share(&reads, Vec::new()).expect(HAVE_ALL_KEYS);
-        let extent = if moment.keys.meets(&metadata_span().into()) { Extent::All } else { Extent::Nothing };
+        let extent = if snapshot.keys.meets(&metadata_span().into()) { Extent::All } else { Extent::Nothing };
         let pass = data.judge(Ok(sources.with_parts(Box::default(), shares, &assumptions, extent, &data)), 0)?;
         if matches!(pass, Pass::Evaluated(Evaluated::Done(_))) {
-            let (users, data) = (Arc::downgrade(moment), engine.freeze(Caching::Keep).into());
-            self.0.insert(moment.number, FrozenMoment { users, name: request.name, sources: bare, data });
+            let (users, data) = (Arc::downgrade(snapshot), engine.freeze(Caching::Keep).into());
+            self.0.insert(snapshot.number, FrozenSnapshot { users, name: request.name, sources: bare, data });
         }
         Ok(pass)
     }
@@ -70,11 +70,11 @@ impl FrozenMoments {
     /// The sources and the local data for a pass of a search.
     pub(super) fn open(
         &self,
-        moment: &Moment,
+        snapshot: &SharedSnapshot,
         (request, is_long): (&EvaluationRequest, bool),
         fetches: &mut Fetches,
     ) -> (Sources, FrozenEngine) {
-        let frozen = &self.0[&moment.number];
+        let frozen = &self.0[&snapshot.number];
         fetches.share_pins(frozen.name, request.name, is_long);
         (frozen.sources.clone().with_fetched(request, fetches), frozen.data.clone())
     }

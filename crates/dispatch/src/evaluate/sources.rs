@@ -15,7 +15,7 @@ use dstore_range::{AppliedView, METADATA_RANGE, encode_request_record, metadata_
 use dstore_resp::Group;
 use dstore_storage::layout::{Stamp, key};
 use dstore_storage::{Engine, RangeId};
-use dstore_transaction::messages::batch::Guest;
+use dstore_transaction::messages::batch::ForwardedRequest;
 use dstore_transaction::messages::{Assumptions, Part, QuotaState, WatchedKey};
 use dstore_transaction::{KeySet, Locks, Member, Waiters};
 use dstore_wire::{Batch, Command, DATABASES, Done, Item, NodeLimits, Now, Work, planted};
@@ -24,7 +24,7 @@ use prost::Message as _;
 use super::data::AllData;
 use super::feeds::{self, MergedFeeds};
 use super::job::Pass;
-use super::library::{Extent, LibraryUse, lock_for_change, needs_library_version, removed_code, used_code};
+use super::metadata::{Extent, MetadataUse, lock_for_change, needs_metadata_version, removed_code, used_code};
 use super::point;
 use super::remote::fetches::Fetches;
 use super::source::{Source, tile};
@@ -49,7 +49,7 @@ pub(super) struct Sources {
     /// The members, if a batch is evaluated.
     pub(super) members: Option<Arc<Members>>,
     /// For a forwarded request that runs alone: its home range, and the request.
-    guest: Option<(RangeId, Member)>,
+    forwarded: Option<(RangeId, Member)>,
     /// The clients that are blocked at the batch's home, by data key.
     pub(super) waiters: BTreeMap<Bytes, Waiters>,
     /// The number of further remote ranges that a scan prefetches when it misses.
@@ -78,7 +78,7 @@ impl Sources {
             .states()
             .filter(|(range, state)| state.applied.is_none() && *range != METADATA_RANGE && is_of_users(&state.span));
         let mut all = Vec::from_iter(remote.map(|(range, state)| Source::remote(range, state.span.clone())));
-        let (remote_count, mut library, mut latest) = (all.len(), None, passed);
+        let (remote_count, mut metadata, mut latest) = (all.len(), None, passed);
         let (members, mut waiters) = (request.members.clone(), BTreeMap::new());
         for local in ranges {
             let range = local.id();
@@ -87,41 +87,41 @@ impl Sources {
                 && request.at_least.get(&range).is_none_or(|stamp| *stamp <= applied.stamp.as_u64())
             {
                 let decided = members.as_ref().map(|members| local.decided(|id| members.outcomes.get(&id).copied()));
-                let decided = view.unfinished_library.clone().or(decided).unwrap_or_default();
+                let decided = view.unfinished_metadata.clone().or(decided).unwrap_or_default();
                 all.push(Source::local(range, ownership.clone(), applied, decided));
                 if let Some(members) = members.as_ref().filter(|members| members.home == Some(range)) {
                     waiters = super::waiters::of_batch(local, ownership.span(), &members.all, coordinator);
                 }
                 latest = latest.max(applied.stamp.as_u64());
-                library = library.or((range == METADATA_RANGE).then_some(view));
+                metadata = metadata.or((range == METADATA_RANGE).then_some(view));
             }
         }
-        let library = library?;
+        let metadata = metadata?;
         tile(&mut all);
         // A range without a leader would leave a whole batch in doubt. Marking it unreachable excludes the members that need it.
         let is_leaderless =
             |it: &&mut Source| it.range().is_some_and(|range| range != METADATA_RANGE && cache.leader(range).is_none());
-        if members.is_some() && !planted!(library, BatchPastLeaderless) {
+        if members.is_some() && !planted!(metadata, BatchPastLeaderless) {
             all.iter_mut().filter(is_leaderless).for_each(Source::set_unreachable);
         }
         all.iter_mut()
             .filter(|it| !it.is_local() && it.range().is_some_and(|range| cache.route(range).is_down))
             .for_each(Source::set_unreachable);
-        let date_ms = request.date_ms.unwrap_or(library.date_ms).min(Stamp::MS_MAX);
+        let date_ms = request.date_ms.unwrap_or(metadata.date_ms).min(Stamp::MS_MAX);
         let stamp = Stamp::next(latest, date_ms).as_u64();
-        let mut settings = library.settings.clone();
+        let mut settings = metadata.settings.clone();
         let known = QuotaState::of(&settings.state);
         let quota_state = known.join(&request.quota_state);
         if quota_state != known {
             quota_state.apply_to(&mut Arc::make_mut(&mut settings).state);
         }
-        let library_version = library.library_version;
-        let assumptions = Assumptions { stamp, date_ms, library_version, quota_state, ..Assumptions::default() };
+        let metadata_version = metadata.metadata_version;
+        let assumptions = Assumptions { stamp, date_ms, metadata_version, quota_state, ..Assumptions::default() };
         let sources = Sources {
             are_local: all.iter().all(Source::is_local),
             are_plain: all.iter().all(|source| source.is_local() && source.decided().is_empty()),
             members,
-            guest: request.guest.clone(),
+            forwarded: request.forwarded.clone(),
             waiters,
             all,
             ranges_ahead: 0,
@@ -131,9 +131,9 @@ impl Sources {
             has_locks: request.date_ms.is_some(),
             skipped: cache.down().filter(|_| coordinator.may_skip_ranges()).collect(),
             #[cfg(feature = "planted")]
-            planted: library.planted,
+            planted: metadata.planted,
         };
-        Some((sources, library.engine))
+        Some((sources, metadata.engine))
     }
 
     /// Attaches the evaluation's fetched records, and raises its stamp above the stamps of the fetched states.
@@ -213,22 +213,22 @@ impl Sources {
             return Ok(Evaluated::Refused(refusal));
         }
         let data = &MergedFeeds::new(all_data, self, &first.work);
-        let (all, stamp) = (LibraryUse::new(data), Stamp::from_u64(self.assumptions.stamp));
+        let (all, stamp) = (MetadataUse::new(data), Stamp::from_u64(self.assumptions.stamp));
         let mut evaluator = Evaluator::new(stamp.ms(), &self.settings, cursors, meter);
         evaluator.finds_misses = true;
         let (result, read) = evaluator.optimistic(&first.work, &all, stamp, all_data.memory());
         let (Outcome { reply, changes, versions_used, needs_time, messages }, staged) =
             self.within_limits(result, &first.work, is_last_try)?;
         let mut done = vec![done_of(&first.work, encoded_for(first, reply))];
-        let (ends, changes_library) = (read.ends(), changes.iter().any(needs_library_version));
+        let (ends, changes_metadata) = (read.ends(), changes.iter().any(needs_metadata_version));
         let assumptions = Assumptions {
             versions: versions_used,
-            expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.surveyed_deadline_ms.get()).min(),
+            expires_at_ms: read.first_deadline_ms().into_iter().chain(all_data.shard_deadline_ms.get()).min(),
             // The leaders must log the stamp, so that no later change gets a version below one that KV.WATCH has returned.
             needs_time: needs_time || !data.spans().is_empty(),
             shows_versions: meter.shown_version() >= self.assumptions.stamp,
             is_staged: !staged.is_empty(),
-            changes_library,
+            changes_metadata,
             ..self.assumptions.clone()
         };
         let script_calls = meter.take_script_calls().map(|calls| done.iter_mut().fold(calls, conclude_calls));
@@ -247,25 +247,25 @@ impl Sources {
             reads = KeySet::default();
         }
         data.spans().iter().for_each(|span| reads.add_span(&span.start, &span.end));
-        let guest = self.guest.as_ref().filter(|_| !changes.is_empty());
+        let forwarded = self.forwarded.as_ref().filter(|_| !changes.is_empty());
         let removed = removed_code(&changes, all_data)?;
         let mut shares = self.share(&reads, changes).expect(HAVE_ALL_KEYS);
-        if let Some((home, member)) = guest {
+        if let Some((home, member)) = forwarded {
             let Some(home) = self.place_of(*home) else { return Ok(Evaluated::Unavailable) };
-            shares[home].1.guests.extend(guest_of(member, &evaluation.done));
+            shares[home].1.forwarded_requests.extend(forwarded_of(member, &evaluation.done));
         }
         self.share_watched(&first.work, &mut shares).expect(HAVE_ALL_KEYS);
         self.share_named_key(first.work.commands().iter(), &mut shares);
         evaluation.staged =
             assumptions.is_staged.then(|| self.stage(staged, all_data.memory(), &mut shares)).transpose()?;
-        if changes_library {
-            self.share_library_change(&removed, &assumptions, &mut shares);
+        if changes_metadata {
+            self.share_metadata_change(&removed, &assumptions, &mut shares);
         }
         Ok(self.with_parts(evaluation, shares, &assumptions, all.extent(), all_data))
     }
 
     /// Gives every range a part in a metadata change. Ranges that are down are left out if they can catch up later.
-    fn share_library_change(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
+    fn share_metadata_change(&self, removed: &KeySet, assumptions: &Assumptions, shares: &mut [(Locks, Part)]) {
         let skipped = if removed.is_empty() && !assumptions.shows_versions { &self.skipped[..] } else { &[] };
         for (source, share) in self.all.iter().zip(shares) {
             let is_unused = share.0 == Locks::default() && share.1.changes.is_empty();
@@ -296,12 +296,12 @@ impl Sources {
                     (true, false) => Extent::Scripts,
                     (true, true) => Extent::All,
                 };
-                locks = match assumptions.changes_library {
+                locks = match assumptions.changes_metadata {
                     true => Locks { reads: metadata_span().into(), ..locks },
                     false => extent.max(least).locks(&part),
                 };
             }
-            if locks != Locks::default() || !part.guests.is_empty() {
+            if locks != Locks::default() || !part.forwarded_requests.is_empty() {
                 let Some(range) = data.need_state(source) else { continue };
                 if source.find_locked(&locks.reads, &mut evaluation.locked_keys) {
                     evaluation.locked_ranges.push(range);
@@ -420,10 +420,10 @@ impl Sources {
 }
 
 /// The ticket and deduplication record of a forwarded request, for the home range's part. None if the request was not forwarded.
-pub(super) fn guest_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<Guest> {
+pub(super) fn forwarded_of(Member { request, ticket }: &Member, done: &[Done]) -> Option<ForwardedRequest> {
     let (batch, ticket) = (&request.batch, (*ticket)?);
     let record = (request.is_remembered && batch.writes()).then(|| encode_request_record(batch, done));
-    Some(Guest { origin: request.origin, ticket, end: batch.first + batch.items.len() as u64, record })
+    Some(ForwardedRequest { origin: request.origin, ticket, end: batch.first + batch.items.len() as u64, record })
 }
 
 /// The result of work that exceeds a limit.

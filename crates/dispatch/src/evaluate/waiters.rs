@@ -21,10 +21,10 @@ pub(super) fn of_batch(
     coordinator: &Coordinator,
 ) -> BTreeMap<Bytes, Waiters> {
     let mut all = BTreeMap::new();
-    if !home.has_blocked_clients().is_some_and(|has_own| has_own || coordinator.has_blocked_guests(home.id())) {
+    if !home.has_blocked_clients().is_some_and(|has_own| has_own || coordinator.has_blocked_forwarded(home.id())) {
         return all;
     }
-    let guest = |subject: Subject| {
+    let forwarded = |subject: Subject| {
         coordinator.waiter(home.id(), subject.name).filter(|_| subject.id.node == coordinator.node())
     };
     let writing = members.iter().flat_map(|member| member.request.batch.commands()).filter(|it| it.spec.writes());
@@ -34,7 +34,7 @@ pub(super) fn of_batch(
             continue;
         }
         let is_own = span.start[..] <= key[..] && key[..] < span.end[..];
-        let waiters = if is_own { home.waiters(&key, guest) } else { coordinator.waiters(home.id(), &key) };
+        let waiters = if is_own { home.waiters(&key, forwarded) } else { coordinator.waiters(home.id(), &key) };
         keys.extend(waiters.iter().flat_map(|it| &it.first).filter_map(|it| destination(&it.member.request.batch)));
         all.extend(waiters.map(|waiters| (Bytes::copy_from_slice(&key), waiters)));
     }

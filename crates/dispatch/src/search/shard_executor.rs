@@ -1,10 +1,12 @@
-//! [`Surveyor`]: executes the shard requests (*surveys*) of distributed searches over a pinned snapshot, on another thread.
+//! [`ShardExecutor`]: executes the shard requests of distributed searches over a pinned snapshot, on another thread.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use dstore_kv::{Changes, Context, Cursors, Meter, Mode, Survey, SurveyAnswer, View, ViewError, answer_survey};
+use dstore_kv::{
+    Changes, Context, Cursors, Meter, Mode, ShardRequest, ShardResponse, View, ViewError, answer_shard_request,
+};
 use dstore_range::eval::{Granularity, Recorder, Settings};
 use dstore_storage::layout::Stamp;
 use prost::Message as _;
@@ -14,18 +16,19 @@ const MEMORY_BYTES_MIN: usize = 4 << 20;
 
 /// Searches one range on behalf of a search's coordinator.
 #[derive(Clone)]
-pub(super) struct Surveyor {
-    pub(super) span: Range<Bytes>,
-    pub(super) settings: Arc<Settings>,
+pub(crate) struct ShardExecutor {
+    pub(crate) span: Range<Bytes>,
+    pub(crate) settings: Arc<Settings>,
     /// Dies when the snapshot's pin is released, which cancels the running search.
-    pub(super) pin: Weak<()>,
+    pub(crate) pin: Weak<()>,
 }
 
-impl Surveyor {
-    pub(super) fn answer(&self, encoded: Bytes, view: &dyn View) -> Result<SurveyAnswer, ViewError> {
+impl ShardExecutor {
+    pub(crate) fn answer(&self, encoded: Bytes, view: &dyn View) -> Result<ShardResponse, ViewError> {
         mark!(RangeSurveyed);
-        let (survey, Settings { limits, state }) = (Survey::decode(encoded).unwrap_or_default(), &*self.settings);
-        let stamp = Stamp::from_ms(survey.time_ms.min(Stamp::MS_MAX));
+        let (shard_request, Settings { limits, state }) =
+            (ShardRequest::decode(encoded).unwrap_or_default(), &*self.settings);
+        let stamp = Stamp::from_ms(shard_request.time_ms.min(Stamp::MS_MAX));
         let goes_on = |_| self.pin.strong_count() > 0;
         let may_hold = |bytes| bytes <= limits.fetched_bytes_max.max(MEMORY_BYTES_MIN);
         let context = Context {
@@ -40,7 +43,8 @@ impl Surveyor {
             spare: Changes::new(),
         };
         let view = Recorder::new(view, Granularity::Key(stamp));
-        let answer = answer_survey(survey, self.span.clone(), limits.portion_bytes_max as usize, &view, context)?;
-        Ok(SurveyAnswer { first_deadline_ms: view.finish().first_deadline_ms(), ..answer })
+        let answer =
+            answer_shard_request(shard_request, self.span.clone(), limits.portion_bytes_max as usize, &view, context)?;
+        Ok(ShardResponse { first_deadline_ms: view.finish().first_deadline_ms(), ..answer })
     }
 }

@@ -36,7 +36,7 @@ use dstore_wire::large_answer::DISCARD;
 use dstore_wire::messages::{EXECUTE, UNBLOCK, Unblock};
 use dstore_wire::{
     Batch, CLAIM_INTERVAL, Command, Done, Execute, Executed, Hint, Item, NodeLimits, Origin, RefusalCode, ReplyBudget,
-    ReplyTo, Request, SessionId, SessionLane, Way, Work,
+    ReplyTo, Request, Routing, SessionId, SessionLane, Work,
 };
 use prost::Message as _;
 
@@ -201,13 +201,13 @@ impl Sender {
         let sub_batch = queue.sub_batch_mut().filter(|sub_batch| sub_batch.place == Place::Held)?;
         let Target::Range(range) = sub_batch.target else { return Some(run_here(id, origin, sub_batch)) };
         let Route { leader, is_served_here, is_remote, is_down } = self.router.ranges.route(range);
-        if sub_batch.way == Way::ToHome {
-            self.router.note_guest(now, &sub_batch.batch, range);
+        if sub_batch.routing == Routing::ToHome {
+            self.router.note_forwarded(now, &sub_batch.batch, range);
         }
         let may_follow = self.follower_reads
             && !is_remote
             && !sub_batch.needs_leader
-            && sub_batch.way != Way::ToHome
+            && sub_batch.routing != Routing::ToHome
             && leader.is_some();
         if is_served_here || (may_follow && sub_batch.batch.only_reads() && !sub_batch.batch.watches()) {
             return Some(run_here(id, origin, sub_batch));
@@ -232,7 +232,7 @@ impl Sender {
             fetches: true,
             stamp: self.stamp,
             generation: self.router.ranges.generation(range),
-            is_for_home: sub_batch.way == Way::ToHome,
+            is_for_home: sub_batch.routing == Routing::ToHome,
             ..Execute::default()
         };
         execute.set_batch(now, &sub_batch.batch);
@@ -595,7 +595,7 @@ fn run_here(id: SessionLane, origin: Origin, sub_batch: &mut SubBatch) -> (Targe
             reply_to: ReplyTo::Session(id),
             origin,
             is_remembered: sub_batch.is_recorded,
-            way: sub_batch.way,
+            routing: sub_batch.routing,
             batch: sub_batch.batch.clone(),
         },
     )

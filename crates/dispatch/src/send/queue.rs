@@ -11,11 +11,11 @@ use dstore_resp::{CommandId, CommandSpec, Reply};
 use dstore_storage::{RangeId, Term};
 use dstore_wire::large_answer::KeptAnswer;
 use dstore_wire::waits::Stopwatch;
-use dstore_wire::{Batch, Command, Done, Hint, Item, Watched, Way, Work, array_of};
+use dstore_wire::{Batch, Command, Done, Hint, Item, Routing, Watched, Work, array_of};
 
 use super::fences::LastSender;
 use super::router::{Router, Target};
-use crate::indexes::searched_index;
+use crate::search::indexes::searched_index;
 
 /// Maximum bytes of arguments and items in a batch; a single larger item is allowed. The rest goes into the next batch.
 const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -29,7 +29,7 @@ pub type Watches = Vec<(u64, Watched)>;
 pub(super) struct SubBatch {
     /// The sub-batch stays with this receiver until its outcome is known, even if the range cache changes.
     pub(super) target: Target,
-    pub(super) way: Way,
+    pub(super) routing: Routing,
     pub(super) batch: Arc<Batch>,
     pub(super) place: Place,
     /// The client gets an error at this time if there is no outcome.
@@ -241,7 +241,7 @@ impl Queue {
         let home = if target == Target::Coordinator { router.home_of_new(&batch) } else { None };
         self.sub_batch = Some(SubBatch {
             target: home.map_or(target, Target::Range),
-            way: if home.is_some() { Way::ToHome } else { Way::Direct },
+            routing: if home.is_some() { Routing::ToHome } else { Routing::Direct },
             batch,
             place: Place::Held,
             deadline,
@@ -280,22 +280,22 @@ impl Queue {
         rest.iter().rev().for_each(|item| self.unsent.push_front((item.clone(), None)));
         // After a split, the range cache names another range.
         let is_new = |target: &Target| {
-            *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.way == Way::ToHome)
+            *target != Target::Coordinator && (*target != sub_batch.target || sub_batch.routing == Routing::ToHome)
         };
         let target = Some(router.target_of(&items[0].work)).filter(is_new);
         // A blocking command whose keys now lie in several ranges joins the other blocked clients at their home range.
-        let is_parted = sub_batch.way == Way::Direct
+        let is_parted = sub_batch.routing == Routing::Direct
             && sub_batch.batch.taker().is_some()
             && router.target_of(&items[0].work) == Target::Coordinator;
         let home = is_parted
             .then(|| router.home_of_new(&sub_batch.batch))
             .flatten()
-            .map(|home| (Target::Range(home), Way::ToHome));
-        let (target, way) =
-            target.map(|target| (target, Way::Direct)).or(home).unwrap_or((Target::Coordinator, Way::Returned));
+            .map(|home| (Target::Range(home), Routing::ToHome));
+        let (target, routing) =
+            target.map(|target| (target, Routing::Direct)).or(home).unwrap_or((Target::Coordinator, Routing::Returned));
         self.sub_batch = Some(SubBatch {
             target,
-            way,
+            routing,
             batch: sub_batch.batch.with_items(items.to_vec()),
             place: Place::Held,
             deadline: sub_batch.deadline.max(now + timeout),
@@ -310,8 +310,8 @@ impl Queue {
     pub(super) fn send_home(&mut self, router: &Router) {
         let Some(sub_batch) = &mut self.sub_batch else { return };
         let home = router.home_of(&sub_batch.batch, sub_batch.contended.take());
-        (sub_batch.target, sub_batch.way) =
-            home.map_or((Target::Coordinator, Way::Returned), |home| (Target::Range(home), Way::ToHome));
+        (sub_batch.target, sub_batch.routing) =
+            home.map_or((Target::Coordinator, Routing::Returned), |home| (Target::Range(home), Routing::ToHome));
         (sub_batch.place, sub_batch.maybe_executed, sub_batch.is_recorded) = (Place::Held, false, false);
     }
 

@@ -10,7 +10,7 @@ use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
 
 use super::homes::Homes;
 use crate::cache::RangeCache;
-use crate::indexes::searched_index;
+use crate::search::indexes::searched_index;
 
 /// A pipeline with this many runs (consecutive commands for one range) joins a batch across ranges. That takes one commit instead of one for each
 /// run.
@@ -75,7 +75,7 @@ impl Router {
 
     /// Records the keys that a batch writes or may block on, when it is forwarded to `home`.
     #[inline(never)]
-    pub(super) fn note_guest(&mut self, now: Time, batch: &Batch, home: RangeId) {
+    pub(super) fn note_forwarded(&mut self, now: Time, batch: &Batch, home: RangeId) {
         self.homes.note_written(now, batch.commands().filter(|it| it.spec.writes()).flat_map(Command::data_keys));
         if let Some(taker) = batch.taker()
             && let Some(wait) = Wait::of(taker.spec, &taker.args)

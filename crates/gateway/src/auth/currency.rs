@@ -4,10 +4,10 @@
 //! asks a leader with a lease how often users were changed, and compares. It asks again at once when it has a reason to doubt.
 //!
 //! ```text
-//!  start, silence of the library's leader, a peer has newer users ──> ask a leader ──> this node has as many changes ──> current
+//!  start, silence of the metadata range's leader, a peer has newer users ──> ask a leader ──> this node has as many changes ──> current
 //! ```
 //!
-//! An answer holds for [`ANSWER_HOLDS`]. While the contact with the library's leader is unbroken, it holds for [`TIMEOUTS_HELD`]
+//! An answer holds for [`ANSWER_HOLDS`]. While the contact with the metadata range's leader is unbroken, it holds for [`TIMEOUTS_HELD`]
 //! election timeouts, and the node asks again after each. Heartbeats alone prove nothing: a slow link may deliver them minutes late.
 
 use std::time::Duration;
@@ -19,7 +19,7 @@ use dstore_storage::LogIndex;
 use dstore_wire::channels::{CLIENTS, ClientsAsked, UsersTold};
 use dstore_wire::planted;
 
-use crate::env::{Env, LibraryContact, Witness};
+use crate::env::{Env, MetadataContact, Witness};
 use crate::output::Outbox;
 
 /// The argument by which a call about clients asks for the users. Older nodes answer it with the figures of the range.
@@ -38,14 +38,14 @@ const ASK_INTERVAL: Duration = Duration::from_millis(20);
 enum Need {
     /// So many changes of users.
     Changes(u64),
-    /// The library's log up to here. An older leader tells only that.
+    /// The metadata range's log up to here. An older leader tells only that.
     Entry(LogIndex),
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Question {
     node: NodeId,
-    is_library: bool,
+    is_metadata: bool,
     asked_at: Time,
 }
 
@@ -101,7 +101,7 @@ impl Currency {
     /// Judges the users of this version, and asks a leader if they are in doubt. If they are current again after a break of
     /// contact, returns the time from which clients may have been admitted by stale ones.
     pub(super) fn review(&mut self, env: Env<'_>, version: u64, out: &mut Outbox) -> Option<Time> {
-        let (now, contact) = (env.now.mono, env.node.library_contact(env.now));
+        let (now, contact) = (env.now.mono, env.node.metadata_contact(env.now));
         let mut proof = self.proof(env, contact, version);
         let age = self.age_in_timeouts(now, contact);
         if let Some((question, _)) = self.answer.filter(|_| age >= TIMEOUTS_HELD) {
@@ -117,15 +117,15 @@ impl Currency {
             return None;
         };
         let is_unbroken = !std::mem::take(&mut self.has_lagged)
-            && matches!(contact, Some(LibraryContact::Follows { since, .. }) if since <= self.certain_until);
+            && matches!(contact, Some(MetadataContact::Follows { since, .. }) if since <= self.certain_until);
         let suspect_since = (!self.is_current(now) && !is_unbroken).then_some(self.certain_until);
         (self.certain_until, self.current_until, self.rumored) = (certain_until, current_until, 0);
         suspect_since
     }
 
-    /// How many election timeouts ago the answer was asked for; 0 unless this node hears from the library's leader.
-    fn age_in_timeouts(&self, now: Time, contact: Option<LibraryContact>) -> u32 {
-        let (Some((question, _)), Some(LibraryContact::Follows { heard_at, until, .. })) = (self.answer, contact)
+    /// How many election timeouts ago the answer was asked for; 0 unless this node hears from the metadata range's leader.
+    fn age_in_timeouts(&self, now: Time, contact: Option<MetadataContact>) -> u32 {
+        let (Some((question, _)), Some(MetadataContact::Follows { heard_at, until, .. })) = (self.answer, contact)
         else {
             return 0;
         };
@@ -134,20 +134,20 @@ impl Currency {
     }
 
     /// If the users are current: until when that is certain, and until when it is assumed.
-    fn proof(&self, env: Env<'_>, contact: Option<LibraryContact>, version: u64) -> Option<(Time, Time)> {
+    fn proof(&self, env: Env<'_>, contact: Option<MetadataContact>, version: u64) -> Option<(Time, Time)> {
         if planted!(self, TrustStoredUsers) {
             return Some((Time::FAR_FUTURE, Time::FAR_FUTURE));
         }
-        if let Some(LibraryContact::Leads { certain_until, until }) = contact {
+        if let Some(MetadataContact::Leads { certain_until, until }) = contact {
             return (!self.has_outdated(version)).then_some((certain_until, until));
         }
         let (Question { asked_at, .. }, need) = self.answer?;
         let is_met = match need {
             Need::Changes(changes) => version >= changes,
-            Need::Entry(index) => env.node.has_library_entry(index),
+            Need::Entry(index) => env.node.has_metadata_entry(index),
         };
         let (certain_until, until) = match contact {
-            Some(LibraryContact::Follows { since, heard_at, until }) if since <= asked_at => {
+            Some(MetadataContact::Follows { since, heard_at, until }) if since <= asked_at => {
                 (heard_at, until.min(asked_at + TIMEOUTS_HELD * until.since(heard_at)))
             }
             _ => (asked_at, asked_at + ANSWER_HOLDS),
@@ -155,32 +155,32 @@ impl Currency {
         (is_met && env.now.mono < until).then_some((certain_until, until))
     }
 
-    fn ask(&mut self, env: Env<'_>, contact: Option<LibraryContact>, out: &mut Outbox) {
+    fn ask(&mut self, env: Env<'_>, contact: Option<MetadataContact>, out: &mut Outbox) {
         let now = env.now.mono;
         // An answer that this node has yet to catch up with is not replaced at once: under load, the next would be ahead too.
         let catches_up = self.answer.is_some_and(|(question, _)| now < question.asked_at + ANSWER_HOLDS);
         // A leader that has just appeared is asked at once.
-        let is_new = matches!(contact, Some(LibraryContact::Follows { since, .. }) if since > self.tried_at);
+        let is_new = matches!(contact, Some(MetadataContact::Follows { since, .. }) if since > self.tried_at);
         if !is_new && (catches_up || now < self.next_question) {
             return;
         }
         match env.node.users_witness(env.now, self.attempts) {
             // The range that stores the users may have got a leader, while the call to another node hangs.
-            Some(Witness::Peer { node, is_library, .. })
+            Some(Witness::Peer { node, is_metadata, .. })
                 if self
                     .question
-                    .is_some_and(|(_, open)| !is_library || (open.is_library && open.node == NodeId(node))) => {}
-            Some(Witness::Peer { node, range, is_library }) => {
+                    .is_some_and(|(_, open)| !is_metadata || (open.is_metadata && open.node == NodeId(node))) => {}
+            Some(Witness::Peer { node, range, is_metadata }) => {
                 let asked = ClientsAsked {
                     args: vec![USERS_QUESTION.into()],
                     ranges: vec![range.0],
                     ..ClientsAsked::default()
                 };
                 let token = out.call(NodeId(node), CLIENTS.number, &asked, ANSWER_WITHIN);
-                self.question = Some((token, Question { node: NodeId(node), is_library, asked_at: now }));
+                self.question = Some((token, Question { node: NodeId(node), is_metadata, asked_at: now }));
             }
             Some(Witness::Here { user_changes }) => {
-                let question = Question { node: NodeId(0), is_library: false, asked_at: now };
+                let question = Question { node: NodeId(0), is_metadata: false, asked_at: now };
                 self.take_answer(question, Need::Changes(user_changes));
             }
             None => {}
@@ -204,7 +204,7 @@ impl Currency {
         let Some((_, question)) = self.question.take() else { return };
         let need = CLIENTS.decode_reply(result).ok().and_then(|told| match told.users {
             Some(UsersTold { changes }) => changes.map(Need::Changes),
-            None => question.is_library.then(|| Need::Entry(LogIndex(told.ranges.first().map_or(0, |it| it.last)))),
+            None => question.is_metadata.then(|| Need::Entry(LogIndex(told.ranges.first().map_or(0, |it| it.last)))),
         });
         match need {
             Some(need) => self.take_answer(question, need),

@@ -96,25 +96,25 @@ pub(crate) fn back_up(
     if !session.user().may_read_all(command.spec, &command.args) {
         return fail("NOPERM a backup has all keys, and this user may not read all of them");
     }
-    let is_cut = map.ids().len() > 1;
+    let is_split = map.ids().len() > 1;
     let number = |text| String::from_utf8_lossy(text).parse::<u64>().or_else(|_| fail(NOT_AN_INTEGER));
     let step = match (command.args[1].to_ascii_uppercase().as_slice(), &command.args[2..]) {
-        (b"RANGES" | b"BEGIN" | b"LOG", _) if is_cut => return fail(SEVERAL_RANGES),
-        (b"POINT", []) if is_cut => return Ok(BackupAnswer::Coordinator),
-        (b"OPEN", []) if is_cut => BackupStep::Open,
-        (b"READ", [node, connection, range, index]) if is_cut => BackupStep::Read {
+        (b"RANGES" | b"BEGIN" | b"LOG", _) if is_split => return fail(SEVERAL_RANGES),
+        (b"POINT", []) if is_split => return Ok(BackupAnswer::Coordinator),
+        (b"OPEN", []) if is_split => BackupStep::Open,
+        (b"READ", [node, connection, range, index]) if is_split => BackupStep::Read {
             node: number(node)?,
             connection: number(connection)?,
             range: RangeId(number(range)?),
             index: LogIndex(number(index)?),
         },
-        (b"ENTRIES", [range, index]) if is_cut => {
+        (b"ENTRIES", [range, index]) if is_split => {
             BackupStep::Entries(RangeId(number(range)?), LogIndex(number(index)?))
         }
-        (b"ENTRIES", [range, index, term]) if is_cut => {
+        (b"ENTRIES", [range, index, term]) if is_split => {
             BackupStep::EntriesAfter(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
-        (b"TIP", [range, index, term]) if is_cut => {
+        (b"TIP", [range, index, term]) if is_split => {
             BackupStep::Tip(RangeId(number(range)?), Position::new(number(index)?, number(term)?))
         }
         (b"RANGES", []) => {

@@ -22,19 +22,19 @@ use crate::reply::{NOT_AN_INTEGER, OrError, SYNTAX, fail};
 use crate::session::Session;
 
 /// Maximum length of the key at a cut. Descriptors, overviews and backups repeat it.
-const CUT_BYTES_MAX: usize = 1024;
+const SPLIT_KEY_BYTES_MAX: usize = 1024;
 
 /// Checks the command and the user's rights.
 pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> OrError<OperatorRequest> {
     if !session.user().may_read_all(spec, args) {
         return fail("NOPERM ranges are bounded by keys, and this user may not read all of them");
     }
-    let (kind, cut, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
+    let (kind, split_key, plan) = match (args[1].to_ascii_uppercase().as_slice(), &args[2..]) {
         (b"RANGES", []) => return Ok(OperatorRequest::List),
         (b"CROSSINGS", []) => return Ok(OperatorRequest::Crossings),
         (b"ENABLE", []) => (ReshapeKind::Allow, Bytes::new(), &[][..]),
-        (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, cut(db, name)?, plan),
-        (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, cut(db, name)?, plan),
+        (b"SPLIT", [db, name, plan @ ..]) => (ReshapeKind::Split, split_key(db, name)?, plan),
+        (b"MERGE", [db, name, plan @ ..]) => (ReshapeKind::Merge, split_key(db, name)?, plan),
         _ => return fail(SYNTAX),
     };
     if !session.user().may_write_all(spec, args) {
@@ -45,14 +45,14 @@ pub(crate) fn parse(session: &Session, Command { spec, args, .. }: &Command) -> 
         [plan] => parse_i64(plan).and_then(|plan| plan.try_into().ok()).map_or_else(|| fail(NOT_AN_INTEGER), Ok)?,
         _ => return fail(SYNTAX),
     };
-    Ok(OperatorRequest::Reshape(Box::new(Reshape { kind: kind.into(), cut, plan })))
+    Ok(OperatorRequest::Reshape(Box::new(Reshape { kind: kind.into(), split_key, plan })))
 }
 
-fn cut(db: &[u8], name: &[u8]) -> OrError<Bytes> {
+fn split_key(db: &[u8], name: &[u8]) -> OrError<Bytes> {
     match database(db)? {
         0 if name.is_empty() => fail("ERR the empty key of database 0 is the first of all keys, and cannot be a cut"),
-        _ if name.len() > CUT_BYTES_MAX => {
-            fail(format!("ERR the key at a cut has at most {CUT_BYTES_MAX} bytes: use its beginning"))
+        _ if name.len() > SPLIT_KEY_BYTES_MAX => {
+            fail(format!("ERR the key at a cut has at most {SPLIT_KEY_BYTES_MAX} bytes: use its beginning"))
         }
         db => Ok(key::encode_prefix(db, name).into()),
     }

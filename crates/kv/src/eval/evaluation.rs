@@ -13,7 +13,7 @@ use crate::eval::change::{Change, Changes};
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::errors;
-use crate::eval::events::Happening;
+use crate::eval::events::KeyspaceEvent;
 use crate::eval::keymiss::MissedKeys;
 use crate::eval::meter::Meter;
 use crate::eval::stop::Stop;
@@ -80,7 +80,7 @@ pub(crate) struct Evaluation<'a> {
     versions_used: u64,
     messages: Vec<Message>,
     /// See [`Evaluation::tell`].
-    told: Vec<Happening>,
+    told: Vec<KeyspaceEvent>,
     /// None unless `keymiss` is published.
     pub(crate) missed: Option<Box<MissedKeys>>,
     /// In [`Mode::Write`]: whether a key was found expired by the entry's stamp.
@@ -352,13 +352,13 @@ impl Evaluation<'_> {
             return;
         }
         let last = self.told.pop_if(|last| last.name == name);
-        let mut event = last.unwrap_or_else(|| Happening::new(kind, name, Bytes::copy_from_slice(&slot.data_key)));
+        let mut event = last.unwrap_or_else(|| KeyspaceEvent::new(kind, name, Bytes::copy_from_slice(&slot.data_key)));
         event.fields.extend(fields.into_iter().cloned());
         self.told.push(event);
     }
 
     /// The events that the command has reported.
-    pub(crate) fn take_told(&mut self) -> Vec<Happening> {
+    pub(crate) fn take_told(&mut self) -> Vec<KeyspaceEvent> {
         std::mem::take(&mut self.told)
     }
 

@@ -1,6 +1,6 @@
 //! Keyspace notifications: Redis's events about keys, as messages to `__keyspace@0__:key` and `__keyevent@0__:event`.
 //!
-//! [`happenings`](crate::keyspace::happenings) derives them from the changes of a command. They are sent once the changes are applied.
+//! [`events`](crate::keyspace::events) derives them from the changes of a command. They are sent once the changes are applied.
 
 use bytes::Bytes;
 use dstore_call::Message;
@@ -23,7 +23,7 @@ pub struct Events(u32);
 
 /// An event on a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Happening {
+pub struct KeyspaceEvent {
     /// The letter of its kind.
     pub(crate) kind: u8,
     /// The name of the event.
@@ -33,9 +33,9 @@ pub struct Happening {
     pub(crate) fields: Vec<Bytes>,
 }
 
-impl Happening {
-    pub(crate) fn new(kind: u8, name: &'static str, data_key: Bytes) -> Happening {
-        Happening { kind, name, data_key, fields: Vec::new() }
+impl KeyspaceEvent {
+    pub(crate) fn new(kind: u8, name: &'static str, data_key: Bytes) -> KeyspaceEvent {
+        KeyspaceEvent { kind, name, data_key, fields: Vec::new() }
     }
 }
 
@@ -80,9 +80,9 @@ impl Events {
     }
 
     /// The messages to publish for these events.
-    pub fn messages<'a>(self, happened: impl IntoIterator<Item = &'a Happening>) -> Vec<Message> {
+    pub fn messages<'a>(self, happened: impl IntoIterator<Item = &'a KeyspaceEvent>) -> Vec<Message> {
         let mut messages = Vec::new();
-        for Happening { name, data_key, fields, .. } in happened.into_iter().filter(|one| self.has(one.kind)) {
+        for KeyspaceEvent { name, data_key, fields, .. } in happened.into_iter().filter(|one| self.has(one.kind)) {
             let Ok(name_of_key) = key::decode(data_key) else { continue };
             let mut publish = |form: &str, about: &[u8], payload: &[u8]| {
                 let channel = [format!("__{form}@{}__:", name_of_key.db).as_bytes(), about].concat();

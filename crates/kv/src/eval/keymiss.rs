@@ -9,7 +9,7 @@ use dstore_resp::{CommandId, CommandSpec};
 use dstore_storage::layout::key;
 
 use crate::eval::context::Context;
-use crate::eval::events::Happening;
+use crate::eval::events::KeyspaceEvent;
 
 /// A request has no such events beyond this much memory. SORT and scripts may look for any number of keys.
 const BYTES_MAX: usize = 4 << 20;
@@ -30,7 +30,7 @@ impl MissedKeys {
     }
 
     /// One event for each time that the command names a missed key for reading, however often it has looked for it.
-    pub(crate) fn take_events(&self, context: &Context<'_>, spec: &CommandSpec, args: &[Bytes]) -> Vec<Happening> {
+    pub(crate) fn take_events(&self, context: &Context<'_>, spec: &CommandSpec, args: &[Bytes]) -> Vec<KeyspaceEvent> {
         let mut missed = self.data_keys.take();
         if !matches!(spec.id, CommandId::Sort | CommandId::SortRo) {
             let (all, read) = (BTreeSet::from_iter(missed), read_keys(spec, args));
@@ -38,12 +38,12 @@ impl MissedKeys {
             missed = named.filter_map(|name| all.get(&key::encode_buf(context.db, name)[..]).cloned()).collect();
         }
         missed.retain(|data_key| take_room(&context.meter.miss_bytes, data_key));
-        missed.into_iter().map(|data_key| Happening::new(b'm', "keymiss", data_key)).collect()
+        missed.into_iter().map(|data_key| KeyspaceEvent::new(b'm', "keymiss", data_key)).collect()
     }
 }
 
 fn take_room(bytes: &Cell<usize>, data_key: &[u8]) -> bool {
-    bytes.update(|bytes| bytes + data_key.len() + size_of::<Happening>());
+    bytes.update(|bytes| bytes + data_key.len() + size_of::<KeyspaceEvent>());
     bytes.get() <= BYTES_MAX
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use dstore_search::{Counts, Findings};
+use dstore_search::{Counts, PartialResult};
 
 use crate::eval::error::ViewError;
 
@@ -16,7 +16,7 @@ pub trait RemoteRanges {
     ///
     /// # Errors
     /// As [`View::get`](crate::View::get).
-    fn ask(&self, start: &[u8], survey: Survey) -> Result<Option<SurveyAnswer>, ViewError>;
+    fn ask(&self, start: &[u8], shard_request: ShardRequest) -> Result<Option<ShardResponse>, ViewError>;
 
     /// Whether the view has lacked something. Then the evaluation will run again, and this run counts for nothing.
     fn has_misses(&self) -> bool;
@@ -27,7 +27,7 @@ pub trait RemoteRanges {
 
 /// Asks a range what its documents add to the answer of a command. The answer depends on nothing but this and the range's data.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Survey {
+pub struct ShardRequest {
     /// The command with its name, and with the default dialect.
     #[prost(bytes = "bytes", repeated, tag = 1)]
     pub args: Vec<Bytes>,
@@ -51,12 +51,12 @@ pub struct Survey {
     pub time_ms: u64,
 }
 
-/// The answer to a [`Survey`].
+/// The answer to a [`ShardRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct SurveyAnswer {
+pub struct ShardResponse {
     /// None if the range declines: the command has failed there, or needs too much memory. Later answers have only items.
     #[prost(message, optional, tag = 1)]
-    pub findings: Option<Findings>,
+    pub partial_result: Option<PartialResult>,
     /// Whether further items follow.
     #[prost(bool, tag = 2)]
     pub has_more: bool,

@@ -9,7 +9,7 @@ use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::change::Change;
 use crate::eval::evaluation::Command;
-use crate::eval::events::Happening;
+use crate::eval::events::KeyspaceEvent;
 use crate::types::stream::groups::is_new_consumer;
 use crate::types::zset::bounds::parse_score;
 
@@ -26,7 +26,11 @@ struct Changed<'a> {
 }
 
 /// The events caused by a command's changes, in an entry at `stamp`. `ordinal` is the number of versions that others used before it.
-pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordinal): (Stamp, u64)) -> Vec<Happening> {
+pub(crate) fn of_command(
+    command: Command<'_>,
+    changes: &[Change],
+    (stamp, ordinal): (Stamp, u64),
+) -> Vec<KeyspaceEvent> {
     if command.spec.group == Group::Scripting || command.spec.id == CommandId::SwapDb {
         // The commands called by a script have already reported their events. SWAPDB has none.
         return Vec::new();
@@ -75,7 +79,7 @@ pub(crate) fn of_command(command: Command<'_>, changes: &[Change], (stamp, ordin
 }
 
 /// Completes the events that a command has reported about its one key.
-pub(crate) fn around(told: Vec<Happening>, changes: &[Change], stamp: Stamp) -> Vec<Happening> {
+pub(crate) fn around(told: Vec<KeyspaceEvent>, changes: &[Change], stamp: Stamp) -> Vec<KeyspaceEvent> {
     let mut happened = Vec::new();
     let data_key = told[0].data_key.clone();
     let changed = match changes.iter().find_map(|change| Changed::of(change, stamp)) {
@@ -100,7 +104,7 @@ pub(crate) fn around(told: Vec<Happening>, changes: &[Change], stamp: Stamp) -> 
 }
 
 /// MSET and similar commands change a repeated key once, but report each time that it is named.
-fn of_several_strings(command: Command<'_>, changed: Vec<Changed<'_>>) -> Vec<Happening> {
+fn of_several_strings(command: Command<'_>, changed: Vec<Changed<'_>>) -> Vec<KeyspaceEvent> {
     let mut changed: BTreeMap<_, _> =
         changed.into_iter().filter_map(|one| Some((key::decode(one.data_key).ok()?.key, one))).collect();
     let (mut happened, sets_deadline) = (Vec::new(), sets_deadline(command));
@@ -111,7 +115,7 @@ fn of_several_strings(command: Command<'_>, changed: Vec<Changed<'_>>) -> Vec<Ha
             None => one.tell(b'g', "del", &mut happened),
         }
         if sets_deadline && one.expires() {
-            happened.insert(happened.len() - 1, Happening::new(b'g', "expire", one.data_key.clone()));
+            happened.insert(happened.len() - 1, KeyspaceEvent::new(b'g', "expire", one.data_key.clone()));
         }
         (one.was_there, one.had_expired, one.has_new_type) = (one.record.is_some(), false, false);
     }
@@ -119,35 +123,39 @@ fn of_several_strings(command: Command<'_>, changed: Vec<Changed<'_>>) -> Vec<Ha
 }
 
 /// What has happened to a stream of which a group has changed, and nothing else.
-fn of_group(command: Command<'_>, change: &Change) -> Option<Happening> {
+fn of_group(command: Command<'_>, change: &Change) -> Option<KeyspaceEvent> {
     let Change::Sub { key: data_key, .. } = change else { return None };
     let head = Bytes::copy_from_slice(key::head(data_key).ok()?);
     let changed =
         Changed { data_key: &head, record: Some(&head), was_there: true, had_expired: false, has_new_type: false };
     let (kind, name) = verb(command, &changed)?;
-    Some(Happening::new(kind, name, head.clone()))
+    Some(KeyspaceEvent::new(kind, name, head.clone()))
 }
 
 /// These commands create the consumer that they name if it does not exist.
-fn new_consumer(change: &Change, first_version: u64) -> Option<Happening> {
+fn new_consumer(change: &Change, first_version: u64) -> Option<KeyspaceEvent> {
     let Change::Sub { key: data_key, record: Some(record) } = change else { return None };
     let data_key = key::head(data_key).ok().filter(|_| is_new_consumer(data_key, record, first_version))?;
-    Some(Happening::new(b't', "xgroup-createconsumer", Bytes::copy_from_slice(data_key)))
+    Some(KeyspaceEvent::new(b't', "xgroup-createconsumer", Bytes::copy_from_slice(data_key)))
 }
 
 /// A key was evicted.
-pub(crate) fn evicted(data_key: &[u8]) -> Happening {
-    Happening::new(b'e', "evicted", Bytes::copy_from_slice(data_key))
+pub(crate) fn evicted(data_key: &[u8]) -> KeyspaceEvent {
+    KeyspaceEvent::new(b'e', "evicted", Bytes::copy_from_slice(data_key))
 }
 
 /// The events of a sweep: expired keys, and hashes with expired fields.
-pub(crate) fn of_sweep(changes: &[Change], mut fields: BTreeMap<Bytes, Vec<Bytes>>, stamp: Stamp) -> Vec<Happening> {
+pub(crate) fn of_sweep(
+    changes: &[Change],
+    mut fields: BTreeMap<Bytes, Vec<Bytes>>,
+    stamp: Stamp,
+) -> Vec<KeyspaceEvent> {
     let mut happened = Vec::new();
     for changed in changes.iter().filter_map(|change| Changed::of(change, stamp)) {
         if changed.had_expired {
             changed.push(b'x', "expired", &mut happened);
         } else if let Some(fields) = fields.remove(changed.data_key).filter(|fields| !fields.is_empty()) {
-            happened.push(Happening { fields, ..Happening::new(b'h', "hexpired", changed.data_key.clone()) });
+            happened.push(KeyspaceEvent { fields, ..KeyspaceEvent::new(b'h', "hexpired", changed.data_key.clone()) });
             if changed.record.is_none() {
                 changed.push(b'g', "del", &mut happened);
             }
@@ -180,12 +188,12 @@ impl<'a> Changed<'a> {
         }
     }
 
-    fn push(&self, kind: u8, name: &'static str, happened: &mut Vec<Happening>) {
-        happened.push(Happening::new(kind, name, self.data_key.clone()));
+    fn push(&self, kind: u8, name: &'static str, happened: &mut Vec<KeyspaceEvent>) {
+        happened.push(KeyspaceEvent::new(kind, name, self.data_key.clone()));
     }
 
     /// Adds the event, and related events before and after it.
-    fn tell(&self, kind: u8, name: &'static str, happened: &mut Vec<Happening>) {
+    fn tell(&self, kind: u8, name: &'static str, happened: &mut Vec<KeyspaceEvent>) {
         if self.had_expired {
             self.push(b'x', "expired", happened);
         }
@@ -214,7 +222,7 @@ impl<'a> Changed<'a> {
         }
     }
 
-    fn tell_replaced(&self, happened: &mut Vec<Happening>) {
+    fn tell_replaced(&self, happened: &mut Vec<KeyspaceEvent>) {
         if self.was_there {
             self.push(b'o', "overwritten", happened);
             if self.has_new_type {

@@ -2,12 +2,12 @@
 
 pub(crate) mod administer;
 pub(crate) mod dump;
+pub(crate) mod events;
 pub(crate) mod eviction;
 pub(crate) mod expiry;
 pub(crate) mod feed;
 pub(crate) mod glob;
 pub(crate) mod handlers;
-pub(crate) mod happenings;
 pub(crate) mod keys;
 pub(crate) mod object;
 pub(crate) mod position;

@@ -12,11 +12,11 @@ use dstore_storage::{Direction, RangeId, WriteOp};
 
 use crate::eval::change::{Change, Changes, Owner, chunks_removed_at_once, put_or_delete, settle};
 use crate::eval::error::{CorruptReason, ViewError};
-use crate::eval::events::Happening;
+use crate::eval::events::KeyspaceEvent;
 use crate::eval::sweep_room::SweepRoom;
 use crate::eval::value::{Record, head_key};
 use crate::eval::view::View;
-use crate::keyspace::happenings::of_sweep;
+use crate::keyspace::events::of_sweep;
 use crate::types::{hash, zset};
 
 /// A sweep stores so much of the key at which the next one goes on. Any beginning of that key will do.
@@ -47,7 +47,7 @@ pub struct Sweep {
     /// Number of removed keys.
     pub keys_removed: u64,
     /// Keyspace events of the sweep.
-    pub happened: Vec<Happening>,
+    pub happened: Vec<KeyspaceEvent>,
     /// Where the next sweep may start: no index record is before it. See [`sweep`].
     pub resume: SweepPosition,
     /// Whether the limit was reached and more may be due: sweep again.

@@ -15,7 +15,7 @@ use super::journal::Tail;
 use super::manifest::{Manifest, sections_in, spans_of, user_key_at};
 use super::reader::Reader;
 use super::rights::Rights;
-use super::surveys::Surveyed;
+use super::shard_requests::RemoteShards;
 use crate::eval::catalog::INDEXED_DB;
 use crate::eval::stop::Stop;
 
@@ -35,22 +35,22 @@ pub(super) enum Role<'a> {
     Fetches,
     /// It asks remote ranges about the command with these arguments.
     Asks(&'a [Bytes]),
-    /// It answers a survey.
+    /// It answers a shard request.
     Answers(&'a Share),
 }
 
-/// The part of an index that a survey is about.
+/// The part of an index that a shard request is about.
 pub(super) struct Share {
     pub(super) span: Range<Bytes>,
     pub(super) left_out: Keys,
-    /// The counts of the whole index, if the survey has them.
+    /// The counts of the whole index, if the shard request has them.
     pub(super) sums: Option<Counts>,
     /// Otherwise this gets the counts of the share.
     pub(super) counts: Cell<Counts>,
 }
 
 /// Documents that no segment answers for.
-pub(super) enum Loose {
+pub(super) enum Unindexed {
     Keys(Keys),
     /// All in a span of data keys.
     Span(Range<Bytes>),
@@ -61,11 +61,11 @@ pub(super) enum Loose {
 pub(super) struct Contents {
     pub(super) segments: Vec<Segment>,
     /// In the order of their keys.
-    pub(super) loose: Vec<Loose>,
+    pub(super) unindexed: Vec<Unindexed>,
     /// How many of these keys are in journals.
     pub(super) journaled: usize,
     /// The ranges that answer for all other documents.
-    pub(super) surveyed: Surveyed,
+    pub(super) remote_shards: RemoteShards,
 }
 
 impl Contents {
@@ -105,7 +105,7 @@ impl Opening<'_, '_> {
         let (reader, view, mut changed) = (self.reader, self.reader.evaluation.view, Keys::new());
         let mut note = |record: &[u8]| changed.extend(key::decode(record).map(|decoded| decoded.key));
         if !reader.or_stop(view.read_indexed(&start..&end, &mut note))? {
-            self.contents.loose.push(Loose::Span(start..end));
+            self.contents.unindexed.push(Unindexed::Span(start..end));
             return Ok(());
         }
         for range in view.remote().map(|remote| remote.spans(&start..&end)).unwrap_or_default() {
@@ -114,9 +114,9 @@ impl Opening<'_, '_> {
             start = theirs.end.clone();
             let keys = take_below(&mut changed, &start);
             if asks {
-                self.contents.surveyed.entry(range.start).or_default().extend(keys.iter().cloned());
+                self.contents.remote_shards.entry(range.start).or_default().extend(keys.iter().cloned());
             }
-            self.contents.loose.push(if asks { Loose::Keys(keys) } else { Loose::Span(theirs) });
+            self.contents.unindexed.push(if asks { Unindexed::Keys(keys) } else { Unindexed::Span(theirs) });
         }
         self.add_sections(start..end, changed)
     }
@@ -144,7 +144,7 @@ impl Opening<'_, '_> {
                 };
             if filled < next {
                 take_below(&mut changed, &next);
-                self.contents.loose.push(Loose::Span(filled..next.clone()));
+                self.contents.unindexed.push(Unindexed::Span(filled..next.clone()));
             }
             start = next;
         }
@@ -167,7 +167,7 @@ impl Opening<'_, '_> {
             self.contents.segments.extend(Some(segment).filter(|segment| !segment.is_empty()));
         }
         keys.extend(uncertain);
-        self.contents.loose.push(Loose::Keys(keys));
+        self.contents.unindexed.push(Unindexed::Keys(keys));
         Ok(())
     }
 

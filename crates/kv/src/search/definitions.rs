@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, Reply};
-use dstore_search::Index;
+use dstore_search::IndexDefinition;
 use dstore_storage::layout::library::catalog::{ALIAS, INDEX};
 
 use super::documents::StoredDocuments;
@@ -20,18 +20,18 @@ const DECODING_WORK: usize = 30;
 const PREFIXES_MAX: usize = 256;
 
 /// The index with this name or alias.
-fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<Index>, Stop> {
+fn resolve(evaluation: &Evaluation<'_>, name: &[u8]) -> Result<Option<IndexDefinition>, Stop> {
     let mut stored = catalog::get(evaluation, name)?;
     if let Some([ALIAS, target @ ..]) = stored.as_deref() {
         stored = catalog::get(evaluation, target)?;
     }
     let Some([INDEX, definition @ ..]) = stored.as_deref() else { return Ok(None) };
     evaluation.spend(definition.len() * DECODING_WORK)?;
-    Index::decode(definition).map(Some).map_err(refusal)
+    IndexDefinition::decode(definition).map(Some).map_err(refusal)
 }
 
 /// The index that a command names.
-pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, Stop> {
+pub(super) fn find(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<IndexDefinition, Stop> {
     resolve(evaluation, &command.args[1])?.ok_or_else(|| unknown(command))
 }
 
@@ -46,7 +46,7 @@ fn unknown(Command { spec, args }: Command<'_>) -> Stop {
 }
 
 /// The index that a command names, if the user may change it.
-fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<Index, Stop> {
+fn find_own(evaluation: &Evaluation<'_>, command: Command<'_>) -> Result<IndexDefinition, Stop> {
     let index = find(evaluation, command)?;
     Rights::of(evaluation, command).check_prefixes(&index)?;
     Ok(index)
@@ -60,7 +60,7 @@ fn dividing_version(evaluation: &mut Evaluation<'_>) -> u64 {
     version
 }
 
-fn store(evaluation: &mut Evaluation<'_>, mut index: Index) -> Result<Reply, Stop> {
+fn store(evaluation: &mut Evaluation<'_>, mut index: IndexDefinition) -> Result<Reply, Stop> {
     if evaluation.context.state.features.has_sections {
         index.skip_older(|| dividing_version(evaluation)).map_err(refusal)?;
     } else if index.has_shapes_or_chinese() {
@@ -78,7 +78,7 @@ pub(super) fn create(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> R
     if catalog::get(evaluation, &command.args[1])?.is_some() {
         return Err(Stop::error("Index already exists"));
     }
-    let index = Index::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
+    let index = IndexDefinition::create(&command.args[1], &command.args[2..]).map_err(refusal)?;
     if index.prefixes().len() > PREFIXES_MAX {
         return Err(Stop::Reply(Reply::error(format!("ERR an index may have {PREFIXES_MAX} prefixes"))));
     }

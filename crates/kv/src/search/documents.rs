@@ -5,17 +5,17 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_search::{
-    Backlog, Budget, Counts, Documents, Error, Fields, Findings, INDEXED_BYTES_MAX, Index, Pages, Segment,
-    SegmentCache, Visitor,
+    Backlog, Budget, Counts, Documents, Error, Fields, INDEXED_BYTES_MAX, IndexDefinition, Pages, PartialResult,
+    Segment, SegmentCache, Visitor,
 };
 
-use super::contents::{Contents, Loose, Role};
+use super::contents::{Contents, Role, Unindexed};
 use super::reader::Reader;
 use super::rights::Rights;
-use super::surveys;
+use super::shard_requests;
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, Slot};
-use crate::eval::remote::{RemoteRanges, Survey};
+use crate::eval::remote::{RemoteRanges, ShardRequest};
 use crate::eval::stop::Stop;
 
 /// A scan pauses after so many bytes of head records, to show their documents.
@@ -26,10 +26,10 @@ pub(super) struct StoredDocuments<'a, 'e> {
     reader: Reader<'a, 'e>,
     rights: Rights<'a>,
     role: Role<'a>,
-    /// Whether a range has declined its survey.
+    /// Whether a range has declined its shard request.
     was_declined: Cell<bool>,
-    /// What the surveys have found.
-    findings: OnceCell<Findings>,
+    /// What the shard requests have found.
+    partial_result: OnceCell<PartialResult>,
     /// Opened at the first use: a command that reads no documents depends on none.
     contents: OnceCell<Contents>,
     /// The documents that the last visit has found by scans.
@@ -40,7 +40,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     pub(super) fn new(
         evaluation: &'a Evaluation<'e>,
         command: Command<'a>,
-        index: &'a Index,
+        index: &'a IndexDefinition,
     ) -> StoredDocuments<'a, 'e> {
         StoredDocuments::in_role(Role::Fetches, Reader::new(evaluation, index), Rights::of(evaluation, command))
     }
@@ -51,7 +51,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
             rights,
             role,
             was_declined: Cell::new(false),
-            findings: OnceCell::new(),
+            partial_result: OnceCell::new(),
             contents: OnceCell::new(),
             scanned: Cell::new(0),
         }
@@ -61,7 +61,7 @@ impl<'a, 'e> StoredDocuments<'a, 'e> {
     pub(super) fn run<T>(
         evaluation: &'a Evaluation<'e>,
         command: Command<'a>,
-        index: &'a Index,
+        index: &'a IndexDefinition,
         work: impl Fn(&dyn Documents) -> Result<T, Error>,
     ) -> Result<T, Stop> {
         let mut documents = StoredDocuments::new(evaluation, command, index);
@@ -169,9 +169,9 @@ impl Documents for StoredDocuments<'_, '_> {
 
     fn visit(&self, each: &mut Visitor<'_>) -> Result<(), Error> {
         self.scanned.set(0);
-        self.contents()?.loose.iter().try_for_each(|loose| match loose {
-            Loose::Keys(keys) => keys.iter().try_for_each(|key| self.load(key, each)),
-            Loose::Span(span) => self.scan(span.clone(), each),
+        self.contents()?.unindexed.iter().try_for_each(|unindexed| match unindexed {
+            Unindexed::Keys(keys) => keys.iter().try_for_each(|key| self.load(key, each)),
+            Unindexed::Span(span) => self.scan(span.clone(), each),
         })
     }
 
@@ -183,24 +183,25 @@ impl Documents for StoredDocuments<'_, '_> {
         self.show_key(key, Some(fields), each)
     }
 
-    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
-        let (reader, surveyed) = (&self.reader, &self.contents()?.surveyed);
+    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
+        let (reader, remote_shards) = (&self.reader, &self.contents()?.remote_shards);
         match (self.role, reader.evaluation.view.remote()) {
             (Role::Answers(share), _) => {
                 if share.sums.is_none() {
                     share.counts.set(own());
                 }
-                Ok(share.sums.clone().map(|counts| Findings { counts, ..Findings::default() }))
+                Ok(share.sums.clone().map(|counts| PartialResult { counts, ..PartialResult::default() }))
             }
-            (Role::Asks(_), _) if self.findings.get().is_some() => Ok(self.findings.get().cloned()),
-            (Role::Asks(args), Some(remote)) if !surveyed.is_empty() => {
+            (Role::Asks(_), _) if self.partial_result.get().is_some() => Ok(self.partial_result.get().cloned()),
+            (Role::Asks(args), Some(remote)) if !remote_shards.is_empty() => {
                 let (definition, user) = (reader.index.encode().into(), self.rights.record(reader.index));
-                let survey = Survey { args: args.to_vec(), definition, user, ..Survey::default() };
-                let findings = reader.or_stop(surveys::collect(reader, remote, surveyed, survey, own()))?;
-                self.was_declined.set(findings.is_none());
-                let findings = findings.ok_or(Error::Stopped)?;
-                reader.hold(size_of_val(&findings.items[..]))?;
-                Ok(Some(self.findings.get_or_init(|| findings).clone()))
+                let shard_request = ShardRequest { args: args.to_vec(), definition, user, ..ShardRequest::default() };
+                let partial_result =
+                    reader.or_stop(shard_requests::collect(reader, remote, remote_shards, shard_request, own()))?;
+                self.was_declined.set(partial_result.is_none());
+                let partial_result = partial_result.ok_or(Error::Stopped)?;
+                reader.hold(size_of_val(&partial_result.items[..]))?;
+                Ok(Some(self.partial_result.get_or_init(|| partial_result).clone()))
             }
             (Role::Asks(_) | Role::Fetches, _) => Ok(None),
         }

@@ -13,7 +13,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use dstore_search::{Index, StoredSegment};
+use dstore_search::{IndexDefinition, StoredSegment};
 use dstore_storage::layout::index::{self, SectionId};
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, WriteOp};
@@ -64,11 +64,11 @@ impl Manifest {
         WriteOp::Put { key: section.manifest_key(), value: self.encode_to_vec().into() }
     }
 
-    /// Gives up the keys from `cut` on.
-    pub(super) fn clip(&mut self, cut: &Bytes) {
-        self.is_clipped |= *cut < self.filled;
+    /// Gives up the keys from `split_key` on.
+    pub(super) fn clip(&mut self, split_key: &Bytes) {
+        self.is_clipped |= *split_key < self.filled;
         for bound in [&mut self.filled, &mut self.end, &mut self.reach] {
-            *bound = cut.min(bound).clone();
+            *bound = split_key.min(bound).clone();
         }
     }
 
@@ -103,7 +103,7 @@ pub(super) fn sections_in(view: &dyn View, span: Range<&[u8]>) -> Result<Vec<Sec
 }
 
 /// The spans of data keys under the prefixes of an index. They ascend, and do not overlap.
-pub(super) fn spans_of(index: &Index) -> impl Iterator<Item = Range<Bytes>> {
+pub(super) fn spans_of(index: &IndexDefinition) -> impl Iterator<Item = Range<Bytes>> {
     let mut prefixes = Vec::from_iter(index.prefixes());
     prefixes.sort();
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier));

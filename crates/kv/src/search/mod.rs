@@ -8,7 +8,7 @@
 //! | `manifest`, `journal` | the records of a section |
 //! | `reader`, `hashes` | documents and pages, within the limits of an evaluation |
 //! | `contents`, `documents` | an index as one search sees it |
-//! | `surveys` | what a search asks the ranges on other nodes |
+//! | `shard_requests` | what a search asks the ranges on other nodes |
 //! | `indexer` | the leader's side: it writes journals, and builds and merges segments |
 
 mod config;
@@ -25,4 +25,4 @@ mod manifest;
 pub(crate) mod queries;
 mod reader;
 mod rights;
-mod surveys;
+mod shard_requests;

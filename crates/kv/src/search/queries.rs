@@ -4,19 +4,19 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use dstore_resp::{CommandId, ProtocolVersion, Reply, resolve};
-use dstore_search::{Documents, Error, Findings, Index};
+use dstore_search::{Documents, Error, IndexDefinition, PartialResult};
 use prost::Message as _;
 
 use super::contents::{Role, Share};
 use super::documents::StoredDocuments;
 use super::reader::Reader;
 use super::rights::Rights;
-use super::surveys::SURVEY_BYTES_MAX;
+use super::shard_requests::SHARD_REQUEST_BYTES_MAX;
 use super::{config, definitions, dictionaries};
 use crate::eval::context::Context;
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
-use crate::eval::remote::{Survey, SurveyAnswer};
+use crate::eval::remote::{ShardRequest, ShardResponse};
 use crate::eval::stop::Stop;
 use crate::eval::view::{Metered, View};
 
@@ -25,7 +25,7 @@ fn answer(
     evaluation: &Evaluation<'_>,
     command: Command<'_>,
     query_at: Option<usize>,
-    answer: impl Fn(&Index, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>,
+    answer: impl Fn(&IndexDefinition, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>,
 ) -> Result<Reply, Stop> {
     let (index, mut args) = (definitions::find(evaluation, command)?, command.args.to_vec());
     if let Some(at) = query_at.map(|at| at + 2).filter(|at| *at < args.len())
@@ -41,46 +41,48 @@ fn answer(
     Ok(reply)
 }
 
-/// Answers a survey for the range with this span, with about `listed_bytes_max` of items. The caller sets the time, and finds the first deadline.
+/// Answers a shard request for the range with this span, with about `listed_bytes_max` of items. The caller sets the time, and finds the first deadline.
 ///
 /// # Errors
-/// If the view fails. An invalid survey is declined, and so is one that exceeds the meter.
-pub fn answer_survey(
-    survey: Survey,
+/// If the view fails. An invalid shard request is declined, and so is one that exceeds the meter.
+pub fn answer_shard_request(
+    shard_request: ShardRequest,
     span: Range<Bytes>,
     listed_bytes_max: usize,
     view: &dyn View,
     mut context: Context<'_>,
-) -> Result<SurveyAnswer, ViewError> {
-    let Survey { args, definition, user, left_out, sums, listed, .. } = survey;
-    let (Some(Ok(spec)), Ok(index)) = ((args.len() >= 2).then(|| resolve(&args)), Index::decode(&definition)) else {
-        return Ok(SurveyAnswer::default());
+) -> Result<ShardResponse, ViewError> {
+    let ShardRequest { args, definition, user, left_out, sums, listed, .. } = shard_request;
+    let (Some(Ok(spec)), Ok(index)) = ((args.len() >= 2).then(|| resolve(&args)), IndexDefinition::decode(&definition))
+    else {
+        return Ok(ShardResponse::default());
     };
     let view = Metered { view, meter: context.meter };
     let evaluation = Evaluation::new(&view, context.borrowed());
     let share = Share { span, left_out: left_out.into_iter().collect(), sums, counts: Default::default() };
     let rights = Rights::from_record(user.as_ref(), Command { spec, args: &args });
     let documents = StoredDocuments::in_role(Role::Answers(&share), Reader::new(&evaluation, &index), rights);
-    let found = dstore_search::survey(spec.id, &index, &args[2..], share.sums.is_some(), &documents);
+    let found = dstore_search::execute_shard_request(spec.id, &index, &args[2..], share.sums.is_some(), &documents);
     let found = match documents.conclude(found) {
         Ok(found) => found,
-        Err(Stop::View(ViewError::TooMuch) | Stop::Reply(_) | Stop::NeedsTime) => return Ok(SurveyAnswer::default()),
+        Err(Stop::View(ViewError::TooMuch) | Stop::Reply(_) | Stop::NeedsTime) => return Ok(ShardResponse::default()),
         Err(Stop::View(error)) => return Err(error),
     };
-    let mut findings = if listed == 0 {
-        Findings { counts: share.counts.take(), items: Vec::new(), ..found }
+    let mut partial_result = if listed == 0 {
+        PartialResult { counts: share.counts.take(), items: Vec::new(), ..found }
     } else {
-        Findings::default()
+        PartialResult::default()
     };
     let (mut rest, mut bytes) = (found.items.into_iter().skip(listed as usize), 0);
     while bytes < listed_bytes_max
         && let Some(item) = rest.next()
     {
         bytes += item.len() + 2;
-        findings.items.push(item);
+        partial_result.items.push(item);
     }
-    Ok(SurveyAnswer {
-        findings: Some(findings).filter(|findings| findings.encoded_len() <= listed_bytes_max + SURVEY_BYTES_MAX),
+    Ok(ShardResponse {
+        partial_result: Some(partial_result)
+            .filter(|partial_result| partial_result.encoded_len() <= listed_bytes_max + SHARD_REQUEST_BYTES_MAX),
         has_more: rest.next().is_some(),
         met_expired: evaluation.met_expired(),
         first_deadline_ms: None,

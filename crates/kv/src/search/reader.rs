@@ -6,8 +6,8 @@ use std::ops::{ControlFlow, Range};
 use bytes::Bytes;
 use dstore_resp::Reply;
 use dstore_search::{
-    Budget, COVERED_BYTES_MAX, Content, Document, Error, Fields, Index, Pages, Segment, SegmentCache, Selections,
-    Source, StoredSegment,
+    Budget, COVERED_BYTES_MAX, Content, Document, Error, Fields, IndexDefinition, Pages, Segment, SegmentCache,
+    Selections, Source, StoredSegment,
 };
 use dstore_storage::Direction;
 use dstore_storage::layout::head::{Head, Kind};
@@ -82,7 +82,7 @@ impl Loaded {
 /// See the [module](self).
 pub(super) struct Reader<'a, 'e> {
     pub(super) evaluation: &'a Evaluation<'e>,
-    pub(super) index: &'a Index,
+    pub(super) index: &'a IndexDefinition,
     kind: Kind,
     /// The fields that the index covers, from their first use on.
     covered: OnceCell<Fields>,
@@ -100,7 +100,7 @@ pub(super) struct Reader<'a, 'e> {
 }
 
 impl<'a, 'e> Reader<'a, 'e> {
-    pub(super) fn new(evaluation: &'a Evaluation<'e>, index: &'a Index) -> Reader<'a, 'e> {
+    pub(super) fn new(evaluation: &'a Evaluation<'e>, index: &'a IndexDefinition) -> Reader<'a, 'e> {
         let kind = match index.source() {
             Source::Hash => Kind::Hash,
             Source::Json => Kind::Json,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_acl::User;
-use dstore_search::Index;
+use dstore_search::IndexDefinition;
 
 use crate::eval::catalog::INDEXED_DB;
 use crate::eval::evaluation::{Command, Evaluation};
@@ -30,12 +30,12 @@ impl<'a> Rights<'a> {
     }
 
     /// The stored form of the user; none if it owns all keys of the index.
-    pub(super) fn record(&self, index: &Index) -> Option<Bytes> {
+    pub(super) fn record(&self, index: &IndexDefinition) -> Option<Bytes> {
         self.user.as_ref().filter(|_| self.check_prefixes(index).is_err()).map(|user| user.record())
     }
 
     /// All that [`Rights::may_read`] depends on; none if the user owns all keys of the index.
-    pub(super) fn restriction(&self, index: &Index) -> Option<Vec<u8>> {
+    pub(super) fn restriction(&self, index: &IndexDefinition) -> Option<Vec<u8>> {
         let (record, Command { spec, args }) = (self.record(index)?, self.command);
         Some([spec.full_name.as_bytes(), b" ", &args[1].len().to_be_bytes(), &args[1], &record].concat())
     }
@@ -45,7 +45,7 @@ impl<'a> Rights<'a> {
     }
 
     /// Fails unless the user may read and write all keys of an index. Otherwise one tenant could drop the index of another.
-    pub(super) fn check_prefixes(&self, index: &Index) -> Result<(), Stop> {
+    pub(super) fn check_prefixes(&self, index: &IndexDefinition) -> Result<(), Stop> {
         let owns =
             |user: &Arc<User>| user.owns_prefixes(self.command.spec, self.command.args, INDEXED_DB, index.prefixes());
         if self.user.as_ref().is_none_or(owns) { Ok(()) } else { Err(Stop::error(NO_PERMISSION)) }

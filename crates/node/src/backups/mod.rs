@@ -378,7 +378,7 @@ fn behind(kind: Kind, range: RangeId, Position { index, term }: Position) -> Wan
     Wanted { kind: kind.into(), range: range.0, index: index.0, term: Some(term.0), ..Wanted::default() }
 }
 
-/// The cluster's feature level. Every node has the library, which stores it.
+/// The cluster's feature level. Every node has the metadata, which stores it.
 fn level<E: Engine>(ranges: &Ranges<E>) -> Result<u32, NodeError> {
     Ok(ranges.engine().get(&local::level_key(METADATA_RANGE))?.map_or(0, |stored| decode_level(&stored)))
 }

@@ -292,7 +292,7 @@ fn check(now: Now, wanted: &Check, ranges: &mut impl Store) -> Answer {
     })
 }
 
-/// The first key of the range behind the one that ends here. The library follows the keys of clients, and is the last.
+/// The first key of the range behind the one that ends here. The metadata range follows the keys of clients, and is the last.
 fn key_behind(end: &Bytes) -> Option<Bytes> {
     if *end == key::user_span().end {
         return Some(metadata_span().start);

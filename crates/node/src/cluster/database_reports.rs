@@ -108,7 +108,7 @@ impl Controller {
         }
         reports.hear(now, ranges.me(), report);
         reports.counts.retain(|node, _| !registry.is_removed(*node));
-        if !ranges.library_status().is_some_and(|library| library.shared.has_limit()) {
+        if !ranges.metadata_status().is_some_and(|metadata| metadata.shared.has_limit()) {
             reports.bytes = None;
         }
     }

@@ -83,7 +83,7 @@ impl Gossip {
             is_complete,
             system_index: system_index(ranges).0,
             free_bytes,
-            library: ranges.library_report(now.mono),
+            metadata: ranges.metadata_report(now.mono),
         };
         for id in ids {
             report.ranges.extend(ranges.range_report(now, id)?);
@@ -101,7 +101,7 @@ impl Gossip {
             from,
             Heard { at: now.mono, free_bytes: report.free_bytes, system_index: Some(LogIndex(report.system_index)) },
         );
-        ranges.hear_library(now, from, report.library.unwrap_or_default());
+        ranges.hear_metadata(now, from, report.metadata.unwrap_or_default());
         if report.is_complete {
             let led = BTreeSet::from_iter(report.ranges.iter().map(|range| range.range));
             ranges.reports_mut().doubt(|reported| reported.leader == from && !led.contains(&reported.report.range));
@@ -141,7 +141,7 @@ fn send(report: &NodeReport, peers: &[NodeId], out: &mut Outbox) {
         let halves = report.ranges.chunks(report.ranges.len().div_ceil(2));
         return halves.for_each(|half| {
             send(
-                &NodeReport { ranges: half.to_vec(), is_complete: false, library: report.library.clone(), ..*report },
+                &NodeReport { ranges: half.to_vec(), is_complete: false, metadata: report.metadata.clone(), ..*report },
                 peers,
                 out,
             )

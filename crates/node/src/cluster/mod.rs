@@ -137,7 +137,7 @@ impl Controller {
         // Report first, so that the peer has it before any election message.
         out.extend([self.health.report_to(now, peer), self.membership.greet(peer, ranges)]);
         // In a new cluster a founder starts the election at once instead of waiting for a timeout: the first for the first user
-        // range, the library and the system range, the next for the next range, and so on.
+        // range, the metadata range and the system range, the next for the next range, and so on.
         for range in Vec::from_iter(ranges.ids()) {
             let turn = range.0.saturating_sub(METADATA_RANGE.0) as usize;
             if self.founders.get(turn % self.founders.len().max(1)) == Some(&ranges.me()) {

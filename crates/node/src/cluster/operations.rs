@@ -213,7 +213,7 @@ impl Controller {
         let mut all = Vec::from_iter(descriptors.open_plans().map(|plan| Operation {
             kind: kind_name(plan).to_owned(),
             ranges: [plan.left].into_iter().chain((plan.kind() == ReshapeKind::Merge).then_some(plan.right)).collect(),
-            key: cut(&plan.cut),
+            key: cut(&plan.split_key),
             nodes: Vec::new(),
             age_s: self.timers.age_s(plan),
             is_cancelled: plan.is_cancelled,

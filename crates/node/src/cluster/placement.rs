@@ -71,10 +71,10 @@ impl Placement {
             replica.shape.is_none_or(|shape| shape.phase.is_none() && shape.generation < descriptors.horizon());
         let may_change = self.is_informed && is_at_rest && !descriptors.is_reshaping(id);
         if !single_range::follows_assignment(id, replica.shape) {
-            // The planner does not see the system range. That follows the library, whose report names extra voters during a change.
+            // The planner does not see the system range. That follows the metadata range, whose report names extra voters during a change.
             let told = ranges.reports().get(descriptors.core()).filter(|it| it.is_current && id == SYSTEM_RANGE);
             let is_settled = |voters: &Vec<NodeId>| {
-                ranges.library_status().is_some_and(|library| library.members.voters() == voters)
+                ranges.metadata_status().is_some_and(|metadata| metadata.members.voters() == voters)
             };
             let followed = || told.map(|it| ids(&it.report.voters)).filter(is_settled);
             let voters = descriptors.assignment(descriptors.core()).map(|it| ids(&it.voters)).or_else(followed);

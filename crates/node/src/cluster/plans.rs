@@ -62,7 +62,7 @@ pub(super) fn administer(now: Now, wanted: &Reshape, controller: &Controller, ra
         }
         (None, _) => return refuse(NEEDS_CONSENT),
     };
-    if !is_valid_cut(&wanted.cut, ranges.limits().commands.key_bytes_max) {
+    if !is_valid_split_key(&wanted.split_key, ranges.limits().commands.key_bytes_max) {
         return refuse("a range cannot begin there: the key is too long, or the database does not exist");
     }
     if logged.as_ref() != Some(last) {
@@ -80,29 +80,32 @@ fn reshape(
     ranges: &mut impl Store,
 ) -> Answer {
     let kind = wanted.kind();
-    let begins_range = |range: &Descriptor| range.start == wanted.cut;
-    let (exists, is_first) = (descriptors.ranges.values().any(begins_range), wanted.cut == key::db_span(0).start);
+    let begins_range = |range: &Descriptor| range.start == wanted.split_key;
+    let (exists, is_first) = (descriptors.ranges.values().any(begins_range), wanted.split_key == key::db_span(0).start);
     let has_begun = (1..=last.number).contains(&wanted.plan);
     let is_cancelled = last.cancelled.contains(&wanted.plan);
     // A cancelled plan may still take effect, so the answer waits for its end if that is near.
     let is_open =
         |plan: &Plan| plan.number == wanted.plan && !(is_cancelled && controller.timers.may_pass(plan, ranges));
-    let same = last.open().find(|plan| (plan.kind(), &plan.cut) == (kind, &wanted.cut) && !plan.is_cancelled);
+    let same =
+        last.open().find(|plan| (plan.kind(), &plan.split_key) == (kind, &wanted.split_key) && !plan.is_cancelled);
     let waiting = Administered { plan: same.map_or(wanted.plan, |plan| plan.number), ..pending("") };
-    let is_changing = |plan: &Plan| plan.cut == wanted.cut && !controller.timers.may_pass(plan, ranges);
+    let is_changing = |plan: &Plan| plan.split_key == wanted.split_key && !controller.timers.may_pass(plan, ranges);
     match kind {
         _ if same.is_some() || last.open().any(is_open) => Ok(waiting),
         _ if is_cancelled && exists == (kind == ReshapeKind::Merge) => refuse(CANCELLED),
         _ if last.open().any(is_changing) => Ok(waiting),
-        ReshapeKind::Split if exists && last.open().any(|plan| plan.cut == wanted.cut) => {
+        ReshapeKind::Split if exists && last.open().any(|plan| plan.split_key == wanted.split_key) => {
             refuse("a merge at that key has not ended; see `dstore cluster operations`")
         }
-        ReshapeKind::Split if descriptors.ranges.values().any(|range| begins_range(range) && range.has_planned_cut) => {
+        ReshapeKind::Split
+            if descriptors.ranges.values().any(|range| begins_range(range) && range.has_planned_split) =>
+        {
             // The cut is the operator's from now on: the planner must not remove it.
             if let Some(range) =
-                range_around(&wanted.cut, descriptors).filter(|_| super::rebalancer::is_settled(ranges))
+                range_around(&wanted.split_key, descriptors).filter(|_| super::rebalancer::is_settled(ranges))
             {
-                ranges.write_system(now, put(&Descriptor { has_planned_cut: false, ..range.clone() }));
+                ranges.write_system(now, put(&Descriptor { has_planned_split: false, ..range.clone() }));
             }
             Ok(pending(""))
         }
@@ -123,7 +126,7 @@ fn reshape(
         _ if is_node_leaving(controller.registry(), ranges) => {
             refuse("a node is being removed; try again when it has left")
         }
-        _ => plan_for(kind, &wanted.cut, descriptors)
+        _ => plan_for(kind, &wanted.split_key, descriptors)
             .map_or(Ok(pending("")), |plan| begin(now, &plan, controller, ranges)),
     }
 }
@@ -183,20 +186,20 @@ pub(super) fn is_node_leaving(registry: &Registry, ranges: &impl Store) -> bool 
 /// Begins the planner's split of a range, or its merge into its left neighbour. False if the range's leader has yet to find a cut.
 pub(super) fn begin_planned(now: Now, kind: ReshapeKind, range: RangeId, ranges: &mut impl Store) -> bool {
     let (descriptors, key_bytes_max) = (ranges.descriptors(), ranges.limits().commands.key_bytes_max);
-    let cut = if kind == ReshapeKind::Merge || range == descriptors.core() {
+    let split_key = if kind == ReshapeKind::Merge || range == descriptors.core() {
         descriptors.start_of(range)
     } else {
-        let is_inside = |cut: &Bytes| {
-            range_around(cut, descriptors).is_some_and(|owner| owner.range == range.0 && owner.start < cut)
+        let is_inside = |split_key: &Bytes| {
+            range_around(split_key, descriptors).is_some_and(|owner| owner.range == range.0 && owner.start < split_key)
         };
         ranges
             .reports()
             .get(range)
-            .and_then(|it| it.report.cut.as_ref())
-            .filter(|cut| is_valid_cut(cut, key_bytes_max) && is_inside(cut))
-            .filter(|cut| !descriptors.policy.as_ref().is_some_and(|policy| policy.forbids_cut(cut)))
+            .and_then(|it| it.report.split_key.as_ref())
+            .filter(|split_key| is_valid_split_key(split_key, key_bytes_max) && is_inside(split_key))
+            .filter(|split_key| !descriptors.policy.as_ref().is_some_and(|policy| policy.forbids_split_at(split_key)))
     };
-    let Some(plan) = cut.and_then(|cut| plan_for(kind, cut, descriptors)) else { return false };
+    let Some(plan) = split_key.and_then(|split_key| plan_for(kind, split_key, descriptors)) else { return false };
     if rival_of(&plan).is_none() {
         ranges.write_system(now, metadata::put(system::plan_key(), &Plan { is_planned: true, ..plan }));
     }
@@ -209,26 +212,34 @@ fn range_around<'a>(data_key: &[u8], descriptors: &'a Descriptors) -> Option<&'a
 }
 
 /// Whether a range may begin at these bytes: they are the prefix of a key.
-fn is_valid_cut(cut: &[u8], key_bytes_max: usize) -> bool {
-    let head = key::named_like(cut);
+fn is_valid_split_key(split_key: &[u8], key_bytes_max: usize) -> bool {
+    let head = key::named_like(split_key);
     let is_sound =
         |name: key::UserKey<'_>| name.sub.is_empty() && name.db < DATABASES && name.key.len() <= key_bytes_max;
-    key::is_users(cut) && cut.len() >= 2 && key::decode(&head).is_ok_and(is_sound)
+    key::is_users(split_key) && split_key.len() >= 2 && key::decode(&head).is_ok_and(is_sound)
 }
 
 /// The next plan on the way to making or removing a cut, with the open ones parked in it.
-fn plan_for(kind: ReshapeKind, cut: &Bytes, descriptors: &Descriptors) -> Option<Plan> {
+fn plan_for(kind: ReshapeKind, split_key: &Bytes, descriptors: &Descriptors) -> Option<Plan> {
     let last = descriptors.plan.clone()?;
     let number = last.number + 1;
-    let owner = range_around(cut, descriptors)?.range;
-    let (cut, left, right) = if !descriptors.ranges.contains_key(&METADATA_RANGE) {
+    let owner = range_around(split_key, descriptors)?.range;
+    let (split_key, left, right) = if !descriptors.ranges.contains_key(&METADATA_RANGE) {
         (metadata_span().start, USER_RANGE.0, METADATA_RANGE.0)
     } else if kind == ReshapeKind::Split {
-        (cut.clone(), owner, number)
+        (split_key.clone(), owner, number)
     } else {
-        (cut.clone(), descriptors.ranges.values().find(|left| left.end == cut)?.range, owner)
+        (split_key.clone(), descriptors.ranges.values().find(|left| left.end == split_key)?.range, owner)
     };
-    Some(last.followed_by(Plan { number, kind: kind.into(), cut, left, right, is_running: true, ..Plan::default() }))
+    Some(last.followed_by(Plan {
+        number,
+        kind: kind.into(),
+        split_key,
+        left,
+        right,
+        is_running: true,
+        ..Plan::default()
+    }))
 }
 
 /// Takes the steps of an open plan that are due at this node. True if it has just ended a merge of the planner that was not declined.
@@ -275,16 +286,22 @@ fn result_of(plan: &Plan, ranges: &impl Store) -> Option<Vec<WriteOp>> {
     let mut left = Descriptor { end: shape.span.end.clone(), generation: plan.number, ..before.clone() };
     if plan.kind() == ReshapeKind::Merge {
         // If the left range has declined, the right one must see that first.
-        return (left.end > plan.cut).then(|| vec![put(&left), WriteOp::Delete { key: system::descriptor_key(right) }]);
+        return (left.end > plan.split_key)
+            .then(|| vec![put(&left), WriteOp::Delete { key: system::descriptor_key(right) }]);
     }
-    if plan.is_cancelled && left.end > plan.cut {
+    if plan.is_cancelled && left.end > plan.split_key {
         return Some(vec![put(&left)]);
     }
     // A report proves that a majority has the child. Before that, no node may drop the parent.
     ranges.reports().get(right)?;
-    let end = if plan.cut[..] == [tag::LIBRARY] { metadata_span().end } else { before.end.clone() };
-    let child =
-        Descriptor { range: right.0, start: plan.cut.clone(), end, has_planned_cut: plan.is_planned, ..left.clone() };
+    let end = if plan.split_key[..] == [tag::LIBRARY] { metadata_span().end } else { before.end.clone() };
+    let child = Descriptor {
+        range: right.0,
+        start: plan.split_key.clone(),
+        end,
+        has_planned_split: plan.is_planned,
+        ..left.clone()
+    };
     if right == METADATA_RANGE {
         // The assignment of the only range has named its voters, not its copies.
         left.assignment = None;

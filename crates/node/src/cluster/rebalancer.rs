@@ -92,10 +92,12 @@ impl Controller {
         let (policy, traffic) = (policy(ranges), self.traffic.of_cluster());
         let mut states = Vec::from_iter(with_keys.iter().copied().map(state));
         for (pair, state) in with_keys.windows(2).zip(states.iter_mut().skip(1)) {
-            let cut = &pair[1].start;
-            let was_forced = || policy.learned_spans(now.wall_ms()).any(|span| span.start < *cut && *cut < span.end);
+            let split_key = &pair[1].start;
+            let was_forced =
+                || policy.learned_spans(now.wall_ms()).any(|span| span.start < *split_key && *split_key < span.end);
             let crossing = traffic.between(pair[0].range, pair[1].range).filter(|_| !was_forced());
-            (state.parts_prefix, state.crossing) = (policy.forbids_cut(cut), crossing.map_or(0, |it| it.load));
+            (state.parts_prefix, state.crossing) =
+                (policy.forbids_split_at(split_key), crossing.map_or(0, |it| it.load));
         }
         let core = descriptors.ranges.get(&descriptors.core()).map(state).unwrap_or_default();
         // All founders vote, however many they are, and a repair does not change their number.
@@ -130,10 +132,11 @@ impl Controller {
     }
 
     fn range_state(&self, now: Time, descriptor: &Descriptor, ranges: &impl Store) -> RangeState {
-        let Descriptor { range: id, has_planned_cut, generation, .. } = *descriptor;
+        let Descriptor { range: id, has_planned_split, generation, .. } = *descriptor;
         let (assignment, is_reshaping) =
             (descriptor.assignment.clone(), ranges.descriptors().is_reshaping(RangeId(id)));
-        let state = RangeState { id: RangeId(id), assignment, has_planned_cut, is_reshaping, ..RangeState::default() };
+        let state =
+            RangeState { id: RangeId(id), assignment, has_planned_split, is_reshaping, ..RangeState::default() };
         let Some(reported) = ranges.reports().get(RangeId(id)) else { return state };
         let led_since =
             self.rebalancer.ordered_at.get(&RangeId(id)).map_or(reported.led_since, |at| reported.led_since.max(*at));
@@ -146,7 +149,7 @@ impl Controller {
             reads: report.reads,
             writes: report.writes,
             is_reshaping: is_reshaping || is_busy || reported.generation().max(1) < generation,
-            lacks_cut: report.cut.as_ref().is_some_and(|cut| cut.is_empty())
+            lacks_split_key: report.split_key.as_ref().is_some_and(|split_key| split_key.is_empty())
                 || plans::has_most_ranges(ranges.descriptors()),
             reshaped_ms: now.since(reported.shaped_since).as_millis() as u64,
             led_ms: now.since(led_since).as_millis() as u64,
@@ -179,7 +182,7 @@ impl Controller {
                 }
                 Step::Split(range, reason) => {
                     if !plans::begin_planned(now, ReshapeKind::Split, range, ranges) {
-                        let directive = Some(Directive::FindCut(reason == Reason::Load));
+                        let directive = Some(Directive::FindSplitKey(reason == Reason::Load));
                         self.order(now, Order { range: range.0, directive }, ranges, out);
                     }
                 }
@@ -196,7 +199,7 @@ impl Controller {
             let (mut policy, group) = (policy(ranges), group_of(&(first.clone(), last.clone())));
             // The keys are shortened, and the span must still have the cut inside.
             let behind = |key: &Bytes| Bytes::from([key, &[0xff][..]].concat());
-            policy.learn(now.wall_ms(), group.start..group.end.max(behind(last)).max(behind(&plan.cut)));
+            policy.learn(now.wall_ms(), group.start..group.end.max(behind(last)).max(behind(&plan.split_key)));
             tracing::info!(
                 "ranges {} and {} are merged again: {commands} commands a second needed both",
                 plan.left,
@@ -221,8 +224,8 @@ impl Controller {
             Some(Directive::HandOver(to)) => {
                 self.health.hand_over(now, range, NodeId(to), self.membership.registry(), ranges)
             }
-            Some(Directive::FindCut(by_load)) => {
-                ranges.send(now, range, RangeCommand::FindCut { by_load, policy: Box::new(policy(ranges)) });
+            Some(Directive::FindSplitKey(by_load)) => {
+                ranges.send(now, range, RangeCommand::FindSplitKey { by_load, policy: Box::new(policy(ranges)) });
             }
             None => {}
         }

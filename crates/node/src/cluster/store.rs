@@ -15,7 +15,7 @@ use dstore_storage::snapshot::Export;
 use dstore_storage::{Log, RangeId, Reader, WriteOp};
 use dstore_wire::messages::SnapshotOpening;
 use dstore_wire::operations::{Inspect, Inspected};
-use dstore_wire::placement::{LibraryReport, RangeReport, ReplicaReservation};
+use dstore_wire::placement::{MetadataReport, RangeReport, ReplicaReservation};
 use dstore_wire::{NodeLimits, Now};
 
 use crate::descriptors::Descriptors;
@@ -66,22 +66,22 @@ pub(crate) trait Store {
     /// Whether this node has a replica that is expected to follow its leader closely. Any other may be empty, or lag for ever.
     fn is_in_use(&self, id: RangeId) -> bool;
     /// The status of the replica with scripts, users and settings.
-    fn library_status(&self) -> Option<ReplicaStatus<'_>>;
+    fn metadata_status(&self) -> Option<ReplicaStatus<'_>>;
     /// Whether a node is, was or will be a member of any replica, as far as the logs tell.
     fn may_belong(&self, node: NodeId) -> bool;
-    /// Whether this node has the latest library, and no replica in use has more unapplied entries than `lag_max`.
+    /// Whether this node has the latest metadata, and no replica in use has more unapplied entries than `lag_max`.
     fn is_caught_up(&self, now: Time, lag_max: u64) -> bool;
     /// The report on a range for other nodes, if this node leads the range and has applied an entry of its own term.
     fn range_report(&self, now: Now, id: RangeId) -> Result<Option<RangeReport>, NodeError>;
-    /// The report on this node's replica of the library.
-    fn library_report(&self, now: Time) -> Option<LibraryReport>;
+    /// The report on this node's replica of the metadata range.
+    fn metadata_report(&self, now: Time) -> Option<MetadataReport>;
     /// Reads a record of the system range, including all writes that were sent to it and are not applied yet.
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError>;
 
     /// Sends a command to a replica, if there is one. A failure of the engine stops the node at the end of the turn.
     fn send(&mut self, now: Now, id: RangeId, command: RangeCommand);
-    /// Takes in a node's report on its replica of the library.
-    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryReport);
+    /// Takes in a node's report on its replica of the metadata range.
+    fn hear_metadata(&mut self, now: Now, from: NodeId, report: MetadataReport);
 
     /// Starts to transfer the leadership of a range to `to`, or to the best voter. Returns the successor.
     fn hand_over(&mut self, now: Now, id: RangeId, to: Option<NodeId>) -> Result<NodeId, HandOverError>;

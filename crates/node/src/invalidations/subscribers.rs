@@ -26,7 +26,7 @@ pub(crate) struct Subscribers {
     /// When this node last began to lead a range.
     took_office_at: Time,
     /// Whether the key space is cut. Until then every node applies all entries, and no changes are sent.
-    is_cut: bool,
+    is_split: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
 }
@@ -42,9 +42,9 @@ struct Subscriber {
 }
 
 impl Subscriber {
-    fn post(&mut self, to: NodeId, is_cut: bool, message: Invalidation, out: &mut Outbox) {
+    fn post(&mut self, to: NodeId, is_split: bool, message: Invalidation, out: &mut Outbox) {
         self.sent += 1;
-        let is_whole = is_cut && self.wants_all && self.until.is_some();
+        let is_whole = is_split && self.wants_all && self.until.is_some();
         let body = INVALIDATION.encode(&Invalidation { number: self.sent, is_whole, ..message });
         out.push_back(Output::Send { to, method: INVALIDATION.number, body });
     }
@@ -57,8 +57,8 @@ impl Subscribers {
     }
 
     /// The key space is cut.
-    pub(crate) fn note_cut(&mut self) {
-        self.is_cut = true;
+    pub(crate) fn note_split(&mut self) {
+        self.is_split = true;
     }
 
     /// This node begins to lead a range.
@@ -74,10 +74,10 @@ impl Subscribers {
         subscriber.wants_all = wanted.wants_all;
         let was_subscribed = subscriber.until.replace(now + SUBSCRIBED_FOR).is_some();
         if wanted.renews && !was_subscribed {
-            subscriber.post(from.node, self.is_cut, Invalidation { all: true, ..Invalidation::default() }, out);
+            subscriber.post(from.node, self.is_split, Invalidation { all: true, ..Invalidation::default() }, out);
         } else if !wanted.renews && wanted.wants_all {
             let settled_us = Some(now.since(self.took_office_at).as_micros() as u64);
-            subscriber.post(from.node, self.is_cut, Invalidation { settled_us, ..Invalidation::default() }, out);
+            subscriber.post(from.node, self.is_split, Invalidation { settled_us, ..Invalidation::default() }, out);
         }
     }
 
@@ -85,7 +85,7 @@ impl Subscribers {
     pub(crate) fn tick(&mut self, now: Time, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
             let all = subscriber.until.take_if(|until| *until <= now).is_some();
-            subscriber.post(*node, self.is_cut, Invalidation { all, ..Invalidation::default() }, out);
+            subscriber.post(*node, self.is_split, Invalidation { all, ..Invalidation::default() }, out);
         }
     }
 
@@ -103,7 +103,7 @@ impl Subscribers {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
             if subscriber.wants_all || !replica.is_some_and(|replica| applies_entries(*node, replica)) {
                 for message in messages(*node, range, changes) {
-                    subscriber.post(*node, self.is_cut, message, out);
+                    subscriber.post(*node, self.is_split, message, out);
                 }
             }
         }
@@ -122,7 +122,7 @@ impl Subscribers {
             if (1..=MESSAGE_BYTES_MAX).contains(&own.clone().map(|(key, _)| bytes_of(key)).sum()) {
                 let keys = own.map(|(key, writer)| changed_key(*node, key, Some(*writer))).collect();
                 let writers = Some(Writers { range: range.0, term: entry.term.0, index: entry.index.0, keys });
-                subscriber.post(*node, self.is_cut, Invalidation { writers, ..Invalidation::default() }, out);
+                subscriber.post(*node, self.is_split, Invalidation { writers, ..Invalidation::default() }, out);
             }
         }
     }
@@ -130,7 +130,7 @@ impl Subscribers {
     /// Tells all subscribers of a flush that has found nothing to delete.
     pub(crate) fn publish_flush(&mut self, out: &mut Outbox) {
         for (node, subscriber) in self.all.iter_mut().filter(|(_, it)| it.until.is_some()) {
-            subscriber.post(*node, self.is_cut, Invalidation { is_flush: true, ..Invalidation::default() }, out);
+            subscriber.post(*node, self.is_split, Invalidation { is_flush: true, ..Invalidation::default() }, out);
         }
     }
 }

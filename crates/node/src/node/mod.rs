@@ -55,7 +55,7 @@ use crate::job::ReadDone;
 use crate::metadata::USER_RANGE;
 use crate::operator_calls::OperatorCalls;
 use crate::output::{Caller, Outbox, Output};
-use crate::ranges::{Ranges, Resources, libraries, reporting};
+use crate::ranges::{Ranges, Resources, metadata_replicas, reporting};
 use crate::sync_times::SyncTimes;
 
 /// Interval of the parts' periodic work.
@@ -147,7 +147,7 @@ impl<E: Engine> Node<E> {
         let resources = Resources { identity, engine, log, limits: limits.clone(), pool, seed };
         let voters: Vec<_> = founders.iter().map(|member| member.node).collect();
         let mut ranges = Ranges::open(now, resources, &voters, &parts.cuts)?;
-        libraries::open(&mut ranges)?;
+        metadata_replicas::open(&mut ranges)?;
         let own = NodeRecord {
             node: identity.node.0,
             incarnation: identity.incarnation.0,
@@ -297,8 +297,8 @@ impl<E: Engine> Node<E> {
                     self.pass_outcome(now, outcome, &mut notes);
                     continue;
                 }
-                FromRange::Guest(guest) => {
-                    self.gateway.dispatcher.handle_guest(now.mono, range, *guest);
+                FromRange::ForwardedRequest(forwarded) => {
+                    self.gateway.dispatcher.handle_forwarded(now.mono, range, *forwarded);
                     continue;
                 }
                 FromRange::Event(event) => {

@@ -22,7 +22,7 @@ use dstore_wire::placement::{INVALIDATION, NODE_REPORT, ORDER, RESERVE_REPLICA, 
 use dstore_wire::rollback::{DiskPoint, TESTIFY};
 use dstore_wire::traffic::TRAFFIC;
 use dstore_wire::upgrade::FENCED;
-use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Way};
+use dstore_wire::{Execute, Executed, LaneId, Now, Origin, RaftBody, Refused, ReplyTo, Request, Routing};
 use prost::Message as _;
 
 use super::Node;
@@ -129,8 +129,8 @@ impl<E: Engine> Node<E> {
                 self.follow_changes(now, false);
             }
             number if number == USES.number => {
-                if let Some(library) = ranges.library() {
-                    ranges.send(now, library.id(), RangeCommand::HearUses(decode(body)));
+                if let Some(metadata) = ranges.metadata_range() {
+                    ranges.send(now, metadata.id(), RangeCommand::HearUses(decode(body)));
                 }
             }
             number if number == DATABASE_REPORT.number => {
@@ -287,8 +287,8 @@ impl<E: Engine> Node<E> {
                 }
                 let origin = Origin::from_numbers(from.node.0, incarnation, connection);
                 let (reply_to, batch) = (ReplyTo::Peer { request, fetches }, Arc::new(batch));
-                let way = if is_for_home { Way::ToHome } else { Way::Direct };
-                let asked = Request { reply_to, origin, is_remembered: true, way, batch };
+                let routing = if is_for_home { Routing::ToHome } else { Routing::Direct };
+                let asked = Request { reply_to, origin, is_remembered: true, routing, batch };
                 replica.handle_remote_request(now, asked, (dstore_storage::Term(term), epoch), is_congested)?;
                 self.drain_range(now, range);
                 return self.process.take_failure();

@@ -15,7 +15,7 @@ use super::Node;
 use crate::NodeError;
 use crate::cluster::store::Store;
 use crate::invalidations::with_writer;
-use crate::ranges::{libraries, reporting};
+use crate::ranges::{metadata_replicas, reporting};
 
 impl<E: Engine> Node<E> {
     /// Takes in the state of a range after its turn, or its report.
@@ -29,7 +29,7 @@ impl<E: Engine> Node<E> {
         if !self.ranges.key_space().has_split() {
             return self.set_route(now, range, Route { leader, is_served_here, ..Route::default() });
         }
-        self.subscribers.note_cut();
+        self.subscribers.note_split();
         if let Some(Shape { span, generation, .. }) = self.ranges.shape(range) {
             self.gateway.dispatcher.sender.ranges_mut().learn(range, (&span.start, &span.end), *generation);
         }
@@ -67,13 +67,13 @@ impl<E: Engine> Node<E> {
 
     /// Once a second: passes on which ranges are down, and hands over those that this node cannot serve.
     pub(super) fn tick_outages(&mut self, now: Now) {
-        let hears_majority = libraries::hears_majority(now.mono, &self.ranges);
+        let hears_majority = metadata_replicas::hears_majority(now.mono, &self.ranges);
         self.gateway.dispatcher.set_cluster(self.cluster.level() >= ISOLATION, hears_majority);
         self.ranges.leaderless().into_iter().for_each(|range| self.update_route(now, range));
-        if let Err(error) = libraries::use_unfinished_change(now, &mut self.ranges) {
+        if let Err(error) = metadata_replicas::use_unfinished_change(now, &mut self.ranges) {
             self.process.fail(error);
         }
-        libraries::tick(now, &mut self.ranges);
+        metadata_replicas::tick(now, &mut self.ranges);
     }
 
     fn set_route(&mut self, now: Now, range: RangeId, route: Route) {

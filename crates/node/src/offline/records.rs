@@ -1,6 +1,6 @@
 //! The records with which restored or recovered ranges begin in a new cluster.
 //!
-//! Each range has one node at first. The *first node* has the system range and the library, and describes all ranges. Other nodes bring
+//! Each range has one node at first. The *first node* has the system range and the metadata range, and describes all ranges. Other nodes bring
 //! their ranges when they join.
 
 use std::ops::Range;
@@ -31,10 +31,10 @@ pub struct NewRange {
 
 impl NewRange {
     /// Its records without any key. `last` is the last stamp in the cluster.
-    pub(crate) fn begin(&self, last: Stamp, library_version: u64) -> Vec<WriteOp> {
+    pub(crate) fn begin(&self, last: Stamp, metadata_version: u64) -> Vec<WriteOp> {
         let mut ops = begin_restored(self.range, self.node, last);
         ops.push(WriteOp::Put { key: local::span_key(self.range), value: self.shape.encode() });
-        ops.push(put_number(local::library_version_key(self.range), library_version));
+        ops.push(put_number(local::library_version_key(self.range), metadata_version));
         // Its first leader raises it to the cluster's level.
         ops.push(encode_level(local::level_key(self.range), AUTOMATIC_MAX));
         ops
@@ -54,7 +54,7 @@ impl NewRange {
             *bytes += size_of_record(key, stored);
             Some(())
         })?;
-        // With version 0, it would run commands before its node has the library.
+        // With version 0, it would run commands before its node has the metadata.
         let mut ops = self.begin(last, 1);
         ops.push(encode_level(local::level_key(self.range), level));
         for (db, (keys, bytes)) in (0..DATABASES).zip(sums) {
@@ -95,7 +95,7 @@ pub(super) fn describe(data: &dyn Reader, ranges: &[NewRange], id_max: u64) -> R
             replicas: vec![node],
             generation,
             assignment: (range != METADATA_RANGE).then(|| Assignment { voters: vec![node], ..Assignment::default() }),
-            has_planned_cut: known.map_or(range > METADATA_RANGE, |known| known.has_planned_cut),
+            has_planned_split: known.map_or(range > METADATA_RANGE, |known| known.has_planned_split),
         };
         ops.push(metadata::put(key, &descriptor));
     }

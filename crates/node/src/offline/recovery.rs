@@ -59,9 +59,9 @@ pub enum RecoveryError {
          Recover several survivors together, with --inventory and --with"
     )]
     MissingRange,
-    /// No survivor has the library.
+    /// No survivor has the metadata.
     #[error("no survivor has the library: if the cluster has one range, recover one survivor alone, without --with")]
-    NoLibrary,
+    NoMetadata,
     /// The node's replicas are not those of its inventory.
     #[error(
         "this node has run since its inventory was written: write that again, and give the new one to all survivors"

@@ -63,8 +63,8 @@ impl Survey {
             shapes.insert(range, stored_shape(data, range)?);
         }
         // Once the key space is cut, range 1 is like any other: it may be dropped, or may never have come.
-        let is_cut = shapes.values().any(Option::is_some) || departed_at(data, USER_RANGE)?.is_some();
-        if is_cut && metadata::applied(data, USER_RANGE)?.position == Position::default() {
+        let is_split = shapes.values().any(Option::is_some) || departed_at(data, USER_RANGE)?.is_some();
+        if is_split && metadata::applied(data, USER_RANGE)?.position == Position::default() {
             shapes.remove(&USER_RANGE);
         }
         let replaces = |new: &Shape, old: &Shape| new.overlaps(old) && new.generation > old.generation;

@@ -1,7 +1,7 @@
 //! [`JointRecovery`]: several survivors, each with some ranges, continue as a new cluster. No data moves between them.
 //!
 //! Each computes the same choice from the [inventories](Inventory) of all: for each key, the newest replica. It keeps its chosen replicas
-//! as [`Recovery`] does, and deletes the others. The survivor with the chosen library is the [first node](super::records).
+//! as [`Recovery`] does, and deletes the others. The survivor with the chosen metadata is the [first node](super::records).
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -55,7 +55,7 @@ impl JointRecovery {
     ///
     /// # Errors
     ///
-    /// No survivor has the library.
+    /// No survivor has the metadata.
     pub fn plan(inventories: &[Inventory]) -> Result<JointRecovery, RecoveryError> {
         let replicas =
             inventories.iter().flat_map(|survivor| survivor.replicas.iter().map(move |replica| (survivor, replica)));
@@ -75,7 +75,7 @@ impl JointRecovery {
                 stamp: Stamp::from_u64(replica.stamp),
             });
         }
-        let first = chosen.iter().find(|it| it.new.range == METADATA_RANGE).ok_or(RecoveryError::NoLibrary)?.new.node;
+        let first = chosen.iter().find(|it| it.new.range == METADATA_RANGE).ok_or(RecoveryError::NoMetadata)?.new.node;
         let mut lost = Vec::new();
         for span in gaps(tag::USER..tag::USER + 1, chosen.iter().map(|it| it.new.shape.span.clone())) {
             let generation = id_max.saturating_add(1 + lost.len() as u64);
@@ -144,7 +144,7 @@ impl JointRecovery {
         let is_own = |range| all.iter().any(|new| new.range == range && new.node == own.successor);
         if is_first {
             let last = self.chosen.iter().map(|it| it.stamp).max().unwrap_or(Stamp::ZERO);
-            ops.extend(self.lost.iter().flat_map(|new| new.begin(last, self.ledger.library_version(new.range))));
+            ops.extend(self.lost.iter().flat_map(|new| new.begin(last, self.ledger.metadata_version(new.range))));
             ops.extend(describe(data, &all, self.id_max)?);
             // A founder would begin it anew.
             ops.extend((!is_own(USER_RANGE)).then(|| Tombstone::Departed(EntryId::default()).put(USER_RANGE)));
@@ -207,13 +207,13 @@ mod tests {
 
     /// The chosen ranges with their survivors, and the lost ones.
     fn plan(survivors: &[&[Row]]) -> String {
-        let cut = |letter| match letter {
+        let split_key = |letter| match letter {
             b'<' => Bytes::from(vec![tag::USER]),
             b'>' => Bytes::from(vec![tag::USER + 1]),
             _ => Bytes::from(vec![tag::USER, 0, letter]),
         };
         let replica = |&(range, &[start, end], generation, term, index): &Row| {
-            let span = if range == METADATA_RANGE.0 { metadata_span() } else { cut(start)..cut(end) };
+            let span = if range == METADATA_RANGE.0 { metadata_span() } else { split_key(start)..split_key(end) };
             Replica {
                 range,
                 shape: Shape { span, generation, phase: None }.encode(),

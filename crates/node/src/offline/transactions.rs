@@ -21,7 +21,7 @@ use crate::metadata::{self, USER_RANGE};
 pub(super) struct Ledger {
     records: BTreeMap<([u64; 3], RangeId), Record>,
     balances: BTreeMap<RangeId, u64>,
-    library_versions: BTreeMap<RangeId, u64>,
+    metadata_versions: BTreeMap<RangeId, u64>,
 }
 
 /// One range's share of a ledger, without keys and values.
@@ -30,7 +30,7 @@ pub(super) struct Account {
     #[prost(fixed64, tag = "1")]
     balance: u64,
     #[prost(uint64, tag = "2")]
-    library_version: u64,
+    metadata_version: u64,
     /// Three numbers for each record.
     #[prost(uint64, repeated, tag = "3")]
     ids: Vec<u64>,
@@ -42,7 +42,7 @@ impl Ledger {
     pub(super) fn account(&self, range: RangeId) -> Account {
         let mut account = Account {
             balance: self.balance(range),
-            library_version: self.library_version(range),
+            metadata_version: self.metadata_version(range),
             ..Account::default()
         };
         for ((id, _), record) in self.records.iter().filter(|((_, of), _)| *of == range) {
@@ -56,7 +56,7 @@ impl Ledger {
     /// Takes in a range of any survivor.
     pub(super) fn add(&mut self, range: RangeId, account: &Account) {
         self.balances.insert(range, account.balance);
-        self.library_versions.insert(range, account.library_version);
+        self.metadata_versions.insert(range, account.metadata_version);
         self.records
             .extend(account.ids.as_chunks().0.iter().map(|id| (*id, range)).zip(account.records.iter().cloned()));
     }
@@ -65,8 +65,8 @@ impl Ledger {
         self.balances.get(&range).copied().unwrap_or(0)
     }
 
-    pub(super) fn library_version(&self, range: RangeId) -> u64 {
-        self.library_versions.get(&range).copied().unwrap_or(0)
+    pub(super) fn metadata_version(&self, range: RangeId) -> u64 {
+        self.metadata_versions.get(&range).copied().unwrap_or(0)
     }
 
     /// Takes in the applied state of a range.
@@ -90,15 +90,15 @@ impl Ledger {
         }
     }
 
-    /// A child begins with its parent's version of the library, and no balance.
+    /// A child begins with its parent's version of the metadata, and no balance.
     pub(super) fn split(&mut self, parent: RangeId, child: RangeId) {
-        self.library_versions.insert(child, self.library_version(parent));
+        self.metadata_versions.insert(child, self.metadata_version(parent));
     }
 
     /// A range is absorbed. It has no record, and the entry that absorbs it adds its balance to another.
     pub(super) fn remove(&mut self, range: RangeId) {
         self.balances.remove(&range);
-        self.library_versions.remove(&range);
+        self.metadata_versions.remove(&range);
     }
 
     fn set(&mut self, range: RangeId, key: &[u8], stored: Option<Bytes>) {
@@ -107,7 +107,7 @@ impl Ledger {
             self.records.remove(&(id, range));
             self.records.extend(metadata::decode(stored).map(|record| ((id, range), record)));
         } else if local::is_library_version(key) {
-            self.library_versions.insert(range, number);
+            self.metadata_versions.insert(range, number);
         } else if key == local::balance_key(range) {
             self.balances.insert(range, number);
         }
@@ -142,13 +142,13 @@ impl Ledger {
         if self.imbalance() != 0 {
             ops.push(put(local::balance_key(USER_RANGE), self.balance(USER_RANGE).wrapping_sub(self.imbalance())));
         }
-        // A range runs nothing while its version is ahead of the library's. One that was down has taken its version without a transaction.
-        let version = self.library_versions.values().copied().max().unwrap_or(0);
-        let library_will_change = self.records.iter().any(|((id, range), record)| {
+        // A range runs nothing while its version is ahead of the metadata range's. One that was down has taken its version without a transaction.
+        let version = self.metadata_versions.values().copied().max().unwrap_or(0);
+        let metadata_will_change = self.records.iter().any(|((id, range), record)| {
             *range == METADATA_RANGE && !record.is_committed && self.will_commit(*id, record)
         });
-        if self.imbalance() != 0 || (self.library_version(METADATA_RANGE) < version && !library_will_change) {
-            let ranges = self.library_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);
+        if self.imbalance() != 0 || (self.metadata_version(METADATA_RANGE) < version && !metadata_will_change) {
+            let ranges = self.metadata_versions.keys().filter(|range| **range != dstore_range::SYSTEM_RANGE);
             ops.extend(ranges.map(|range| put(local::library_version_key(*range), version)));
         }
         ops

@@ -77,12 +77,12 @@ impl<E: Engine> Ranges<E> {
         &mut self,
         now: Now,
         founders: &[dstore_raft::NodeId],
-        cuts: &[Bytes],
+        split_keys: &[Bytes],
     ) -> Result<(), NodeError> {
         let (engine, log) = (self.engine().clone(), self.resources.log.clone());
         let mut ids = all_ranges(&engine, &*log)?;
         let is_new = metadata::applied(&engine, USER_RANGE)?.position.index == LogIndex(0);
-        let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { cuts });
+        let mut first = first_ranges(if founders.is_empty() || !is_new { &[] } else { split_keys });
         // Last, so that all others exist if it does.
         first.sort_by_key(|(id, _)| *id == USER_RANGE);
         if departed_at(&engine, USER_RANGE)?.is_some() {

@@ -28,7 +28,7 @@ impl<E: Engine> Ranges<E> {
         self.local(id).filter(|replica| self.reports.get(id).is_none_or(|reported| !reported.is_ahead_of(replica)))
     }
 
-    /// The local replicas of the user ranges and the library.
+    /// The local replicas of the user ranges and the metadata range.
     pub(crate) fn locals(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.user_ranges().filter(|replica| self.is_local(replica))
     }

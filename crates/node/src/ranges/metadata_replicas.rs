@@ -1,6 +1,6 @@
-//! [`Libraries`]: what the nodes tell each other about their replicas of the library. This matters while some range has no quorum.
+//! [`MetadataReplicas`]: what the nodes tell each other about their replicas of the metadata range. This matters while some range has no quorum.
 //!
-//! A change of the library may skip a range that is down, if its coordinator hears more than half of the nodes. Without the library's
+//! A change of the metadata may skip a range that is down, if its coordinator hears more than half of the nodes. Without the metadata range's
 //! leader, a node trusts its users only if it hears at least half, and none has a later version. So both cannot happen apart.
 
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ use dstore_range::{METADATA_RANGE, NodeError, Range, RangeCommand, transaction_k
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, LogIndex, Reader, Term, WriteOp};
 use dstore_transaction::messages::{Id, Record};
-use dstore_wire::placement::LibraryReport;
+use dstore_wire::placement::MetadataReport;
 use dstore_wire::{Now, planted};
 use prost::Message as _;
 
@@ -28,9 +28,9 @@ const LAG_MAX: Duration = Duration::from_secs(1);
 
 /// See the [module](self).
 #[derive(Debug, Default)]
-pub(super) struct Libraries {
+pub(super) struct MetadataReplicas {
     /// The latest report of each node, this one included, and when it came.
-    told: BTreeMap<NodeId, (Time, LibraryReport)>,
+    told: BTreeMap<NodeId, (Time, MetadataReport)>,
     /// The highest version in this node's log at its start. A crash may have taken it from the data.
     logged: u64,
     /// A version that this node lacks, and since when.
@@ -39,7 +39,7 @@ pub(super) struct Libraries {
     unfinished: (u64, Bytes),
 }
 
-/// Reads the log of the library at a start. A version in it is committed as a transaction, even if its entry is not.
+/// Reads the log of the metadata range at a start. A version in it is committed as a transaction, even if its entry is not.
 pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
     let (applied, mut logged) = (metadata::applied(ranges.engine(), METADATA_RANGE)?.position.index, 0);
     metadata::visit_logged(&*ranges.resources().log, METADATA_RANGE, applied, |_, entry| {
@@ -51,58 +51,64 @@ pub(crate) fn open(ranges: &mut Ranges<impl Engine>) -> Result<(), NodeError> {
             }
         }
     })?;
-    ranges.libraries.logged = logged;
+    ranges.metadata_replicas.logged = logged;
     Ok(())
 }
 
 /// The version that this node uses.
 fn own_version(ranges: &Ranges<impl Engine>) -> u64 {
-    stored_version(ranges).max(ranges.libraries.unfinished.0)
+    stored_version(ranges).max(ranges.metadata_replicas.unfinished.0)
 }
 
 fn stored_version(ranges: &Ranges<impl Engine>) -> u64 {
-    ranges.status(METADATA_RANGE).map_or(0, |replica| replica.library_version)
+    ranges.status(METADATA_RANGE).map_or(0, |replica| replica.metadata_version)
 }
 
 /// What this node tells.
-pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<LibraryReport> {
+pub(super) fn own_report(now: Time, ranges: &Ranges<impl Engine>) -> Option<MetadataReport> {
     let at = ranges.get(METADATA_RANGE)?.applied().position;
     // This node may be the only link between two groups. It passes on only what peers have themselves, so nothing goes round for ever.
     let of_peers = heard(now, ranges).map(|(_, report)| report.version);
     let latest_version = ranges
         .user_ranges()
-        .map(|replica| replica.status().library_version)
+        .map(|replica| replica.status().metadata_version)
         .chain(of_peers)
-        .fold(ranges.libraries.logged, u64::max);
-    let (version, key) = &ranges.libraries.unfinished;
+        .fold(ranges.metadata_replicas.logged, u64::max);
+    let (version, key) = &ranges.metadata_replicas.unfinished;
     let unfinished = if stored_version(ranges) < *version { key.clone() } else { Bytes::new() };
-    Some(LibraryReport { term: at.term.0, index: at.index.0, version: own_version(ranges), latest_version, unfinished })
+    Some(MetadataReport {
+        term: at.term.0,
+        index: at.index.0,
+        version: own_version(ranges),
+        latest_version,
+        unfinished,
+    })
 }
 
 /// Takes in what a node has told. A replica without a leader learns from it how much of its log is committed.
-pub(super) fn hear(now: Now, from: NodeId, report: LibraryReport, ranges: &mut Ranges<impl Engine>) {
+pub(super) fn hear(now: Now, from: NodeId, report: MetadataReport, ranges: &mut Ranges<impl Engine>) {
     let entry = EntryId::new(Term(report.term), LogIndex(report.index));
-    ranges.libraries.told.insert(from, (now.mono, report));
+    ranges.metadata_replicas.told.insert(from, (now.mono, report));
     let latest = heard(now.mono, ranges).map(|(_, report)| report.latest_version).max();
-    ranges.resources().pool.set_latest_library(latest.unwrap_or(0));
+    ranges.resources().pool.set_latest_metadata(latest.unwrap_or(0));
 
     let leaderless = ranges.get(METADATA_RANGE).filter(|it| it.leader().is_none() && it.has_data());
-    if let Some(library) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
+    if let Some(metadata) = leaderless.map(Range::status).filter(|it| it.commit < entry.index) {
         // The entry is applied elsewhere. So it is committed, and so are the earlier entries of its term.
-        let committed = EntryId::new(entry.term, entry.index.min(library.last.index));
+        let committed = EntryId::new(entry.term, entry.index.min(metadata.last.index));
         ranges.send(now, METADATA_RANGE, RangeCommand::LearnCommit(committed));
     }
 }
 
-/// The members of the library that were heard lately.
-fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, &LibraryReport)> {
+/// The members of the metadata range that were heard lately.
+fn heard(now: Time, ranges: &Ranges<impl Engine>) -> impl Iterator<Item = (NodeId, &MetadataReport)> {
     let age_max = HEARD_TIMEOUTS * ranges.resources().limits.election_timeout;
-    let recent = ranges.libraries.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
+    let recent = ranges.metadata_replicas.told.iter().filter(move |(_, (at, _))| now.since(*at) <= age_max);
     recent.filter(|(node, _)| ranges.has_member(METADATA_RANGE, **node)).map(|(node, (_, report))| (*node, report))
 }
 
 fn member_count(ranges: &Ranges<impl Engine>) -> usize {
-    ranges.status(METADATA_RANGE).map_or(0, |library| library.members.members().len())
+    ranges.status(METADATA_RANGE).map_or(0, |metadata| metadata.members.members().len())
 }
 
 /// Whether this node hears more than half of the nodes.
@@ -110,15 +116,18 @@ pub(crate) fn hears_majority(now: Time, ranges: &Ranges<impl Engine>) -> bool {
     2 * heard(now, ranges).count() > member_count(ranges)
 }
 
-/// Whether no change of the library can have skipped this node's ranges unnoticed.
+/// Whether no change of the metadata can have skipped this node's ranges unnoticed.
 pub(crate) fn is_latest(now: Time, ranges: &Ranges<impl Engine>) -> bool {
     2 * heard(now, ranges).count() >= member_count(ranges)
-        && own_version(ranges) >= ranges.resources().pool.latest_library()
+        && own_version(ranges) >= ranges.resources().pool.latest_metadata()
 }
 
 /// Whether this node has lacked a version for a while. It cannot run commands then.
 pub(super) fn lags(now: Time, ranges: &Ranges<impl Engine>) -> bool {
-    ranges.libraries.lacked.is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
+    ranges
+        .metadata_replicas
+        .lacked
+        .is_some_and(|(version, since)| own_version(ranges) < version && now.since(since) >= LAG_MAX)
 }
 
 /// Uses a committed change whose Finish has not reached this node's replica. The metadata range may have lost its quorum after its vote, while all
@@ -128,12 +137,12 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
     let Some(replica) = ranges.get(METADATA_RANGE).filter(|it| it.has_data() && !it.is_being_replaced()) else {
         return Ok(());
     };
-    if own >= ranges.resources().pool.latest_library() {
+    if own >= ranges.resources().pool.latest_metadata() {
         return Ok(());
     }
     let new_change = |key: &[u8], value: &[u8]| {
         let (id, record) = (transaction_of(key)?, Record::decode(value).ok()?);
-        (record.part.assumptions.changes_library && own < record.part.assumptions.stamp).then_some((id, record))
+        (record.part.assumptions.changes_metadata && own < record.part.assumptions.stamp).then_some((id, record))
     };
     // With a leader, the replica learns of the commit by itself.
     let mut logged = None;
@@ -164,8 +173,8 @@ pub(crate) fn use_unfinished_change(now: Now, ranges: &mut Ranges<impl Engine>) 
         metadata::scan(ranges.engine(), local::transaction_span(METADATA_RANGE), usize::MAX, new_change)?
     {
         if is_committed(now.mono, id, ranges)? && !planted!(ranges, AwaitLibraryFinish) {
-            ranges.libraries.unfinished = (part.assumptions.stamp, transaction_key(METADATA_RANGE, id));
-            ranges.send(now, METADATA_RANGE, RangeCommand::UseLibraryChange(id, part.into()));
+            ranges.metadata_replicas.unfinished = (part.assumptions.stamp, transaction_key(METADATA_RANGE, id));
+            ranges.send(now, METADATA_RANGE, RangeCommand::UseMetadataChange(id, part.into()));
         }
     }
     Ok(())
@@ -184,8 +193,8 @@ fn is_committed(now: Time, id: Id, ranges: &Ranges<impl Engine>) -> Result<bool,
 
 /// Once a second: a node that lags hands its ranges to voters that do not.
 pub(crate) fn tick(now: Now, ranges: &mut Ranges<impl Engine>) {
-    let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_library());
-    let lacked = &mut ranges.libraries.lacked;
+    let (own, latest) = (own_version(ranges), ranges.resources().pool.latest_metadata());
+    let lacked = &mut ranges.metadata_replicas.lacked;
     *lacked = (own < latest).then(|| lacked.filter(|(version, _)| own < *version).unwrap_or((latest, now.mono)));
     if !lags(now.mono, ranges) {
         return;

@@ -1,9 +1,9 @@
 //! [`Ranges`]: the ranges of this node, which of them have work now, and when the others will.
 
 mod in_doubt;
-pub(crate) mod libraries;
 mod lifecycle;
 mod local_replicas;
+pub(crate) mod metadata_replicas;
 mod quotas;
 mod replica_gc;
 pub(crate) mod reporting;
@@ -31,8 +31,8 @@ use dstore_rpc::Identity;
 use dstore_storage::{Engine, EngineError, Log, LogIndex, RangeId};
 use dstore_wire::{NodeLimits, Now, PerRange};
 
-use self::libraries::Libraries;
 use self::lifecycle::Lifecycle;
+use self::metadata_replicas::MetadataReplicas;
 use self::quotas::Quotas;
 use self::replica_gc::ReplicaGc;
 
@@ -80,7 +80,7 @@ pub(crate) struct Ranges<E> {
     gc: ReplicaGc,
     quotas: Quotas,
     stalls: Leaderless,
-    libraries: Libraries,
+    metadata_replicas: MetadataReplicas,
     revivals: Revivals,
     /// Replicas that were reshaped, created or removed in this turn.
     reshaped: Vec<RangeId>,
@@ -177,7 +177,7 @@ impl<E: Engine> Ranges<E> {
         now: Now,
         resources: Resources<E>,
         founders: &[NodeId],
-        cuts: &[Bytes],
+        split_keys: &[Bytes],
     ) -> Result<Ranges<E>, NodeError> {
         let limits = &resources.limits;
         let mut ranges = Ranges {
@@ -199,7 +199,7 @@ impl<E: Engine> Ranges<E> {
             gc: ReplicaGc::default(),
             quotas: Quotas::default(),
             stalls: Leaderless::default(),
-            libraries: Libraries::default(),
+            metadata_replicas: MetadataReplicas::default(),
             revivals: Revivals::default(),
             reshaped: Vec::new(),
             reports_changes: false,
@@ -209,7 +209,7 @@ impl<E: Engine> Ranges<E> {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        ranges.open_all(now, founders, cuts)?;
+        ranges.open_all(now, founders, split_keys)?;
         ranges.replay_splits(now);
         Ok(ranges)
     }
@@ -311,11 +311,11 @@ impl<E: Engine> Ranges<E> {
     }
 
     /// The range with scripts, functions, users and settings.
-    pub(crate) fn library(&self) -> Option<&Range<E>> {
-        self.key_space.library(|id| self.get(id))
+    pub(crate) fn metadata_range(&self) -> Option<&Range<E>> {
+        self.key_space.metadata_range(|id| self.get(id))
     }
 
-    /// The ranges with the data of clients, the library included.
+    /// The ranges with the data of clients, the metadata range included.
     pub(crate) fn user_ranges(&self) -> impl Iterator<Item = &Range<E>> + Clone {
         self.iter().filter(|range| range.id() != SYSTEM_RANGE)
     }

@@ -91,8 +91,8 @@ fn is_misleading(told: Option<&Scores>, now: Option<&Scores>, ceiling: u64) -> b
 impl<E: Engine> Ranges<E> {
     /// Changes the total size that the ranges see.
     pub(super) fn update_size(&mut self, change: impl FnOnce(&mut DataSize)) {
-        let has_changed = match self.library() {
-            Some(library) => self.resources.pool.size.update(library.shared(), change),
+        let has_changed = match self.metadata_range() {
+            Some(metadata) => self.resources.pool.size.update(metadata.shared(), change),
             None => self.resources.pool.size.update(&Shared::default(), change),
         };
         if has_changed {
@@ -118,7 +118,8 @@ impl<E: Engine> Ranges<E> {
         self.count_sizes(now.mono);
         let size = self.resources.pool.size.get().bytes;
         let is_near = |quota: &Quota| quota.evicts() && quota.excess(&size, quota.bytes_max / NEAR_SHARE) > 0;
-        let near = Vec::from_iter(self.library().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
+        let near =
+            Vec::from_iter(self.metadata_range().into_iter().flat_map(|it| it.shared().quotas()).filter(is_near));
         let ranges = self.descriptors().ranges.len() as u32;
         let before = std::mem::replace(
             &mut self.quotas,
@@ -173,7 +174,7 @@ impl<E: Engine> Ranges<E> {
 
     /// Lets the table of uses grow with the keys of this node's replicas. To be called once a second.
     pub(crate) fn grow_use_table(&self) -> Result<(), NodeError> {
-        if self.library().is_some_and(|library| library.shared().records_uses()) {
+        if self.metadata_range().is_some_and(|metadata| metadata.shared().records_uses()) {
             let counts = self.user_ranges().flat_map(|replica| (0..DATABASES).map(|db| replica.key_count(db)));
             let bytes_max = (self.resources.limits.cache_bytes_max / USES_SHARE).min(USES_BYTES_MAX);
             self.resources.pool.uses.make_room(counts.sum::<Result<u64, _>>()?, bytes_max);

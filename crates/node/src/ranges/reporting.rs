@@ -29,7 +29,7 @@ pub(crate) fn is_report_due<E: Engine>(replica: &Range<E>, ranges: &Ranges<E>) -
             let average = quota.bytes_max / ranges.descriptors().ranges.len().max(1) as u64;
             quota.bytes_max == 0 || before.abs_diff(now) <= now.max(average) / SIZE_SHARE
         };
-        let shared = ranges.library().map(Range::shared).filter(|shared| shared.has_limit());
+        let shared = ranges.metadata_range().map(Range::shared).filter(|shared| shared.has_limit());
         told.shape.as_ref() == replica.shape() && shared.is_none_or(|shared| shared.quotas().all(is_near))
     });
     !is_told
@@ -79,7 +79,7 @@ pub(super) fn report_of<E: Engine>(
         keys,
         reads,
         writes,
-        cut: replica.split_key(now),
+        split_key: replica.split_key(now),
         database_bytes,
         scores,
         expiring_keys,

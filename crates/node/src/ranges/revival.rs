@@ -80,14 +80,14 @@ impl<E: Engine> Ranges<E> {
             leads,
             stamp: applied.stamp.as_u64(),
             children: Vec::new(),
-            library_version: self.library_version_of(id)?,
+            metadata_version: self.metadata_version_of(id)?,
             plan: self.descriptors().plan.as_ref().map_or(0, |plan| plan.number),
         };
         metadata::visit_logged(&*self.resources.log, id, applied.position.index, |_, entry| add(&mut report, &entry))?;
         Ok(report)
     }
 
-    fn library_version_of(&self, id: RangeId) -> Result<u64, EngineError> {
+    fn metadata_version_of(&self, id: RangeId) -> Result<u64, EngineError> {
         Ok(self.engine().get(&local::library_version_key(id))?.as_deref().and_then(local::decode_count).unwrap_or(0))
     }
 
@@ -176,7 +176,7 @@ impl<E: Engine> Ranges<E> {
         // Its only voter is no node. So after a crash it waits for the next recovery, and does not lead in an old term.
         let empty = NewRange { range: id, shape, node: u64::MAX };
         let stamp = self.iter().map(|replica| replica.applied().stamp).fold(Stamp::from_ms(now.wall_ms()), Stamp::max);
-        ops.extend(empty.begin(stamp, self.library_version_of(METADATA_RANGE)?));
+        ops.extend(empty.begin(stamp, self.metadata_version_of(METADATA_RANGE)?));
         match self.engine().write(&ops) {
             Err(EngineError::Busy(_)) => return Ok(()),
             written => written?,
@@ -201,12 +201,12 @@ impl<E: Engine> Ranges<E> {
         Ok(())
     }
 
-    /// Raises the library to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
-    pub(super) fn raise_library_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
+    /// Raises the metadata to a committed version whose entry it has lost, if it is served here. The other ranges follow by themselves.
+    pub(super) fn raise_metadata_version(&mut self, now: Now, version: u64) -> Result<(), NodeError> {
         let Some(leader) = self.get(METADATA_RANGE).filter(|it| it.serving().is_some()) else { return Ok(()) };
         let key = local::library_version_key(METADATA_RANGE);
         let logged = leader.get(&key)?.as_deref().and_then(local::decode_count).unwrap_or(0);
-        if logged < version && !leader.prepared().any(|prepared| prepared.part.assumptions.changes_library) {
+        if logged < version && !leader.prepared().any(|prepared| prepared.part.assumptions.changes_metadata) {
             self.send(
                 now,
                 METADATA_RANGE,
@@ -228,7 +228,7 @@ fn add(report: &mut ReplicaReport, entry: &Entry) {
     for op in &entry.ops {
         let WriteOp::Put { key, value } = op else { continue };
         if local::is_library_version(key) {
-            report.library_version = local::decode_count(value).unwrap_or(report.library_version);
+            report.metadata_version = local::decode_count(value).unwrap_or(report.metadata_version);
         } else if report.of.range == SYSTEM_RANGE.0 && *key == system::plan_key() {
             report.plan = metadata::decode(Some(value.clone())).map_or(report.plan, |plan: Plan| plan.number);
         }

@@ -7,10 +7,10 @@ use dstore_storage::snapshot::Export;
 use dstore_storage::{Engine, Log, RangeId, Reader};
 use dstore_wire::messages::SnapshotOpening;
 use dstore_wire::operations::{Inspect, Inspected};
-use dstore_wire::placement::{LibraryReport, RangeReport, ReplicaReservation};
+use dstore_wire::placement::{MetadataReport, RangeReport, ReplicaReservation};
 use dstore_wire::{NodeLimits, Now};
 
-use super::{Ranges, in_doubt, libraries, reporting, snapshots};
+use super::{Ranges, in_doubt, metadata_replicas, reporting, snapshots};
 use crate::cluster::store::Store;
 use crate::descriptors::Descriptors;
 use crate::range_reports::RangeReports;
@@ -89,8 +89,8 @@ impl<E: Engine> Store for Ranges<E> {
         self.get(id).map(Range::raft_status)
     }
 
-    fn library_status(&self) -> Option<ReplicaStatus<'_>> {
-        self.library().map(Range::status)
+    fn metadata_status(&self) -> Option<ReplicaStatus<'_>> {
+        self.metadata_range().map(Range::status)
     }
 
     fn is_in_use(&self, id: RangeId) -> bool {
@@ -103,8 +103,8 @@ impl<E: Engine> Store for Ranges<E> {
 
     fn is_caught_up(&self, now: Time, lag_max: u64) -> bool {
         let lags = |it: ReplicaStatus<'_>| it.commit > it.applied.position.index + lag_max;
-        self.library().is_some_and(Range::has_data)
-            && !libraries::lags(now, self)
+        self.metadata_range().is_some_and(Range::has_data)
+            && !metadata_replicas::lags(now, self)
             && !self.locals().map(Range::status).any(lags)
     }
 
@@ -112,8 +112,8 @@ impl<E: Engine> Store for Ranges<E> {
         self.get(id).map_or(Ok(None), |replica| reporting::report_of(now, replica, self))
     }
 
-    fn library_report(&self, now: Time) -> Option<LibraryReport> {
-        libraries::own_report(now, self)
+    fn metadata_report(&self, now: Time) -> Option<MetadataReport> {
+        metadata_replicas::own_report(now, self)
     }
 
     fn read_system(&self, key: &[u8]) -> Result<Option<Bytes>, NodeError> {
@@ -124,8 +124,8 @@ impl<E: Engine> Store for Ranges<E> {
         self.command(now, id, command);
     }
 
-    fn hear_library(&mut self, now: Now, from: NodeId, report: LibraryReport) {
-        libraries::hear(now, from, report, self);
+    fn hear_metadata(&mut self, now: Now, from: NodeId, report: MetadataReport) {
+        metadata_replicas::hear(now, from, report, self);
     }
 
     fn change_members(&mut self, id: RangeId, changes: &[Change]) -> Option<Result<EntryId, ProposalDropped>> {
@@ -153,7 +153,7 @@ impl<E: Engine> Store for Ranges<E> {
             for order in request.revivals.iter().filter(|order| order.node == me.0) {
                 self.revive(now, order)?;
             }
-            self.raise_library_version(now, request.library_version)?;
+            self.raise_metadata_version(now, request.metadata_version)?;
         }
         if request.wants_replicas { self.report_replicas() } else { Ok(in_doubt::parts_in_doubt(now.mono, self)) }
     }

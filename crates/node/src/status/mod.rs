@@ -114,7 +114,7 @@ pub struct RangeStatus {
     pub check: Option<CheckStatus>,
     /// The members whose replicas were found to differ.
     pub suspects: Vec<u64>,
-    /// Its share of the clients' keys; none for the system range, the library, and a replica without data.
+    /// Its share of the clients' keys; none for the system range, the metadata range, and a replica without data.
     pub share: Option<Share>,
     /// The nodes with a replica.
     pub replicas: Vec<u64>,
@@ -166,7 +166,7 @@ impl Part {
 }
 
 impl NodeStatus {
-    /// The replicas with the data of clients, the library included.
+    /// The replicas with the data of clients, the metadata range included.
     pub fn user_ranges(&self) -> impl Iterator<Item = &RangeStatus> {
         self.ranges.iter().filter(|range| range.range != SYSTEM_RANGE)
     }

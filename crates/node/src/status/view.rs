@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use dstore_gateway::{ClientStats, ClusterNode, LibraryContact, LocalNode, Lookups, Replication, Witness};
+use dstore_gateway::{ClientStats, ClusterNode, LocalNode, Lookups, MetadataContact, Replication, Witness};
 use dstore_kv::Shared;
 use dstore_raft::{NodeId, Role};
 use dstore_range::{ORDERED_MESSAGES, Range, RangeCounts, SYSTEM_RANGE};
@@ -48,8 +48,8 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn refuses(&self, range: RangeId, command: &CommandSpec, db: u8) -> Option<String> {
-        let library = self.ranges.library()?;
-        self.ranges.local(range).unwrap_or(library).refuses(command, db, library)
+        let metadata = self.ranges.metadata_range()?;
+        self.ranges.local(range).unwrap_or(metadata).refuses(command, db, metadata)
     }
 
     fn cluster_nodes(&self, on_tls_port: bool) -> Vec<ClusterNode> {
@@ -67,11 +67,11 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
     }
 
     fn shared(&self) -> Shared {
-        self.ranges.library().map_or_else(Shared::default, |replica| replica.shared().clone())
+        self.ranges.metadata_range().map_or_else(Shared::default, |replica| replica.shared().clone())
     }
 
     fn user_changes(&self) -> Option<u64> {
-        let replica = self.ranges.library()?;
+        let replica = self.ranges.metadata_range()?;
         (replica.applied().position.index > LogIndex(0)).then(|| replica.shared().user_changes)
     }
 
@@ -82,12 +82,12 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         })
     }
 
-    fn library_contact(&self, now: Now) -> Option<LibraryContact> {
-        users::library_contact(now.mono, self.ranges)
+    fn metadata_contact(&self, now: Now) -> Option<MetadataContact> {
+        users::metadata_contact(now.mono, self.ranges)
     }
 
-    fn has_library_entry(&self, index: LogIndex) -> bool {
-        self.ranges.library().is_some_and(|library| library.has_caught_up(index))
+    fn has_metadata_entry(&self, index: LogIndex) -> bool {
+        self.ranges.metadata_range().is_some_and(|metadata| metadata.has_caught_up(index))
     }
 
     fn users_witness(&self, now: Now, attempt: usize) -> Option<Witness> {
@@ -115,7 +115,7 @@ impl<E: Engine> LocalNode for NodeView<'_, E> {
         let known = self.ranges.reports().iter().map(|reported| RangeId(reported.report.range));
         let remote = known.filter(|range| self.ranges.up_to_date(*range).is_none());
         // Without cuts only the leader measures the data.
-        let has_limit = self.ranges.library().is_some_and(|it| it.shared().has_limit());
+        let has_limit = self.ranges.metadata_range().is_some_and(|it| it.shared().has_limit());
         let with_leader = |range| Some((range, self.ranges.leader(range).filter(|it| *it != self.ranges.me())?.0));
         remote.chain(self.ranges.key_space().only_range().filter(|_| has_limit)).filter_map(with_leader).collect()
     }
@@ -256,7 +256,7 @@ impl<E: Engine> NodeView<'_, E> {
         let is_behind = |range| {
             self.ranges.is_everywhere(range) || self.ranges.status(range).is_some_and(|it| it.members.is_voter(id))
         };
-        let part = match self.ranges.library().map(|replica| replica.status().members.is_member(id)) {
+        let part = match self.ranges.metadata_range().map(|replica| replica.status().members.is_member(id)) {
             Some(true) if votes => Part::Voter,
             Some(true) => Part::Learner,
             _ => Part::None,

@@ -184,7 +184,7 @@ fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_pr
         let mut world = small(3);
         world.add(2, &[1, 2, 3], GIB);
         for range in &mut world.cluster.ranges {
-            (range.writes, range.reshaped_ms, range.led_ms, range.has_planned_cut) = (1000, 30_000, 30_000, true);
+            (range.writes, range.reshaped_ms, range.led_ms, range.has_planned_split) = (1000, 30_000, 30_000, true);
         }
         world.cluster.may_move_leaders = false;
         change(&mut world.cluster.ranges[1]);
@@ -193,7 +193,7 @@ fn the_planner_takes_back_its_own_cut_if_many_commands_cross_it_or_it_parts_a_pr
     assert!(merges(&|range| range.crossing = 500) && merges(&|range| range.parts_prefix = true));
     assert!(!merges(&|range| range.crossing = 499));
     assert!(!merges(&|range| (range.crossing, range.reshaped_ms) = (2000, 29_000)));
-    assert!(!merges(&|range| (range.crossing, range.has_planned_cut) = (2000, false)));
+    assert!(!merges(&|range| (range.crossing, range.has_planned_split) = (2000, false)));
 }
 
 #[test]

@@ -206,7 +206,7 @@ impl World {
                 let child = RangeState {
                     id: RangeId(self.last_range),
                     bytes,
-                    has_planned_cut: true,
+                    has_planned_split: true,
                     led_ms: 0,
                     ..range.clone()
                 };
@@ -216,7 +216,7 @@ impl World {
             Step::Merge(_) => {
                 let right = self.cluster.ranges.remove(at);
                 let left = &mut self.cluster.ranges[at - 1];
-                assert!(right.has_planned_cut && !self.unsent.contains_key(&left.id));
+                assert!(right.has_planned_split && !self.unsent.contains_key(&left.id));
                 assert_eq!((&left.voters, &left.learners), (&right.voters, &right.learners));
                 (left.bytes, left.reshaped_ms) = (left.bytes + right.bytes, 0);
                 self.counts.merges += 1;

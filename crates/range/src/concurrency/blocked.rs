@@ -55,8 +55,8 @@ pub(crate) struct BlockedClients {
     behind_locks: Vec<Bytes>,
     /// Number of changes that may concern a waiting client.
     changes: u64,
-    /// The number of clients that a home range has forwarded to its coordinator (guests).
-    guests: usize,
+    /// The number of clients that a home range has forwarded to its coordinator.
+    forwarded_requests: usize,
     /// Number of clients of consumer groups.
     of_groups: usize,
     /// The reads from disk for the next client. The other clients wait as well, so that their order stays.
@@ -232,7 +232,7 @@ impl BlockedClients {
     }
 
     /// The clients that wait for a key, in their order.
-    pub(crate) fn line(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
+    pub(crate) fn queue(&self, data_key: &[u8]) -> impl DoubleEndedIterator<Item = Token> {
         self.keys.get(data_key).into_iter().flatten().map(|(_, token)| *token)
     }
 
@@ -243,14 +243,14 @@ impl BlockedClients {
 
     /// The home range of the clients that are blocked on a key, if the first and the last client have the same home.
     pub(crate) fn home_of(&self, data_key: &[u8]) -> Option<RangeId> {
-        let mut homes = self.line(data_key).map(|token| self.home(token));
+        let mut homes = self.queue(data_key).map(|token| self.home(token));
         homes.next()?.filter(|first| homes.next_back().is_none_or(|last| last == Some(*first)))
     }
 
     /// Whether any blocked client is a request that a home range has forwarded to its coordinator.
     #[inline]
-    pub(crate) fn has_guests(&self) -> bool {
-        self.guests > 0
+    pub(crate) fn has_forwarded(&self) -> bool {
+        self.forwarded_requests > 0
     }
 
     /// Ends the wait of a client that waits at a coordinator.
@@ -265,7 +265,7 @@ impl BlockedClients {
         if client.deadline < Time::FAR_FUTURE {
             self.deadlines.insert((client.deadline, (client.arrived, token)));
         }
-        self.guests += usize::from(client.home.is_some());
+        self.forwarded_requests += usize::from(client.home.is_some());
         self.of_groups += usize::from(client.is_of_group);
         self.clients.insert(token, client);
     }
@@ -279,7 +279,7 @@ impl BlockedClients {
     fn remove(&mut self, token: Token) -> Option<BlockedClient> {
         let client = self.clients.remove(&token)?;
         let place = (client.arrived, token);
-        self.guests -= usize::from(client.home.is_some());
+        self.forwarded_requests -= usize::from(client.home.is_some());
         self.of_groups -= usize::from(client.is_of_group);
         for key in &client.keys {
             if let Some(places) = self.keys.get_mut(key) {

@@ -109,7 +109,7 @@ impl LockTable {
         self.of(owner).is_some_and(|held| match owner {
             LockOwner::Turn(_) => false,
             LockOwner::Prepared(id) if locks.only_pause_range() && self.in_doubt.binary_search(&id).is_ok() => {
-                held.change_library()
+                held.change_metadata()
             }
             _ => held.conflict_with(locks),
         })
@@ -121,10 +121,10 @@ impl LockTable {
         self.in_doubt = in_doubt;
     }
 
-    /// Whether a change of the cluster metadata (library) holds locks, and is not in doubt.
-    pub(super) fn awaits_library_change(&self) -> bool {
+    /// Whether a change of the cluster metadata holds locks, and is not in doubt.
+    pub(super) fn awaits_metadata_change(&self) -> bool {
         let is_in_doubt = |owner: &LockOwner| matches!(owner, LockOwner::Prepared(id) if self.in_doubt.contains(id));
-        self.owners.iter().any(|(owner, held)| held.change_library() && !is_in_doubt(owner))
+        self.owners.iter().any(|(owner, held)| held.change_metadata() && !is_in_doubt(owner))
     }
 
     /// An in-doubt transaction that these locks would wait for.

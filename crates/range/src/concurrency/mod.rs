@@ -374,9 +374,9 @@ impl ConcurrencyManager {
         self.unreplicated.need_more_than(stamp)
     }
 
-    /// Whether a change of the cluster metadata (library) is under way, and not in doubt.
-    pub(crate) fn awaits_library_change(&self) -> bool {
-        self.locks.awaits_library_change()
+    /// Whether a change of the cluster metadata is under way, and not in doubt.
+    pub(crate) fn awaits_metadata_change(&self) -> bool {
+        self.locks.awaits_metadata_change()
     }
 
     pub(crate) fn is_locked_by_long_write(&self) -> bool {

@@ -13,7 +13,7 @@ use dstore_storage::Direction;
 use dstore_transaction::messages::{Id, WireChange};
 
 use super::ownership::{Barrier, Ownership, Prepared};
-use crate::pool::UnfinishedLibrary;
+use crate::pool::UnfinishedMetadata;
 
 /// The prepared transactions of a range whose outcome a reader knows, so that it need not wait for their Finish.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,7 @@ impl Decided {
     }
 
     /// Wraps a metadata change that is committed but not finished on this node.
-    pub(crate) fn of_library(UnfinishedLibrary { id, part }: &UnfinishedLibrary) -> Decided {
+    pub(crate) fn of_metadata(UnfinishedMetadata { id, part }: &UnfinishedMetadata) -> Decided {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
         Decided { parts: vec![(*id, Arc::new(prepared), true)] }

@@ -1,6 +1,6 @@
 //! [`Ownership`]: restricts a range's reads to its own unlocked keys when the key space is split, since all ranges of a node share one engine.
 //!
-//! Every range reads the cluster metadata (the *library*: scripts, functions, users and settings) from the node's replica of the
+//! Every range reads the cluster metadata (scripts, functions, users and settings) from the node's replica of the
 //! metadata range. That is safe because a metadata change is a transaction over all ranges, which stores the new metadata version in
 //! each. But new scripts do not raise the version, and new functions and indexes skip a range that is down. So a script, function or
 //! index that is missing locally may still exist.
@@ -28,9 +28,9 @@ use crate::format::transaction_record;
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
     shape: Shape,
-    library_version: u64,
+    metadata_version: u64,
     /// The prepared transaction that changes the metadata. There is at most one.
-    library_change: Option<Id>,
+    metadata_change: Option<Id>,
     prepared: BTreeMap<Id, Arc<Prepared>>,
     locked: KeyBag,
     /// For each prepared transaction that changes keys under KV.WATCH: the first version that it has reserved in the change feeds.
@@ -127,7 +127,7 @@ pub(crate) fn stored_transactions(range: RangeId, data: &dyn Reader) -> Result<V
 }
 
 /// Decodes a stored metadata version; 0 if there is none.
-pub(crate) fn library_version(stored: Option<&[u8]>) -> u64 {
+pub(crate) fn metadata_version(stored: Option<&[u8]>) -> u64 {
     stored.and_then(local::decode_count).unwrap_or(0)
 }
 
@@ -147,8 +147,8 @@ impl Ownership {
     /// Loads a range's ownership from the applied state; none if the key space is not split.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
         let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
-        let library_version = library_version(data.get(&local::library_version_key(range))?.as_deref());
-        let mut ownership = Ownership { shape, library_version, ..Ownership::default() };
+        let metadata_version = metadata_version(data.get(&local::library_version_key(range))?.as_deref());
+        let mut ownership = Ownership { shape, metadata_version, ..Ownership::default() };
         stored_transactions(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
         Ok(Some(ownership))
     }
@@ -167,13 +167,13 @@ impl Ownership {
         self.shape = shape;
     }
 
-    pub(crate) fn library_version(&self) -> u64 {
-        self.library_version
+    pub(crate) fn metadata_version(&self) -> u64 {
+        self.metadata_version
     }
 
     /// Whether a metadata change is prepared.
-    pub(crate) fn is_library_changing(&self) -> bool {
-        self.library_change.is_some()
+    pub(crate) fn is_metadata_changing(&self) -> bool {
+        self.metadata_change.is_some()
     }
 
     /// The keys that prepared transactions write, and that therefore cannot be read.
@@ -211,17 +211,17 @@ impl Ownership {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         match op.key().and_then(|key| transaction_record::id_of(key)) {
             Some(id) => self.set(id, stored.and_then(|stored| Record::decode(stored).ok())),
-            None => self.library_version = library_version(stored.as_deref()),
+            None => self.metadata_version = metadata_version(stored.as_deref()),
         }
     }
 
     fn set(&mut self, id: Id, record: Option<Record>) {
         self.prepared.remove(&id).iter().for_each(|prepared| self.locked.remove(&prepared.keys));
         self.feed_versions.remove(&id);
-        self.library_change.take_if(|change| *change == id);
+        self.metadata_change.take_if(|change| *change == id);
         if let Some(record) = record.filter(|record| !record.is_committed) {
-            if record.part.assumptions.changes_library {
-                self.library_change = Some(id);
+            if record.part.assumptions.changes_metadata {
+                self.metadata_change = Some(id);
             }
             self.feed_versions.extend((record.part.feed_version > 0).then_some((id, record.part.feed_version)));
             let (keys, changes) = ((&record.part.held_locks().writes).into(), record.part.changes);
@@ -263,8 +263,8 @@ impl Ownership {
             [tag::USER, ..] if self.has(data_key) => all.get(data_key),
             [tag::LIBRARY, ..] => {
                 let found = all.get(data_key)?;
-                let version = library_version(all.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
-                let is_certain = version == self.library_version && (found.is_some() || !is_of_code(data_key));
+                let version = metadata_version(all.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
+                let is_certain = version == self.metadata_version && (found.is_some() || !is_of_code(data_key));
                 is_certain.then_some(found).ok_or(ViewError::NotHere)
             }
             _ => Err(ViewError::NotHere),

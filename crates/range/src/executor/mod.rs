@@ -33,7 +33,7 @@ use self::load::{LoadMeter, Period};
 use self::preload::preload_for;
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
-use crate::eval::ownership::{Guarded, library_version};
+use crate::eval::ownership::{Guarded, metadata_version};
 use crate::eval::view::IoMode;
 use crate::eval::{Evaluator, Settings, Tried, Versions, conclude_calls, done_of, loop_meter};
 use crate::format::level;
@@ -53,12 +53,12 @@ pub(crate) struct Executor {
     /// Jobs on other threads keep the settings that they began with.
     settings: Arc<Settings>,
     /// The metadata version that `settings` were read from, if the key space is split.
-    library_version: u64,
+    metadata_version: u64,
     /// The feature level, on the leader.
     level: u32,
     pool: NodePool,
     /// How often the metadata was reloaded. A new value means that it may have changed.
-    library_reads: u64,
+    metadata_reads: u64,
     cursors: Cursors,
     hot_keys: HotKeySampler,
     load: LoadMeter,
@@ -81,8 +81,8 @@ impl Executor {
         state.features.has_member_pages = false;
         Executor {
             settings: Arc::new(Settings { limits, state }),
-            library_version: 0,
-            library_reads: 0,
+            metadata_version: 0,
+            metadata_reads: 0,
             level: 0,
             pool,
             cursors: Cursors::new(seed),
@@ -179,16 +179,17 @@ impl Executor {
         replica
             .state()
             .ownership()
-            .map_or(Ok(true), |ownership| self.load_library(ownership.library_version(), replica))
+            .map_or(Ok(true), |ownership| self.load_metadata(ownership.metadata_version(), replica))
             .map(drop)
     }
 
     fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
-        let (stored, unfinished) = (stored_library_version(replica)?, self.pool.unfinished_library());
-        let changes = if stored < unfinished.version() { Decided::of_library(&unfinished) } else { Decided::default() };
+        let (stored, unfinished) = (stored_metadata_version(replica)?, self.pool.unfinished_metadata());
+        let changes =
+            if stored < unfinished.version() { Decided::of_metadata(&unfinished) } else { Decided::default() };
         let Settings { limits, state, .. } = Arc::make_mut(&mut self.settings);
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
-        self.library_reads += 1;
+        self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
         // Cross-range evaluations use the metadata range's settings. They may be repeated, so the participants' leaders record their keys.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
@@ -197,29 +198,29 @@ impl Executor {
     }
 
     /// Whether the users and settings in use are at least of this version.
-    pub(crate) fn has_library(&self, version: u64) -> bool {
-        self.library_version >= version
+    pub(crate) fn has_metadata(&self, version: u64) -> bool {
+        self.metadata_version >= version
     }
 
     /// Reloads users and settings from the node's replica of the metadata range, if the loaded ones are older than `version`. False if
     /// that replica is older too. Also updates which databases are full.
-    pub(crate) fn load_library(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
-        if self.library_version < version {
-            self.library_version = stored_library_version(replica)?.max(self.pool.unfinished_library().version());
+    pub(crate) fn load_metadata(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
+        if self.metadata_version < version {
+            self.metadata_version = stored_metadata_version(replica)?.max(self.pool.unfinished_metadata().version());
             self.read_shared(replica)?;
         }
         // Outdated settings may have a lower limit than the cluster has now.
-        let own = self.library_version;
-        self.set_full_by(|pool| if own < pool.latest_library() { DataSize::default() } else { pool.size.get() });
-        Ok(self.library_version >= version)
+        let own = self.metadata_version;
+        self.set_full_by(|pool| if own < pool.latest_metadata() { DataSize::default() } else { pool.size.get() });
+        Ok(self.metadata_version >= version)
     }
 
-    pub(crate) fn library_reads(&self) -> u64 {
-        self.library_reads
+    pub(crate) fn metadata_reads(&self) -> u64 {
+        self.metadata_reads
     }
 
-    pub(crate) fn library_version(&self) -> u64 {
-        self.library_version
+    pub(crate) fn metadata_version(&self) -> u64 {
+        self.metadata_version
     }
 
     /// Resets the per-batch state, and preloads the batch's records into the CPU caches. For a single command the node has preloaded them.
@@ -392,6 +393,6 @@ pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
 }
 
 /// The metadata version that the node's replica of the metadata range has applied.
-fn stored_library_version(replica: &Replica<impl Engine>) -> Result<u64, NodeError> {
-    Ok(library_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
+fn stored_metadata_version(replica: &Replica<impl Engine>) -> Result<u64, NodeError> {
+    Ok(metadata_version(replica.state().engine().get(&local::library_version_key(METADATA_RANGE))?.as_deref()))
 }

@@ -11,7 +11,7 @@
 //! level 8    the commands and options of Redis 8, and what they store
 //! level 9    quotas for databases, counts of keys with an expiry, HOTKEYS, users that are limited to databases
 //! level 10   homes: parts of transactions that hold request records; reads that travel as commands; prefixes that stay together; order-by-key
-//! level 11   transactions that their coordinator can revoke; changes of the library and of ranges while a range is down
+//! level 11   transactions that their coordinator can revoke; changes of the metadata and of ranges while a range is down
 //! level 12   JSON documents; definitions of indexes
 //! level 13   sections of indexes; suggestions and dictionaries
 //! level 14   vector sets; FT.HYBRID; KV.SIZES; the records of evictions and of the last backup; copies of the console's history

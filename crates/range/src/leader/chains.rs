@@ -46,8 +46,8 @@ impl Chains {
 
 /// The keys at which a transaction that has served a blocked client wakes another one in this range.
 pub(super) fn chained_keys(part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
-    // A part with forwarded requests (guests) is in their home range, whose blocked clients the transaction has already served.
-    if !part.has_woken || !part.guests.is_empty() || concurrency.blocked().is_empty() {
+    // A part with forwarded requests is in their home range, whose blocked clients the transaction has already served.
+    if !part.has_woken || !part.forwarded_requests.is_empty() || concurrency.blocked().is_empty() {
         return Vec::new();
     }
     let filled = part.changes.iter().filter(|change| change.record.is_some()).map(|change| &change.key);

@@ -12,11 +12,11 @@
 use dstore_kv::{Meter, View, ViewError};
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::{Engine, Position};
-use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Told, Way, Work, planted};
+use dstore_wire::{Batch, Command, Done, Hint, Now, Refused, Routing, Told, Work, planted};
 
 use super::proposals::Proposals;
 use super::results::Pending;
-use super::{Leader, guests, waking, watch};
+use super::{Leader, forwarded_requests, waking, watch};
 use crate::blocking::{Found, timeout_reply};
 use crate::context::Context;
 use crate::error::NodeError;
@@ -90,7 +90,9 @@ impl Leader {
         match ran {
             Ran::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
             Ran::Refused(why) => context.scheduler.refuse(task, why),
-            Ran::Joins if context.executor.has_homes() => self.guests.hand_over(context.now, task, context.scheduler),
+            Ran::Joins if context.executor.has_homes() => {
+                self.forwarded_requests.hand_over(context.now, task, context.scheduler)
+            }
             Ran::Joins => context.scheduler.refuse(task, Refused::Unbatched),
             Ran::HasHome(hint) => context.scheduler.refuse_with(task, Refused::Contended, hint),
             Ran::Blocks(nothing) => waking::block(task, nothing, &mut self.proposals, &mut self.concurrency, context),
@@ -120,7 +122,9 @@ impl Leader {
 
     #[inline]
     fn may_have_home(&self, task: &Task) -> bool {
-        task.request.way == Way::ToHome || self.guests.is_inviting() || self.concurrency.blocked().has_guests()
+        task.request.routing == Routing::ToHome
+            || self.forwarded_requests.is_inviting()
+            || self.concurrency.blocked().has_forwarded()
     }
 
     /// Decides whether a batch that has not run yet should join the cross-range batch of a home range. None if it should run here.
@@ -132,11 +136,15 @@ impl Leader {
     ) -> Option<Ran> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
-        } else if self.guests.is_invited(&task.request, context.executor.has_homes(), &self.concurrency) {
+        } else if self.forwarded_requests.is_invited(&task.request, context.executor.has_homes(), &self.concurrency) {
             return Some(Ran::Joins);
         }
-        let (key, home) =
-            guests::awaited_at_home(task.batch(), context.replica.id(), &self.concurrency, context.scheduler)?;
+        let (key, home) = forwarded_requests::awaited_at_home(
+            task.batch(),
+            context.replica.id(),
+            &self.concurrency,
+            context.scheduler,
+        )?;
         let hint = Hint { contended: Some(key), home: Some(home.0), ..Hint::default() };
         Some(if home == context.replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
     }
@@ -210,7 +218,11 @@ impl Leader {
     /// Handles a batch whose first item needs keys of other ranges.
     fn not_here(&self, batch: &Batch) -> Ran {
         mark!(BatchNotHere);
-        if guests::is_home_of_script(batch, &self.proposals) { Ran::Joins } else { Ran::Refused(Refused::WrongRange) }
+        if forwarded_requests::is_home_of_script(batch, &self.proposals) {
+            Ran::Joins
+        } else {
+            Ran::Refused(Refused::WrongRange)
+        }
     }
 
     /// Runs the next item of a batch. Proposes the open log entry first if the effects do not fit into it.

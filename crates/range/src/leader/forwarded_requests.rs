@@ -1,12 +1,12 @@
 //! Forwards contending requests from a leader to its node's coordinator, which runs many of them in one cross-range transaction (a
-//! batch). A forwarded request is a *guest*, this range is its *home*, and a *ticket* is the leader's permission to commit it.
+//! batch). This range is the request's *home*, and a *ticket* is the leader's permission to commit it.
 //!
-//! A guest runs at most once, like any request of this range:
+//! A forwarded request runs at most once, like any request of this range:
 //!
 //! 1. It gets a [`Ticket`] only if neither a request record nor a prepared part has it.
-//! 2. A batch that changes something for a guest has a part here, and Prepare fails unless the ticket is still valid. A ticket ends with
+//! 2. A batch that changes something for a forwarded request has a part here, and Prepare fails unless the ticket is still valid. A ticket ends with
 //!    the term, with the client, and when the request comes again.
-//! 3. That part holds the guest's request record, and Finish stores it. Until then, a copy of the request is told that its outcome is unknown.
+//! 3. That part holds the forwarded request's record, and Finish stores it. Until then, a copy of the request is told that its outcome is unknown.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use bytes::Bytes;
 use dstore_kv::{View, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_storage::{Engine, RangeId, Term, WriteOp};
-use dstore_transaction::messages::batch::{Guest, Ticket, Tickets};
-use dstore_transaction::messages::{Id, Part, Subject, Why};
+use dstore_transaction::messages::batch::{ForwardedRequest, Ticket, Tickets};
+use dstore_transaction::messages::{Id, Part, RefusalReason, Subject};
 use dstore_transaction::{Member, Waiter, Waiters};
-use dstore_wire::{Batch, Now, Origin, Refused, Request, Way, joining, planted};
+use dstore_wire::{Batch, Now, Origin, Refused, Request, Routing, joining, planted};
 
 use super::Leader;
 use super::proposals::Proposals;
@@ -35,9 +35,9 @@ use crate::scheduler::{Reason, Scheduler, Task};
 /// A ticket expires after this time or the request timeout, whichever is longer. A request that is blocked on data renews its ticket.
 const TICKET_LIFE: Duration = Duration::from_secs(3);
 
-/// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator (guests).
+/// The commit permissions (tickets) of the requests that this leader has forwarded to its node's coordinator.
 #[derive(Debug, Default)]
-pub(crate) struct Guests {
+pub(crate) struct ForwardedRequests {
     term: Term,
     /// The valid ticket of each connection, and when it was issued or renewed.
     tickets: BTreeMap<Origin, (Token, Time)>,
@@ -46,9 +46,9 @@ pub(crate) struct Guests {
     expires_at: Time,
 }
 
-impl Guests {
-    pub(super) fn new(term: Term) -> Guests {
-        Guests { term, ..Guests::default() }
+impl ForwardedRequests {
+    pub(super) fn new(term: Term) -> ForwardedRequests {
+        ForwardedRequests { term, ..ForwardedRequests::default() }
     }
 
     pub(super) fn invite(&mut self, lock_id: Id) {
@@ -86,16 +86,16 @@ impl Guests {
         replica: &Replica<impl Engine>,
     ) -> Option<Response> {
         if let Some(tickets) = self.dismissed(part).filter(|_| !planted!(replica, IgnoreTickets)) {
-            return Some(Response::Now(Why::Dismissed(tickets).into()));
+            return Some(Response::Now(RefusalReason::Dismissed(tickets).into()));
         }
         let awaited = awaited_keys(id.node, part, concurrency);
         (!awaited.is_empty() && !planted!(replica, PassBlockedClients))
-            .then(|| refusal(Some(Why::Observed(())), awaited))
+            .then(|| refusal(Some(RefusalReason::Observed(())), awaited))
     }
 
     /// Whether a request should join this range's next cross-range batch, instead of running here or waiting for locks.
     pub(super) fn is_invited(&self, request: &Request, has_homes: bool, concurrency: &ConcurrencyManager) -> bool {
-        request.way == Way::ToHome
+        request.routing == Routing::ToHome
             || self.inviting.filter(|_| has_homes).and_then(|owner| concurrency.locks_of(owner)).is_some_and(|locks| {
                 let mut commands = joining(&request.batch.items).flat_map(|item| item.work.commands());
                 commands.any(|command| command.data_keys().any(|key| locks.reads.has(&key)))
@@ -113,7 +113,8 @@ impl Guests {
         };
         mark!(BatchHandedOver);
         let ticket = Some(self.issue(now, task.origin(), scheduler.next_token()));
-        scheduler.push(Output::Guest(Box::new(Member { request: Request { batch, ..task.request }, ticket })));
+        scheduler
+            .push(Output::ForwardedRequest(Box::new(Member { request: Request { batch, ..task.request }, ticket })));
     }
 
     fn issue(&mut self, now: Now, origin: Origin, token: Token) -> Ticket {
@@ -156,35 +157,40 @@ impl Guests {
 
     /// The invalid tickets among a part's forwarded requests, or None if all are valid.
     fn dismissed(&self, part: &Part) -> Option<Tickets> {
-        let invalid = part.guests.iter().filter(|guest| !self.is_valid(guest.origin, guest.ticket));
-        Some(Tickets { all: invalid.map(|guest| guest.ticket).collect() }).filter(|tickets| !tickets.all.is_empty())
+        let invalid =
+            part.forwarded_requests.iter().filter(|forwarded| !self.is_valid(forwarded.origin, forwarded.ticket));
+        Some(Tickets { all: invalid.map(|forwarded| forwarded.ticket).collect() })
+            .filter(|tickets| !tickets.all.is_empty())
     }
 }
 
 impl Leader {
     /// Notes that a connection is closed, so that no request record is stored for its prepared request.
-    pub(crate) fn forget_guest(&mut self, origin: Origin) {
-        self.participant.forget_guest(origin);
+    pub(crate) fn forget_forwarded(&mut self, origin: Origin) {
+        self.participant.forget_forwarded(origin);
     }
 
-    /// The blocked clients that a cross-range batch must serve when it fills a key. `guest` looks up a client that waits at this node's coordinator.
+    /// The blocked clients that a cross-range batch must serve when it fills a key. `forwarded` looks up a client that waits at this node's coordinator.
     pub(crate) fn waiters(
         &self,
         data_key: &[u8],
-        guest: impl Fn(Subject) -> Option<Waiter>,
+        forwarded: impl Fn(Subject) -> Option<Waiter>,
         scheduler: &Scheduler,
     ) -> Option<Waiters> {
         let waiter = |token| match self.concurrency.blocked().remote(token) {
-            Some((subject, ..)) => guest(subject),
+            Some((subject, ..)) => forwarded(subject),
             None => {
                 let request = scheduler.waiting(Reason::Key).get(&token)?.task.request.clone();
-                Some(Waiter { member: Member { request, ticket: Some(self.guests.ticket(token)) }, transaction: None })
+                Some(Waiter {
+                    member: Member { request, ticket: Some(self.forwarded_requests.ticket(token)) },
+                    transaction: None,
+                })
             }
         };
         self.concurrency
             .blocked()
             .next(data_key, None)
-            .map(|_| Waiters::of(self.concurrency.blocked().line(data_key).map(waiter)))
+            .map(|_| Waiters::of(self.concurrency.blocked().queue(data_key).map(waiter)))
     }
 
     pub(crate) fn has_blocked_clients(&self) -> bool {
@@ -197,7 +203,7 @@ impl Leader {
         let own = || woken.iter().filter(|woken| woken.transaction.is_none()).map(|woken| &woken.member);
         let tickets = || own().filter_map(|member| Some((member.request.origin, member.ticket?)));
         let waits = |ticket: Ticket| {
-            ticket == self.guests.ticket(Token(ticket.number))
+            ticket == self.forwarded_requests.ticket(Token(ticket.number))
                 && scheduler.waiting(Reason::Key).contains_key(&Token(ticket.number))
         };
         if !tickets().all(|(_, ticket)| waits(ticket)) {
@@ -206,7 +212,7 @@ impl Leader {
         for (origin, ticket) in tickets() {
             mark!(ClientServedInBatch);
             self.concurrency.blocked_mut().take(Token(ticket.number), scheduler);
-            self.guests.issue(now, origin, Token(ticket.number));
+            self.forwarded_requests.issue(now, origin, Token(ticket.number));
         }
         true
     }
@@ -220,12 +226,12 @@ pub(super) fn awaited_at_home(
     concurrency: &ConcurrencyManager,
     scheduler: &Scheduler,
 ) -> Option<(Bytes, RangeId)> {
-    if !concurrency.blocked().has_guests() || !batch.writes() || !batch.may_join() {
+    if !concurrency.blocked().has_forwarded() || !batch.writes() || !batch.may_join() {
         return None;
     }
     // The first client that is blocked on this key may be a BLMOVE, with forwarded requests blocked on its destination.
     let home_behind = |data_key: &[u8]| {
-        let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().line(data_key).next()?)?;
+        let first = scheduler.waiting(Reason::Key).get(&concurrency.blocked().queue(data_key).next()?)?;
         concurrency.blocked().home_of(&destination(first.task.batch())?).filter(|home| *home == own)
     };
     batch.data_keys().find_map(|key| {
@@ -247,20 +253,20 @@ pub(super) fn is_home_of_script(batch: &Batch, proposals: &Proposals) -> bool {
 /// The keys of a part on which the cross-range batch of `node` has overtaken a blocked client.
 fn awaited_keys(node: NodeId, part: &Part, concurrency: &ConcurrencyManager) -> Vec<Bytes> {
     let is_of_node = |token| concurrency.blocked().remote(token).is_some_and(|(subject, ..)| subject.id.node == node);
-    let is_its_guest = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
-    let has_others = |key: &&Bytes| !concurrency.blocked().line(key).all(is_its_guest);
+    let is_forwarded_by_it = |token| is_of_node(token) && concurrency.blocked().home(token) == part.home.map(RangeId);
+    let has_others = |key: &&Bytes| !concurrency.blocked().queue(key).all(is_forwarded_by_it);
     let reused = part.reused.iter().filter(|key| concurrency.blocked().next(key, None).is_some());
     reused.chain(part.served.iter().filter(has_others)).cloned().collect()
 }
 
 /// Stores the request records of a committed part.
-pub(super) fn remember_guests(
+pub(super) fn remember_forwarded(
     now: Now,
-    guests: &[Guest],
+    forwarded_requests: &[ForwardedRequest],
     proposals: &mut Proposals,
     replica: &mut Replica<impl Engine>,
 ) -> Result<(), ViewError> {
-    for Guest { origin, end, record, .. } in guests {
+    for ForwardedRequest { origin, end, record, .. } in forwarded_requests {
         let Some(value) = record.clone().filter(|_| !planted!(replica, ForgetGuests)) else { continue };
         let key = request_record::key(replica.id(), *origin);
         // The client got its reply before this Finish, so a later request may already have stored a newer record.

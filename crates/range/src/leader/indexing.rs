@@ -29,7 +29,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const SECTIONS_A_POLL: u32 = 200;
 /// The pause after a step has found a damaged section, because the rebuilt section may fail in the same way.
 const DAMAGE_PAUSE: Duration = Duration::from_secs(1);
-/// Index definitions are reread when the cluster metadata (library) changes, and also at this interval, because the node may learn of
+/// Index definitions are reread when the cluster metadata changes, and also at this interval, because the node may learn of
 /// a change before it has stored it.
 const CATALOG_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -119,10 +119,10 @@ impl Indexing {
     /// Starts a job that reads the index definitions if they may have changed; true if it did. Waits until the node's metadata is as
     /// new as the range's, because older metadata would lack indexes that the range has built.
     fn read_catalog(&mut self, context: &mut Context<'_, impl Engine>) -> bool {
-        let (now, reads, state) = (context.now.mono, context.executor.library_reads(), context.replica.state());
+        let (now, reads, state) = (context.now.mono, context.executor.metadata_reads(), context.replica.state());
         let is_due = !self.is_catalog_new
             && self.catalog.is_none_or(|(known, until)| known != reads || until <= now)
-            && state.ownership().is_none_or(|ownership| context.executor.has_library(ownership.library_version()));
+            && state.ownership().is_none_or(|ownership| context.executor.has_metadata(ownership.metadata_version()));
         if is_due {
             self.is_catalog_new = true;
             let span = state.owner().span.clone();
@@ -202,13 +202,13 @@ impl Leader {
             return;
         }
         // A new leader must not discard the sections that were built for a split whose plan it has not seen yet.
-        let lacks_cut =
-            reshaper.cut().is_none() && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
+        let lacks_split_key = reshaper.split_key().is_none()
+            && state.shape().is_some_and(|it| matches!(it.phase, Some(Phase::Dividing(_))));
         if indexing.log_portion(proposals, context) || indexing.read_catalog(context) {
             return;
         }
-        if !lacks_cut {
-            proposals.indexer.set_cut(reshaper.cut());
+        if !lacks_split_key {
+            proposals.indexer.set_split_key(reshaper.split_key());
             proposals.indexer.lay_out();
         }
         if !indexing.log_portion(proposals, context) {

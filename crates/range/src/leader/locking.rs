@@ -7,7 +7,7 @@ use dstore_kv::{View, ViewError};
 use dstore_raft::Time;
 use dstore_storage::{Engine, RangeId};
 use dstore_transaction::messages::batch::Reserved;
-use dstore_transaction::messages::{Grant, Id, LockRequest, Subject, Verdict, Wait, Why};
+use dstore_transaction::messages::{Grant, Id, LockRequest, RefusalReason, Subject, Verdict, Wait};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::Now;
 
@@ -48,12 +48,12 @@ impl Leader {
                 return refusal(self.participant.in_doubt(id), keys_of(LockOwner::Prepared(id)));
             }
             Some(Blocker::LongWork(owner)) if request.is_for_batch => {
-                return refusal(Some(Why::Stalled(subject.range.0)), keys_of(owner));
+                return refusal(Some(RefusalReason::Stalled(subject.range.0)), keys_of(owner));
             }
             Some(Blocker::LongWork(_)) | None => {}
         }
         if request.invites && subject.id.node == context.replica.raft().id() {
-            self.guests.invite(subject.id);
+            self.forwarded_requests.invite(subject.id);
         }
         let tells_wait = blocker.is_some() || (request.is_parallel && self.concurrency.waits_for_holder(&locks));
         let writes_wait =

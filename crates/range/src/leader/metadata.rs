@@ -1,5 +1,4 @@
-//! Lets a range catch up with changes of the cluster metadata that skipped it while it was down. The code calls this metadata
-//! (scripts, functions, users and settings) the *library*.
+//! Lets a range catch up with changes of the cluster metadata (scripts, functions, users and settings) that skipped it while it was down.
 
 use dstore_storage::layout::local;
 use dstore_storage::{Engine, WriteOp};
@@ -10,19 +9,21 @@ use crate::error::NodeError;
 use crate::format::spans::METADATA_RANGE;
 
 /// Logs this node's metadata version as the range's, if the range's is lower.
-pub(super) fn follow_library(
+pub(super) fn follow_metadata(
     proposals: &mut Proposals,
     context: &mut Context<'_, impl Engine>,
 ) -> Result<(), NodeError> {
     let Some(own) = proposals.ownership().filter(|it| !it.shape().is_sealed()) else {
         return Ok(());
     };
-    context.executor.load_library(context.executor.pool().latest_library(), context.replica)?;
+    context.executor.load_metadata(context.executor.pool().latest_metadata(), context.replica)?;
     // The metadata range must get a new version together with the changed records, from the transaction's Finish.
-    let lacks_records = context.replica.id() == METADATA_RANGE && own.is_library_changing();
-    if own.library_version() < context.executor.library_version() && !lacks_records {
-        let (key, value) =
-            (local::library_version_key(context.replica.id()), local::encode_count(context.executor.library_version()));
+    let lacks_records = context.replica.id() == METADATA_RANGE && own.is_metadata_changing();
+    if own.metadata_version() < context.executor.metadata_version() && !lacks_records {
+        let (key, value) = (
+            local::library_version_key(context.replica.id()),
+            local::encode_count(context.executor.metadata_version()),
+        );
         proposals.make_room_for_cleanup(context.replica);
         proposals.put(context.now, WriteOp::Put { key, value }, context.replica);
     }

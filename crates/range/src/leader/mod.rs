@@ -11,13 +11,13 @@ pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;
 mod feeds;
+mod forwarded_requests;
 pub(crate) mod gateways;
-mod guests;
 mod index_check;
 mod indexing;
-mod library;
 mod locking;
 mod long_writes;
+mod metadata;
 mod open_entry;
 mod participant;
 #[cfg(feature = "planted")]
@@ -49,8 +49,8 @@ use self::briefing::Briefing;
 use self::chains::Chains;
 use self::check::CheckStatus;
 use self::eviction::Eviction;
+use self::forwarded_requests::ForwardedRequests;
 use self::gateways::Gateways;
-use self::guests::Guests;
 use self::index_check::IndexChecker;
 use self::indexing::Indexing;
 use self::long_writes::{LongWrites, Step};
@@ -76,7 +76,7 @@ pub(crate) struct Leader {
     participant: ParticipantState,
     long_writes: LongWrites,
     gateways: Gateways,
-    guests: Guests,
+    forwarded_requests: ForwardedRequests,
     chains: Chains,
     /// While the log has unapplied entries: the applied index, and the time since which it has not advanced.
     stall: Option<(LogIndex, Time)>,
@@ -118,7 +118,7 @@ impl Leader {
             participant,
             long_writes: LongWrites::default(),
             gateways: Gateways::default(),
-            guests: Guests::new(term),
+            forwarded_requests: ForwardedRequests::new(term),
             chains: Chains::default(),
             stall: None,
             sweeper: Sweeper::new(now),
@@ -160,8 +160,8 @@ impl Leader {
         &mut self.concurrency
     }
 
-    pub(crate) fn guests_mut(&mut self) -> &mut Guests {
-        &mut self.guests
+    pub(crate) fn forwarded_requests_mut(&mut self) -> &mut ForwardedRequests {
+        &mut self.forwarded_requests
     }
 
     pub(crate) fn eviction(&self) -> &Eviction {
@@ -175,7 +175,7 @@ impl Leader {
     /// The connection to another node is lost.
     pub(crate) fn peer_lost(&mut self, peer: NodeId) {
         self.briefing.peer_lost(peer);
-        self.guests.dismiss_node(peer);
+        self.forwarded_requests.dismiss_node(peer);
     }
 
     pub(crate) fn prepared(&self) -> impl Iterator<Item = PreparedPart<'_>> {
@@ -320,9 +320,9 @@ impl Leader {
             context.executor.settings().limits.election_timeout,
             in_doubt,
         );
-        self.guests.expire(context.now.mono, context.executor.settings().limits.request_timeout);
+        self.forwarded_requests.expire(context.now.mono, context.executor.settings().limits.request_timeout);
         self.check_stall(context.now.mono, context.replica, context.executor);
-        library::follow_library(&mut self.proposals, context)?;
+        metadata::follow_metadata(&mut self.proposals, context)?;
         self.eviction.hold(holds_sweeps);
         let is_held_up = holds_sweeps || context.replica.state().is_behind();
         if !context.replica.is_system()
@@ -363,7 +363,7 @@ impl Leader {
         let is_long_write = self.long_writes.first() == Some(token);
         match read {
             Read::Tally(tally) => self.proposals.sizes_mut().counted(token, *tally),
-            Read::Survey(surveyed) => self.eviction.take_survey(context.now.mono, token, *surveyed),
+            Read::EvictionSample(sampled) => self.eviction.take_sample(context.now.mono, token, *sampled),
             Read::Catalog(_) | Read::Indexed(_) => {
                 self.indexing.handle_read(token, read, &mut self.proposals.indexer, context)
             }

@@ -10,8 +10,8 @@ use dstore_kv::{View, ViewError};
 use dstore_raft::{NodeId, Time};
 use dstore_storage::layout::{Stamp, local};
 use dstore_storage::{Engine, WriteOp};
-use dstore_transaction::messages::batch::Guest;
-use dstore_transaction::messages::{Action, Answer, Id, InDoubt, Part, Record, Subject, Verdict, Why};
+use dstore_transaction::messages::batch::ForwardedRequest;
+use dstore_transaction::messages::{Action, Answer, Id, InDoubt, Part, Record, RefusalReason, Subject, Verdict};
 use dstore_transaction::{Locks, Overdue, PreparedPart};
 use dstore_wire::{Now, Origin, planted};
 use prost::Message as _;
@@ -19,7 +19,7 @@ use prost::Message as _;
 use super::execute::SHARED_BYTES_MAX;
 use super::proposals::Proposals;
 use super::steps::{Response, answer};
-use super::{guests, portions};
+use super::{forwarded_requests, portions};
 use crate::concurrency::ConcurrencyManager;
 use crate::context::Context;
 use crate::error::NodeError;
@@ -48,11 +48,11 @@ struct HeldAnswer {
 pub(super) struct ParticipantState {
     /// The range's transaction records, including unapplied ones, each with the time at which its recovery is due.
     records: BTreeMap<Id, (Record, Time)>,
-    /// The prepared transactions that contain requests forwarded by this range (guests).
+    /// The prepared transactions that contain requests forwarded by this range.
     hosting: Vec<Id>,
     /// The forwarded requests of aborted parts, kept until the abort's entry, with this stamp, is applied. A deposed leader may abort
     /// a transaction that its successor has committed.
-    aborting: VecDeque<(Stamp, Guest)>,
+    aborting: VecDeque<(Stamp, ForwardedRequest)>,
     /// The stamp of the last Finish that has woken blocked clients. No reader may see its changes without also seeing those clients' pops.
     woke_at: Stamp,
     /// The highest id of each node that was voted on in this term. No Prepare up to it is accepted any more. A Prepare is valid in one term
@@ -106,29 +106,32 @@ impl ParticipantState {
     }
 
     fn put(&mut self, id: Id, record: Record, overdue_at: Time) {
-        self.hosting.extend((!record.part.guests.is_empty()).then_some(id));
+        self.hosting.extend((!record.part.forwarded_requests.is_empty()).then_some(id));
         self.records.insert(id, (record, overdue_at));
     }
 
     /// Whether a prepared part has a request of this connection, with the item of this number or a later one.
     #[inline]
-    fn has_guest(&self, origin: Origin, number: u64) -> bool {
-        let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.guests);
-        let mut guests = prepared.chain(self.aborting.iter().map(|(_, guest)| guest));
-        guests.any(|guest| guest.origin == origin && number < guest.end)
+    fn has_forwarded(&self, origin: Origin, number: u64) -> bool {
+        let prepared = self.hosting.iter().flat_map(|id| &self.records[id].0.part.forwarded_requests);
+        let mut forwarded_requests = prepared.chain(self.aborting.iter().map(|(_, forwarded)| forwarded));
+        forwarded_requests.any(|forwarded| forwarded.origin == origin && number < forwarded.end)
     }
 
     /// A connection is closed, so the Finish of its prepared request need not store a record that nobody would delete.
-    pub(super) fn forget_guest(&mut self, origin: Origin) {
+    pub(super) fn forget_forwarded(&mut self, origin: Origin) {
         for id in &self.hosting {
-            let guests = self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.guests);
-            guests.filter(|guest| guest.origin == origin).for_each(|guest| guest.record = None);
+            let forwarded_requests =
+                self.records.get_mut(id).into_iter().flat_map(|(record, _)| &mut record.part.forwarded_requests);
+            forwarded_requests
+                .filter(|forwarded| forwarded.origin == origin)
+                .for_each(|forwarded| forwarded.record = None);
         }
     }
 
     /// Keeps the forwarded requests of an aborted part until the entry with this stamp is applied.
-    fn note_aborted(&mut self, stamp: Stamp, guests: Vec<Guest>) {
-        self.aborting.extend(guests.into_iter().map(|guest| (stamp, guest)));
+    fn note_aborted(&mut self, stamp: Stamp, forwarded_requests: Vec<ForwardedRequest>) {
+        self.aborting.extend(forwarded_requests.into_iter().map(|forwarded| (stamp, forwarded)));
     }
 
     /// Whether readers may treat a transaction as committed although the applied state shows it as prepared. An abort counts only when it is applied.
@@ -187,8 +190,8 @@ impl ParticipantState {
     }
 
     /// The refusal for work that meets the locks of this overdue transaction.
-    pub(super) fn in_doubt(&self, id: Id) -> Option<Why> {
-        Some(Why::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
+    pub(super) fn in_doubt(&self, id: Id) -> Option<RefusalReason> {
+        Some(RefusalReason::InDoubt(InDoubt { id, participants: self.get(id)?.part.participants.clone() }))
     }
 
     /// Counts the answers that clients wait for as writers in `load`, for group commit. `sealed` is the stamp of the last proposed
@@ -216,7 +219,7 @@ impl ParticipantState {
 
     #[inline]
     pub(super) fn is_in_prepared_part(&self, task: &Task) -> bool {
-        task.remembered().is_some_and(|origin| self.has_guest(origin, task.batch().first))
+        task.remembered().is_some_and(|origin| self.has_forwarded(origin, task.batch().first))
     }
 
     /// Whether a coordinator asks for a vote whose record may already be deleted, so that a No could be wrong. Records are deleted
@@ -367,7 +370,7 @@ impl ParticipantState {
         concurrency.release_prepared(id);
         if commits {
             proposals.name_writers(&part.writers, context.replica);
-            guests::remember_guests(context.now, &part.guests, proposals, context.replica)?;
+            forwarded_requests::remember_forwarded(context.now, &part.forwarded_requests, proposals, context.replica)?;
             let view = proposals.view(IoMode::Blocking, context.replica);
             let op = transaction_record::add_to_balance(context.replica.id(), id, &part.participants, &view)?;
             proposals.put(context.now, op, context.replica);
@@ -384,11 +387,15 @@ impl ParticipantState {
         if concurrency.blocked().has_ready_keys() {
             self.note_woken(proposals.stamp(context.now, context.replica));
         }
-        let (finished, frees_guests) = (Verdict::Finished(()), !commits && !part.guests.is_empty());
-        if frees_guests {
-            self.note_aborted(proposals.stamp(context.now, context.replica), part.guests);
+        let (finished, frees_forwarded) = (Verdict::Finished(()), !commits && !part.forwarded_requests.is_empty());
+        if frees_forwarded {
+            self.note_aborted(proposals.stamp(context.now, context.replica), part.forwarded_requests);
         }
-        Ok(if part.is_awaited || frees_guests { Response::AfterCommit(finished) } else { Response::Receipt(finished) })
+        Ok(if part.is_awaited || frees_forwarded {
+            Response::AfterCommit(finished)
+        } else {
+            Response::Receipt(finished)
+        })
     }
 
     /// Logs the record of a part, or its deletion.

@@ -18,7 +18,9 @@ use dstore_storage::layout::head::Head;
 use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Engine, RangeId, WriteOp};
 use dstore_transaction::KeySet;
-use dstore_transaction::messages::{Assumptions, Id, Part, Participant, Portion, QuotaState, Verdict, Why, WireChange};
+use dstore_transaction::messages::{
+    Assumptions, Id, Part, Participant, Portion, QuotaState, RefusalReason, Verdict, WireChange,
+};
 use dstore_wire::Now;
 
 use super::proposals::Proposals;
@@ -129,18 +131,18 @@ pub(super) fn stage(
         return Ok(CONFLICT);
     };
     if let Some(quota_state) = stricter_quota_state(assumptions, portion.has_begun, context.executor) {
-        return Ok(Response::Now(Why::OverQuota(quota_state).into()));
+        return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
     }
     let filed: Vec<_> = names.iter().map(|name| orphans(context.replica.id(), assumptions).file(name)).collect();
     let bytes = changes.iter().map(bytes_of).chain(filed.iter().map(entry::encoded_len)).sum::<usize>();
     if bytes > context.executor.settings().limits.entry_bytes_max {
-        return Ok(Response::Now(Why::TooLarge(()).into()));
+        return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
     proposals.seal(context.replica);
     proposals.pass(context.now, Stamp::from_u64(assumptions.end()), context.replica);
     let mut outcome = Outcome { changes, ..Outcome::unchanged(Reply::OK) };
     if proposals.append_unseen(&mut outcome, IoMode::Blocking, concurrency, context.replica)? != Some(true) {
-        return Ok(Response::Now(Why::TooLarge(()).into()));
+        return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
     }
     mark!(PortionStaged);
     filed.into_iter().for_each(|op| proposals.put(context.now, op, context.replica));
@@ -219,9 +221,9 @@ pub(super) fn write_changes(
             }
         }
     }
-    if part.assumptions.changes_library {
+    if part.assumptions.changes_metadata {
         // The range may already have caught up with a later metadata change that skipped it.
-        let version = part.assumptions.stamp.max(proposals.shard().library_version());
+        let version = part.assumptions.stamp.max(proposals.shard().metadata_version());
         let (key, value) = (local::library_version_key(replica.id()), local::encode_count(version));
         proposals.put(now, WriteOp::Put { key, value }, replica);
     }

@@ -117,7 +117,7 @@ pub(super) fn read(
     let ownership = proposals.shard();
     let (since, applied) = (Stamp::from_u64(since), replica.state().applied().stamp);
     let (items, elements): (Vec<_>, Vec<_>) = commands.into_iter().map_while(|read| item_of(now, read)).unzip();
-    if items.is_empty() || since > applied || !executor.has_library(ownership.library_version()) {
+    if items.is_empty() || since > applied || !executor.has_metadata(ownership.metadata_version()) {
         return Ok(Response::Now(Verdict::Replies(Replies::default())));
     }
     let batch = Batch { first: 0, items, stopwatch: Default::default() };

@@ -12,7 +12,8 @@ use dstore_raft::NodeId;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
 use dstore_transaction::messages::{
-    Action, Answer, Followers, Id, Part, Participant, Record, Refusal, Step, Subject, Verdict, Versions, Why, WireKeys,
+    Action, Answer, Followers, Id, Part, Participant, Record, Refusal, RefusalReason, Step, Subject, Verdict, Versions,
+    WireKeys,
 };
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::planted;
@@ -55,7 +56,7 @@ pub(super) fn answer(to: NodeId, subject: Subject, verdict: Verdict) -> Output {
     Output::Answer(to, Box::new(Answer::new(subject, verdict)))
 }
 
-pub(super) fn refusal(why: Option<Why>, keys: impl IntoIterator<Item = Bytes>) -> Response {
+pub(super) fn refusal(why: Option<RefusalReason>, keys: impl IntoIterator<Item = Bytes>) -> Response {
     Response::Now(Verdict::No(Refusal { why, keys: keys.into_iter().take(NAMED_KEYS_MAX).collect() }))
 }
 
@@ -177,7 +178,7 @@ impl Leader {
             Action::Lock(locks) => (is_stalled || locks.writes != WireKeys::default()) && self.concurrency.accepts(id),
             action => matches!(action, Action::Stage(_)),
         };
-        is_refused.then(|| answer(from, subject, Why::Busy(range.0).into()))
+        is_refused.then(|| answer(from, subject, RefusalReason::Busy(range.0).into()))
     }
 
     /// The writes that are not committed yet, those of transactions included.
@@ -197,7 +198,8 @@ impl Leader {
     }
 
     fn prepare(&mut self, id: Id, part: Part, context: &mut Context<'_, impl Engine>) -> Result<Response, ViewError> {
-        let (now, Leader { proposals, concurrency, participant, guests, reshaper, .. }) = (context.now, self);
+        let (now, Leader { proposals, concurrency, participant, forwarded_requests, reshaper, .. }) =
+            (context.now, self);
         if participant.has(id) || !participant.raise_vote_floor(id) {
             // A repeated or late Prepare is answered like a Probe, after a commit: an uncommitted entry may have revoked its part.
             concurrency.unlock(Id { number: part.lock_number, ..id });
@@ -218,16 +220,16 @@ impl Leader {
         {
             return Ok(validation::conflict(&part, &locks, participant, proposals, concurrency));
         }
-        if let Some(refusal) = guests.check_members(id, &part, concurrency, context.replica) {
+        if let Some(refusal) = forwarded_requests.check_members(id, &part, concurrency, context.replica) {
             return Ok(refusal);
         }
         if let Some(quota_state) = stricter_quota_state(&part.assumptions, part.assumptions.is_staged, context.executor)
             .filter(|_| !part.changes.is_empty())
         {
-            return Ok(Response::Now(Why::OverQuota(quota_state).into()));
+            return Ok(Response::Now(RefusalReason::OverQuota(quota_state).into()));
         }
         if versions::is_overtaken(&part, proposals) {
-            return Ok(Response::Now(Why::Overtaken(()).into()));
+            return Ok(Response::Now(RefusalReason::Overtaken(()).into()));
         }
         feeds::keep_feeds(now, &part, proposals, concurrency, context.replica)?;
         let Some((effect_bytes, feed_records)) =
@@ -237,13 +239,13 @@ impl Leader {
         };
         // A feed has each command of a pipeline, in order; an evaluation has only the last change of each key.
         if part.assumptions.is_pipeline && feed_records > 0 {
-            return Ok(Response::Now(Why::Observed(()).into()));
+            return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
         let continues_chain = !chains::chained_keys(&part, concurrency).is_empty();
         let mut record = record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {
-            return Ok(Response::Now(Why::TooLarge(()).into()));
+            return Ok(Response::Now(RefusalReason::TooLarge(()).into()));
         }
         if proposals.open_bytes() + bytes > SHARED_BYTES_MAX.min(bytes_max) {
             proposals.seal(context.replica);
@@ -255,7 +257,7 @@ impl Leader {
             locks.reads = KeySet::default();
         }
         concurrency.lock_prepared(id, locks);
-        guests.note_prepared(Id { number: record.part.lock_number, ..id }, id);
+        forwarded_requests.note_prepared(Id { number: record.part.lock_number, ..id }, id);
         versions::assign(now, &mut record.part, feed_records, proposals, context.replica);
         participant.store(now, id, Some(record), proposals, context.replica);
         let yes = Verdict::Yes(Versions { continues_chain, ..Versions::default() });

@@ -1,7 +1,7 @@
 //! What differs for the leader of an *unsplit* range: the system range, and the only range of a cluster that was never split.
 //!
 //! Such a range keeps the storage format of older releases, and its writes pay nothing for transactions. It stores no span and no
-//! size, holds the cluster metadata (the library) itself, and keeps its feeds under node-wide keys.
+//! size, holds the cluster metadata itself, and keeps its feeds under node-wide keys.
 
 use std::sync::Arc;
 
@@ -84,8 +84,8 @@ pub(super) fn has_latest_quotas(
     match proposals.ownership() {
         Some(ownership) => {
             // A metadata change may have skipped this range while it was down.
-            let version = ownership.library_version().max(context.executor.pool().latest_library());
-            Ok(context.executor.has_library(version) && !concurrency.awaits_library_change())
+            let version = ownership.metadata_version().max(context.executor.pool().latest_metadata());
+            Ok(context.executor.has_metadata(version) && !concurrency.awaits_metadata_change())
         }
         None => {
             context.executor.settings().state.shared.has_quotas_of(&proposals.view(IoMode::Blocking, context.replica))

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use dstore_kv::ViewError;
 use dstore_storage::Engine;
 use dstore_storage::layout::Stamp;
-use dstore_transaction::messages::{Assumptions, Id, Part, Verdict, Versions, WatchedKey, Why};
+use dstore_transaction::messages::{Assumptions, Id, Part, RefusalReason, Verdict, Versions, WatchedKey};
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Now, planted};
 
@@ -53,8 +53,8 @@ pub(super) fn check_reads(
         && is_on_time
         && assumptions.end() < STAMP_MAX
         && u32::try_from(assumptions.versions).is_ok()
-        && assumptions.library_version == ownership.library_version()
-        && !(ownership.is_library_changing() && ownership.locked().meets(&used_code(part)))
+        && assumptions.metadata_version == ownership.metadata_version()
+        && !(ownership.is_metadata_changing() && ownership.locked().meets(&used_code(part)))
         && KeySet::from(ownership.span().clone()).covers(reads)
         && (!ownership.locked().meets(reads) || planted!(replica, ValidatePastPrepared));
     if is_current && assumptions.needs_time && !part.watched.is_empty() {
@@ -66,7 +66,7 @@ pub(super) fn check_reads(
 
 /// The metadata records, such as scripts and functions, that a part relies on. No prepared transaction may have locked them.
 fn used_code(part: &Part) -> KeySet {
-    part.used_code.as_ref().map_or_else(KeySet::library_version, KeySet::from)
+    part.used_code.as_ref().map_or_else(KeySet::metadata_version, KeySet::from)
 }
 
 /// Builds the No vote for a conflict. For a batch or a pipeline it lists the keys that are locked or have changed.
@@ -77,7 +77,7 @@ pub(super) fn conflict(
     proposals: &Proposals,
     concurrency: &ConcurrencyManager,
 ) -> Response {
-    if proposals.shard().is_library_changing()
+    if proposals.shard().is_metadata_changing()
         && let Some(Blocker::InDoubt(change)) = concurrency.blocker(&Locks::shared(used_code(part)))
     {
         return refusal(participant.in_doubt(change), []);
@@ -128,7 +128,7 @@ pub(super) fn check_watched(
         if version.is_none() {
             keys.push(WatchedKey { version: current, ..watched.clone() });
         } else if *version != current {
-            return Ok(Err(Response::AfterCommit(Why::WatchedKeyChanged(()).into())));
+            return Ok(Err(Response::AfterCommit(RefusalReason::WatchedKeyChanged(()).into())));
         }
     }
     Ok(Ok(Versions { keys, ..Versions::default() }))

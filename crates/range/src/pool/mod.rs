@@ -41,8 +41,8 @@ pub struct NodePool {
     /// The cache for the segments of indexes. The node sets its size.
     pub segments: SegmentCache,
     removals: Arc<Mutex<Removals>>,
-    latest_library: Arc<AtomicU64>,
-    unfinished_library: Arc<Mutex<UnfinishedLibrary>>,
+    latest_metadata: Arc<AtomicU64>,
+    unfinished_metadata: Arc<Mutex<UnfinishedMetadata>>,
     /// Makes temporary files.
     pub scratch: Arc<dyn Scratch>,
     /// The remaining work budget of this event loop iteration.
@@ -51,15 +51,15 @@ pub struct NodePool {
     pub(crate) key_turnover: Arc<KeyTurnover>,
 }
 
-/// A committed change of the cluster metadata (the *library*: scripts, functions, users and settings) that is still only prepared in
+/// A committed change of the cluster metadata (scripts, functions, users and settings) that is still only prepared in
 /// this node's replica of the metadata range.
 #[derive(Debug, Default)]
-pub(crate) struct UnfinishedLibrary {
+pub(crate) struct UnfinishedMetadata {
     pub(crate) id: Id,
     pub(crate) part: Part,
 }
 
-impl UnfinishedLibrary {
+impl UnfinishedMetadata {
     /// The metadata version after the change. The change applies only while the stored version is lower.
     pub(crate) fn version(&self) -> u64 {
         self.part.assumptions.stamp
@@ -79,8 +79,8 @@ impl NodePool {
             uses: Arc::default(),
             segments: SegmentCache::new(limits.cache_bytes_max / 2),
             removals: Arc::default(),
-            latest_library: Arc::default(),
-            unfinished_library: Arc::default(),
+            latest_metadata: Arc::default(),
+            unfinished_metadata: Arc::default(),
             scratch: Arc::new(MemoryScratch { file_bytes_max: 0 }),
             key_turnover: Arc::default(),
         }
@@ -98,17 +98,17 @@ impl NodePool {
     }
 
     /// The highest metadata version that any node has recently reported. No command runs with older metadata.
-    pub fn latest_library(&self) -> u64 {
-        self.latest_library.load(Relaxed)
+    pub fn latest_metadata(&self) -> u64 {
+        self.latest_metadata.load(Relaxed)
     }
 
     /// Sets the highest reported metadata version.
-    pub fn set_latest_library(&self, version: u64) {
-        self.latest_library.store(version, Relaxed);
+    pub fn set_latest_metadata(&self, version: u64) {
+        self.latest_metadata.store(version, Relaxed);
     }
 
-    pub(crate) fn unfinished_library(&self) -> MutexGuard<'_, UnfinishedLibrary> {
-        self.unfinished_library.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn unfinished_metadata(&self) -> MutexGuard<'_, UnfinishedMetadata> {
+        self.unfinished_metadata.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Renews the budget for client work. Call it once in each turn, before [`Range::begin_turn`](crate::Range::begin_turn).

@@ -17,7 +17,7 @@ use super::Range;
 use crate::error::NodeError;
 
 use crate::format::shape::Shape;
-use crate::pool::UnfinishedLibrary;
+use crate::pool::UnfinishedMetadata;
 use crate::replica::RangeCounts;
 use crate::replica::date::Verdict;
 use crate::replica::leases::Leases;
@@ -44,7 +44,7 @@ pub enum RangeCommand {
     /// Leader: record a replica's checksum for the running consistency check.
     NoteSum(NodeId, Sum),
     /// Leader: search a key at which to split. The result appears in the range's report.
-    FindCut {
+    FindSplitKey {
         /// Whether to halve the requests instead of the bytes.
         by_load: bool,
         /// Names the keys that must stay together.
@@ -79,7 +79,7 @@ pub enum RangeCommand {
     /// Another range's log proves that this entry is committed.
     LearnCommit(EntryId),
     /// Metadata range: this prepared metadata change is committed, so the node may use it before its Finish is applied.
-    UseLibraryChange(Id, Box<Part>),
+    UseMetadataChange(Id, Box<Part>),
     /// The leader reports that no member needs the log up to this entry.
     ReleaseLog(LogIndex),
     /// The engine was flushed.
@@ -143,7 +143,7 @@ impl<E: Engine> Range<E> {
             }
             C::BeginCheck => _ = self.begin_check(now),
             C::NoteSum(node, sum) => self.note_sum(node, &sum),
-            C::FindCut { by_load, policy } => self.find_split_key(now, by_load, *policy),
+            C::FindSplitKey { by_load, policy } => self.find_split_key(now, by_load, *policy),
             C::FollowPlan { plan, left } => needs_turn = self.follow_plan(now, &plan, left.as_ref())?,
             C::AllowEviction(quota, allowance) => {
                 needs_turn = allowance.bytes > 0;
@@ -161,10 +161,10 @@ impl<E: Engine> Range<E> {
             C::DropLease => self.replica.drop_lease(),
             C::PeerLost(peer) => self.peer_lost(now.mono, peer),
             C::LearnCommit(entry) => needs_turn = self.replica.raft_mut().learn_commit(entry),
-            C::UseLibraryChange(id, part) => {
+            C::UseMetadataChange(id, part) => {
                 let version = part.assumptions.stamp;
-                *self.executor.pool().unfinished_library() = UnfinishedLibrary { id, part: *part };
-                self.executor.load_library(version, &self.replica)?;
+                *self.executor.pool().unfinished_metadata() = UnfinishedMetadata { id, part: *part };
+                self.executor.load_metadata(version, &self.replica)?;
             }
             C::ReleaseLog(index) => needs_turn = self.replica.note_unneeded(now.mono, index),
             C::Flushed { persisted, is_archived } => self.replica.handle_flushed(now.mono, persisted, is_archived),

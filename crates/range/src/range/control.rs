@@ -245,11 +245,11 @@ impl<E: Engine> Range<E> {
         gateways.forget_node(now, node, proposals, &mut self.replica)
     }
 
-    /// The error reply for a command that must not run for lack of space. `library` is the replica with the metadata, which has the
+    /// The error reply for a command that must not run for lack of space. `metadata` is the replica with the metadata, which has the
     /// newest `maxmemory`.
-    pub fn refuses(&self, spec: &CommandSpec, db: u8, library: &Range<E>) -> Option<String> {
+    pub fn refuses(&self, spec: &CommandSpec, db: u8, metadata: &Range<E>) -> Option<String> {
         let for_disks = || self.executor.settings().state.growth.as_ref()?.refusal(spec);
-        library.executor.settings().state.refusal(spec, db).or_else(for_disks)
+        metadata.executor.settings().state.refusal(spec, db).or_else(for_disks)
     }
 
     /// Reports which clients have written which keys in the entries proposed since the last call, for `NOLOOP` tracking.

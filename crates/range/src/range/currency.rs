@@ -26,12 +26,14 @@ impl<E: Engine> Range<E> {
         applied.index >= index.max(raft.commit()) && applied.term == raft.term()
     }
 
-    /// Whether `library`, a replica of the metadata range, has every ACL change that this range has taken part in. Such a change is a
+    /// Whether `metadata`, a replica of the metadata range, has every ACL change that this range has taken part in. Such a change is a
     /// transaction over all ranges, so each range knows the latest one, unless it is sealed or was down. A change that is only prepared
     /// here does not count: its client gets no OK before this range has finished it.
-    pub fn agrees_with_library(&self, library: &Range<E>) -> bool {
+    pub fn agrees_with_metadata(&self, metadata: &Range<E>) -> bool {
         self.replica.state().ownership().is_some_and(|own| {
-            !own.shape().is_sealed() && library.span().is_some() && library.executor.has_library(own.library_version())
+            !own.shape().is_sealed()
+                && metadata.span().is_some()
+                && metadata.executor.has_metadata(own.metadata_version())
         })
     }
 }

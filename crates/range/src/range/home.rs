@@ -1,6 +1,6 @@
 //! A range's interface for the node's dispatcher, which runs cross-range work.
 //!
-//! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request (a *guest*)
+//! A *home* is the range to whose leader all nodes send contending cross-range requests. That leader forwards each request
 //! to its node's coordinator, with a *ticket*: the permission to commit it.
 
 use std::sync::Arc;
@@ -32,9 +32,9 @@ pub struct AppliedView<'a, E> {
     /// The settings that the replica evaluates commands with.
     pub settings: &'a Arc<Settings>,
     /// The metadata version that `settings` come from.
-    pub library_version: u64,
-    /// For the metadata range: the changes of `library_version`, while they are committed but only prepared on this replica.
-    pub unfinished_library: Option<Decided>,
+    pub metadata_version: u64,
+    /// For the metadata range: the changes of `metadata_version`, while they are committed but only prepared on this replica.
+    pub unfinished_metadata: Option<Decided>,
     /// The wall-clock time, corrected for clock skew.
     pub date_ms: u64,
     /// The bug that the simulator has planted.
@@ -47,14 +47,14 @@ impl<E: Engine> Range<E> {
     pub fn applied_view(&self, now: Now) -> Option<AppliedView<'_, E>> {
         let state = self.replica.state();
         let ownership = state.ownership().filter(|_| !self.replica.is_being_replaced())?;
-        let is_ahead = self.id() == METADATA_RANGE && ownership.library_version() < self.executor.library_version();
+        let is_ahead = self.id() == METADATA_RANGE && ownership.metadata_version() < self.executor.metadata_version();
         Some(AppliedView {
             engine: state.engine(),
             ownership,
             applied: state.applied(),
             settings: self.executor.settings(),
-            library_version: self.executor.library_version(),
-            unfinished_library: is_ahead.then(|| Decided::of_library(&self.executor.pool().unfinished_library())),
+            metadata_version: self.executor.metadata_version(),
+            unfinished_metadata: is_ahead.then(|| Decided::of_metadata(&self.executor.pool().unfinished_metadata())),
             date_ms: self.replica.date_ms(now),
             #[cfg(feature = "planted")]
             planted: self.replica.planted,
@@ -66,9 +66,9 @@ impl<E: Engine> Range<E> {
         Some(self.serving_leader().filter(|_| self.executor.has_homes())?.has_blocked_clients())
     }
 
-    /// The clients that are blocked on a key of this range. `guest` finds a client that waits at a coordinator.
-    pub fn waiters(&self, data_key: &[u8], guest: impl Fn(Subject) -> Option<Waiter>) -> Option<Waiters> {
-        self.serving_leader()?.waiters(data_key, guest, &self.scheduler)
+    /// The clients that are blocked on a key of this range. `forwarded` finds a client that waits at a coordinator.
+    pub fn waiters(&self, data_key: &[u8], forwarded: impl Fn(Subject) -> Option<Waiter>) -> Option<Waiters> {
+        self.serving_leader()?.waiters(data_key, forwarded, &self.scheduler)
     }
 
     /// The prepared transactions whose outcome is known, from `known` or from the range's leader if it is on this node.
@@ -78,8 +78,8 @@ impl<E: Engine> Range<E> {
     }
 
     /// Renews the commit permission of a forwarded request that waits for data. False if the permission has ended.
-    pub fn renew_ticket(&mut self, now: Now, guest: &Member) -> bool {
-        self.leader.as_mut().is_some_and(|leader| leader.guests_mut().renew_ticket(now.mono, guest))
+    pub fn renew_ticket(&mut self, now: Now, forwarded: &Member) -> bool {
+        self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().renew_ticket(now.mono, forwarded))
     }
 
     /// Hands the blocked clients that an evaluation has served to the coordinator. Does nothing and returns false unless all of them still wait.
@@ -93,7 +93,7 @@ impl<E: Engine> Range<E> {
     ///
     /// The engine failed: the node must stop.
     pub fn take_back(&mut self, now: Now, woken: Member) -> Result<(), NodeError> {
-        if self.leader.as_mut().is_some_and(|leader| leader.guests_mut().takes_back(&woken)) {
+        if self.leader.as_mut().is_some_and(|leader| leader.forwarded_requests_mut().takes_back(&woken)) {
             return self.handle_request(now, woken.request);
         }
         let hint = Hint { has_waited: true, ..Hint::default() };

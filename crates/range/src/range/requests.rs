@@ -16,7 +16,7 @@ use dstore_storage::{Engine, Term};
 use dstore_transaction::messages::Step;
 use dstore_wire::messages::{Awaited, Forget, UNBLOCKED};
 use dstore_wire::waits::Cause;
-use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Way, Work, planted};
+use dstore_wire::{Batch, Done, Item, LaneId, Now, Origin, Refused, Request, Routing, Work, planted};
 
 use super::{Range, serving};
 use crate::context::Context;
@@ -46,7 +46,7 @@ impl<E: Engine> Range<E> {
         let task = Task::new(request);
         self.executor.note_batch(now, task.batch(), &self.replica);
         self.executor.note_pipeline(now, &task.request);
-        if !task.batch().only_reads() || task.request.way == Way::ToHome {
+        if !task.batch().only_reads() || task.request.routing == Routing::ToHome {
             self.write(now, task, None)
         } else if self.is_latest(now) {
             self.read(now, task, None)
@@ -115,8 +115,8 @@ impl<E: Engine> Range<E> {
     pub(super) fn may_run(&mut self) -> Result<bool, NodeError> {
         let Some(applied) = self.replica.state().ownership() else { return Ok(true) };
         let latest = self.leader.as_ref().and_then(|leader| leader.proposals().ownership()).unwrap_or(applied);
-        let version = latest.library_version().max(self.executor.pool().latest_library());
-        Ok(!applied.shape().is_sealed() && self.executor.load_library(version, &self.replica)?)
+        let version = latest.metadata_version().max(self.executor.pool().latest_metadata());
+        Ok(!applied.shape().is_sealed() && self.executor.load_metadata(version, &self.replica)?)
     }
 
     fn admit(&mut self, term: Term, node: NodeId, life: Life) -> Result<(), Refused> {
@@ -371,7 +371,7 @@ impl<E: Engine> Range<E> {
             | Read::Records(_)
             | Read::Written(_)
             | Read::Tally(_)
-            | Read::Survey(_)
+            | Read::EvictionSample(_)
             | Read::Catalog(_)
             | Read::Indexed(_)
             | Read::IndexChecked(_)
@@ -410,7 +410,7 @@ impl<E: Engine> Range<E> {
     /// Drops the pending work of a connection: it is closed, or its gateway has given up the batch and may resend it.
     /// Work that has not started must not be executed any more.
     pub fn leave(&mut self, origin: Origin) {
-        self.leader.iter_mut().for_each(|leader| leader.guests_mut().dismiss(origin));
+        self.leader.iter_mut().for_each(|leader| leader.forwarded_requests_mut().dismiss(origin));
         for (reason, token) in self.scheduler.of_connection(origin) {
             self.cancel(reason, token);
         }
@@ -438,7 +438,7 @@ impl<E: Engine> Range<E> {
             forget.connections.iter().map(|&connection| Origin::from_numbers(node.0, incarnation, connection));
         origins.clone().for_each(|origin| self.leave(origin));
         let Some(leader) = &mut self.leader else { return Ok(()) };
-        origins.clone().for_each(|origin| leader.forget_guest(origin));
+        origins.clone().for_each(|origin| leader.forget_forwarded(origin));
         forget_connections(now, origins, leader.proposals_mut(), &mut self.replica)
     }
 

@@ -94,7 +94,7 @@ impl Choice {
         if self.best.is_none_or(|best| rank < best)
             && split_key.len() <= NAME_AT + NAME_BYTES_MAX
             && !split_key.get(NAME_AT..split_key.len() - 1).is_some_and(has_tag)
-            && !self.policy.forbids_cut(split_key)
+            && !self.policy.forbids_split_at(split_key)
         {
             self.best = Some(rank);
             split_key.clone_into(&mut self.split_key);

@@ -38,7 +38,7 @@ pub struct ReplicaStatus<'a> {
     /// The size of each database as `maxmemory` counts it. If the key space is not split, only a leader with a size limit knows the sizes.
     pub database_bytes: Option<PerDatabase>,
     /// The metadata version in the applied state; 0 if the key space is not split.
-    pub library_version: u64,
+    pub metadata_version: u64,
     /// The cluster-wide settings, as this replica has them.
     pub shared: &'a Shared,
     /// The data on its way to the log and the engine.
@@ -100,7 +100,7 @@ impl<E: Engine> Range<E> {
             applied: self.applied(),
             shape: self.shape(),
             database_bytes: self.database_bytes(),
-            library_version: replica.state().ownership().map_or(0, |ownership| ownership.library_version()),
+            metadata_version: replica.state().ownership().map_or(0, |ownership| ownership.metadata_version()),
             shared: self.shared(),
             backlog: self.backlog(),
             is_writing: !replica.writes().is_empty(),

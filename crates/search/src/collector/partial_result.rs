@@ -1,4 +1,4 @@
-//! [`Findings`]: the partial result that one range returns to the coordinator of a search across ranges.
+//! [`PartialResult`]: what one range returns to the coordinator of a search across ranges.
 
 use bytes::Bytes;
 
@@ -28,7 +28,7 @@ pub(crate) struct TermCount {
 
 /// The partial result of a command over some of an index's documents.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Findings {
+pub struct PartialResult {
     /// The scoring statistics. Empty unless the command needs scores.
     #[prost(message, required, tag = 1)]
     pub counts: Counts,
@@ -112,13 +112,13 @@ impl Counts {
     }
 }
 
-impl Findings {
-    pub(crate) fn of(items: impl IntoIterator<Item = Bytes>) -> Findings {
-        Findings { items: items.into_iter().collect(), ..Findings::default() }
+impl PartialResult {
+    pub(crate) fn of(items: impl IntoIterator<Item = Bytes>) -> PartialResult {
+        PartialResult { items: items.into_iter().collect(), ..PartialResult::default() }
     }
 
     /// Merges in the partial result of a later key range.
-    pub fn append(&mut self, later: Findings) {
+    pub fn append(&mut self, later: PartialResult) {
         self.counts.add(later.counts);
         self.items.extend(later.items);
         self.unlisted = self.unlisted.saturating_add(later.unlisted);

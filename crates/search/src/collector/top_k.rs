@@ -1,4 +1,4 @@
-//! [`Best`]: a top-k collector. It never holds more than k rows, and charges their memory to the budget.
+//! [`TopK`]: a top-k collector. It never holds more than k rows, and charges their memory to the budget.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -7,7 +7,7 @@ use crate::budget::Budget;
 use crate::error::Error;
 
 /// The rows with the lowest ranks so far.
-pub(crate) struct Best<R, T> {
+pub(crate) struct TopK<R, T> {
     /// The worst row is on top.
     heap: BinaryHeap<Ranked<R, T>>,
     rows_max: usize,
@@ -19,9 +19,9 @@ struct Ranked<R, T> {
     held_bytes: usize,
 }
 
-impl<R: Ord, T> Best<R, T> {
-    pub(crate) fn new(rows_max: usize) -> Best<R, T> {
-        Best { heap: BinaryHeap::new(), rows_max }
+impl<R: Ord, T> TopK<R, T> {
+    pub(crate) fn new(rows_max: usize) -> TopK<R, T> {
+        TopK { heap: BinaryHeap::new(), rows_max }
     }
 
     /// The top-k threshold: a new row must rank below it to be kept. `None` until the heap is full.

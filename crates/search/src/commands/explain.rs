@@ -4,15 +4,15 @@ use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
 use crate::budget::Budget;
+use crate::commands::search::Request;
 use crate::documents::Documents;
 use crate::error::{Error, excerpt};
 use crate::geo::{Circle, Point};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::numbers::general;
 use crate::query::{Condition, Interval, Node, Probe, Proximity, Query, VectorClause};
 use crate::schema::FieldMask;
-use crate::search::Request;
-use crate::text::{Pattern, PatternKind};
+use crate::tokenizer::{Pattern, PatternKind};
 
 /// FT.EXPLAIN. It reads no documents.
 ///
@@ -20,7 +20,7 @@ use crate::text::{Pattern, PatternKind};
 ///
 /// As FT.SEARCH.
 pub fn explain(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -34,7 +34,7 @@ pub fn explain(
 ///
 /// As FT.SEARCH.
 pub fn explain_cli(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -42,7 +42,7 @@ pub fn explain_cli(
     Ok(Reply::Array(lines(index, args, documents)?.into_iter().map(|line| Reply::Status(line.into())).collect()))
 }
 
-fn lines(index: &Index, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<String>, Error> {
+fn lines(index: &IndexDefinition, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<String>, Error> {
     let (_, query) = Request::parse(index, args, budget)?;
     let mut printer = Printer { index, query: &query, budget, lines: Vec::new() };
     match query
@@ -65,7 +65,7 @@ fn lines(index: &Index, args: &[Bytes], budget: &dyn Budget) -> Result<Vec<Strin
 }
 
 struct Printer<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     query: &'a Query,
     budget: &'a dyn Budget,
     lines: Vec<String>,

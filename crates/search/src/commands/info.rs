@@ -12,11 +12,11 @@ use crate::budget::{Budget, Scope};
 use crate::builder::is_oversized;
 use crate::documents::{Backlog, Document, Documents, listed_elsewhere};
 use crate::error::{Error, damaged, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::{Admission, FieldValues};
 use crate::schema::{Field, Kind, Source};
 use crate::segment::format::{ALL_FIELDS, KEYS, TermKind};
-use crate::summary::{Admission, Summary};
-use crate::text::{Language, StopWords};
+use crate::tokenizer::{Language, StopWords};
 
 type Entry = (&'static str, Reply);
 
@@ -90,7 +90,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    pub(crate) fn take(index: &Index, documents: &dyn Documents) -> Result<Census, Error> {
+    pub(crate) fn take(index: &IndexDefinition, documents: &dyn Documents) -> Result<Census, Error> {
         let mut census =
             Census { field_failures: vec![Failures::default(); index.schema.fields.len()], ..Census::default() };
         for segment in documents.segments()? {
@@ -135,11 +135,17 @@ impl Census {
     }
 
     /// Adds `count` documents like this one.
-    fn add(&mut self, index: &Index, document: Document<'_>, count: i64, budget: &dyn Budget) -> Result<(), Error> {
-        match Summary::of(index, document, &Scope::new(budget))? {
-            Admission::Indexed(summary) => {
+    fn add(
+        &mut self,
+        index: &IndexDefinition,
+        document: Document<'_>,
+        count: i64,
+        budget: &dyn Budget,
+    ) -> Result<(), Error> {
+        match FieldValues::of(index, document, &Scope::new(budget))? {
+            Admission::Indexed(field_values) => {
                 self.count += count;
-                if is_oversized(index, &summary) {
+                if is_oversized(index, &field_values) {
                     self.oversized.add(Failures::new(count, document.key, ""));
                 }
             }
@@ -161,12 +167,12 @@ impl Census {
 ///
 /// If the budget runs out.
 pub fn info(
-    index: &Index,
+    index: &IndexDefinition,
     _args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    let Index { schema, options, .. } = index;
+    let IndexDefinition { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
     let Census { count, failures, field_failures, bytes, changed, unscanned, oversized } =
         Census::take(index, documents)?;
@@ -234,7 +240,7 @@ fn names(field: &Field) -> impl Iterator<Item = Entry> {
     [("identifier", name(&field.locator.identifier)), ("attribute", name(&field.name))].into_iter()
 }
 
-fn definition(index: &Index) -> Reply {
+fn definition(index: &IndexDefinition) -> Reply {
     let options = &index.options;
     let entries = [
         Some(("key_type", Reply::Simple(if index.source() == Source::Hash { "HASH" } else { "JSON" }))),
@@ -289,7 +295,7 @@ fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
 ///
 /// If the argument names no TAG field, or if the budget ends.
 pub fn tag_values(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     _protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -298,7 +304,11 @@ pub fn tag_values(
 }
 
 /// The tags of the field that FT.TAGVALS names.
-pub(crate) fn tags(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<BTreeSet<Bytes>, Error> {
+pub(crate) fn tags(
+    index: &IndexDefinition,
+    args: &[Bytes],
+    documents: &dyn Documents,
+) -> Result<BTreeSet<Bytes>, Error> {
     let Some(field) = args.first().and_then(|name| index.schema.position(name)) else { return refuse("No such field") };
     if !matches!(index.schema.fields[field].kind, Kind::Tag(_)) {
         return refuse("Not a tag field");
@@ -317,8 +327,8 @@ pub(crate) fn tags(index: &Index, args: &[Bytes], documents: &dyn Documents) -> 
     }
     documents.visit(&mut |document| {
         let scope = Scope::new(documents);
-        let Admission::Indexed(summary) = Summary::of(index, document, &scope)? else { return Ok(()) };
-        summary.for_each_tag(index, field, documents, &mut add)
+        let Admission::Indexed(field_values) = FieldValues::of(index, document, &scope)? else { return Ok(()) };
+        field_values.for_each_tag(index, field, documents, &mut add)
     })?;
     Ok(tags)
 }

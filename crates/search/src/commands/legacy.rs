@@ -5,14 +5,14 @@ use dstore_resp::Reply;
 
 use crate::arguments::{Arguments, keyword};
 use crate::budget::Scope;
+use crate::documents::fields::Fields;
 use crate::documents::{Content, Documents};
 use crate::error::{Error, excerpt, refuse};
-use crate::fields::Fields;
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::{Admission, FieldValues};
 use crate::numbers::parse_float;
 use crate::schema::{Locator, Source};
-use crate::summary::{Admission, Summary};
-use crate::text::Language;
+use crate::tokenizer::Language;
 
 /// The parsed arguments of FT.ADD.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ impl Addition {
     /// # Errors
     ///
     /// If they are invalid, or if the index has no field for one of them.
-    pub fn parse(index: &Index, args: &[Bytes]) -> Result<Addition, Error> {
+    pub fn parse(index: &IndexDefinition, args: &[Bytes]) -> Result<Addition, Error> {
         if index.source() != Source::Hash {
             return refuse("FT.ADD needs an index of hashes");
         }
@@ -85,10 +85,10 @@ impl Addition {
 /// # Errors
 ///
 /// If the budget runs out.
-pub fn indexed_fields(index: &Index, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
+pub fn indexed_fields(index: &IndexDefinition, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
     let (mut reply, mut is_indexed) = (Reply::Null, false);
     documents.load(key, &mut |document| {
-        is_indexed = matches!(Summary::of(index, document, &Scope::new(documents))?, Admission::Indexed(_));
+        is_indexed = matches!(FieldValues::of(index, document, &Scope::new(documents))?, Admission::Indexed(_));
         Ok(())
     })?;
     if !is_indexed {

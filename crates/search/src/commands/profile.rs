@@ -7,13 +7,13 @@ use dstore_resp::{CommandId, ProtocolVersion, Reply};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
+use crate::collector::partial_result::{Counts, PartialResult, VectorWork};
+use crate::commands::{aggregate, hybrid};
+use crate::documents::fields::Fields;
 use crate::documents::{Documents, Visitor};
 use crate::error::{Error, refuse};
-use crate::fields::Fields;
-use crate::findings::{Counts, Findings, VectorWork};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::segment::{Pages, Segment, SegmentCache};
-use crate::{aggregate, hybrid};
 
 /// FT.PROFILE, in the shape of Redis 8.
 ///
@@ -21,7 +21,7 @@ use crate::{aggregate, hybrid};
 ///
 /// As the command that it runs.
 pub fn profile(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -29,7 +29,7 @@ pub fn profile(
     let (id, args) = profiled(args)?;
     let counted = Counted::new(documents);
     let command = match id {
-        CommandId::FtSearch => crate::search::search,
+        CommandId::FtSearch => crate::commands::search::search,
         CommandId::FtHybrid if hybrid::hybrid_cursor_options(args).is_none() => hybrid::hybrid,
         CommandId::FtAggregate if aggregate::cursor_options(args).is_none() => aggregate::aggregate,
         _ => return refuse("FT.PROFILE does not support cursor"),
@@ -147,10 +147,10 @@ impl Documents for Counted<'_> {
         self.documents.load_fields(key, fields, each)
     }
 
-    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
-        Ok(self.documents.exchange(own)?.inspect(|findings| {
-            self.other_segments.set(findings.segments.into());
-            self.other_vectors.set(findings.vectors);
+    fn exchange(&self, own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
+        Ok(self.documents.exchange(own)?.inspect(|partial_result| {
+            self.other_segments.set(partial_result.segments.into());
+            self.other_vectors.set(partial_result.vectors);
         }))
     }
 

@@ -1,16 +1,16 @@
-//! A *survey* is a shard request: it runs a command over one range's part of an index. The coordinator merges the partial results; see
+//! A *shard request* runs a command over one range's part of an index. The coordinator merges the partial results; see
 //! [`Documents::exchange`].
 
 use bytes::Bytes;
 use dstore_resp::CommandId;
 use prost::Message as _;
 
+use crate::collector::partial_result::PartialResult;
+use crate::commands::{aggregate, hybrid, info, profile, search, spelling};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::findings::Findings;
-use crate::index::Index;
-use crate::matches::{indexed_keys, list_matches};
-use crate::{aggregate, hybrid, info, profile, search, spelling};
+use crate::execute::{indexed_keys, list_matches};
+use crate::index::IndexDefinition;
 
 /// Computes a command's partial result over `documents`. Their scoring statistics go to [`Documents::exchange`]; `has_sums` says whether that call
 /// returns the statistics of the whole index.
@@ -18,30 +18,32 @@ use crate::{aggregate, hybrid, info, profile, search, spelling};
 /// # Errors
 ///
 /// As the command itself.
-pub fn survey(
+pub fn execute_shard_request(
     command: CommandId,
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     has_sums: bool,
     documents: &dyn Documents,
-) -> Result<Findings, Error> {
+) -> Result<PartialResult, Error> {
     if command == CommandId::FtProfile {
         let ((command, args), counted) = (profile::profiled(args)?, profile::Counted::new(documents));
-        let findings = survey(command, index, args, has_sums, &counted)?;
-        return Ok(Findings { vectors: counted.vectors(), ..findings });
+        let partial_result = execute_shard_request(command, index, args, has_sums, &counted)?;
+        return Ok(PartialResult { vectors: counted.vectors(), ..partial_result });
     }
-    let findings = match command {
+    let partial_result = match command {
         CommandId::FtSearch => search::shortlist(index, args, has_sums, documents)?,
         CommandId::FtHybrid => hybrid::shortlist(index, args, has_sums, documents)?,
         CommandId::FtAggregate => {
             let (query, with_scores) = aggregate::query_of(index, args, documents)?;
             list_matches(index, &query, with_scores, documents)?
         }
-        CommandId::FtSpellCheck => spelling::count_similar(index, args, documents).map(|()| Findings::default())?,
-        CommandId::FtInfo => Findings::of([info::Census::take(index, documents)?.encode_to_vec().into()]),
-        CommandId::FtTagVals => Findings::of(info::tags(index, args, documents)?),
-        CommandId::FtDrop | CommandId::FtDropIndex => Findings::of(indexed_keys(index, documents)?),
+        CommandId::FtSpellCheck => {
+            spelling::count_similar(index, args, documents).map(|()| PartialResult::default())?
+        }
+        CommandId::FtInfo => PartialResult::of([info::Census::take(index, documents)?.encode_to_vec().into()]),
+        CommandId::FtTagVals => PartialResult::of(info::tags(index, args, documents)?),
+        CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::of(indexed_keys(index, documents)?),
         _ => return refuse("ERR the command reads no index"),
     };
-    Ok(Findings { segments: documents.segments()?.len() as u32, ..findings })
+    Ok(PartialResult { segments: documents.segments()?.len() as u32, ..partial_result })
 }

@@ -10,10 +10,10 @@ use crate::arguments::Arguments;
 use crate::dictionary::{CustomTerms, Dictionaries};
 use crate::documents::Documents;
 use crate::error::{Error, excerpt, refuse};
-use crate::index::Index;
-use crate::matches::count_terms;
+use crate::execute::count_terms;
+use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
-use crate::text::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// FT.SPELLCHECK. The score of a suggestion is the fraction of documents that contain it.
 ///
@@ -21,7 +21,7 @@ use crate::text::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM
 ///
 /// If the query or an option is invalid, or if the budget ends.
 pub fn spell_check(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -65,7 +65,7 @@ pub fn spell_check(
 }
 
 /// The remote half of FT.SPELLCHECK: passes the document frequencies of similar words to [`Documents::exchange`].
-pub(crate) fn count_similar(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
+pub(crate) fn count_similar(index: &IndexDefinition, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
     let skip_terms = |args: &mut Arguments<'_>| {
         let (_operation, _dictionary) = (args.next(), args.next());
         Ok(())
@@ -76,7 +76,7 @@ pub(crate) fn count_similar(index: &Index, args: &[Bytes], documents: &dyn Docum
 
 /// The query with each of its words made fuzzy, and the probes of these words. `take_terms` reads what follows TERMS.
 fn fuzzy_query(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     mut take_terms: impl FnMut(&mut Arguments<'_>) -> Result<(), Error>,
     documents: &dyn Documents,

@@ -1,13 +1,15 @@
 //! [`Documents`]: the interface through which commands read segments and documents from the caller's storage.
 
+pub(crate) mod fields;
+
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use dstore_json::Value;
 
+use crate::collector::partial_result::{Counts, PartialResult, VectorWork};
+use crate::documents::fields::Fields;
 use crate::error::Error;
-use crate::fields::Fields;
-use crate::findings::{Counts, Findings, VectorWork};
 use crate::segment::{Pages, Segment};
 
 /// A value that a path selects in a JSON document.
@@ -62,7 +64,7 @@ pub type Visitor<'v> = dyn FnMut(Document<'_>) -> Result<(), Error> + 'v;
 
 /// The keys that have an index's type and one of its prefixes. They must not change during a command, which may visit them several times.
 ///
-/// Each document has a live row in one segment, or is unindexed (*loose*) and matched directly, or is in a remote range and known through
+/// Each document has a live row in one segment, or is unindexed and matched directly, or is in a remote range and known through
 /// [`Documents::exchange`]. A visitor may call any method but `visit`.
 pub trait Documents: Pages {
     /// The segments of the index.
@@ -74,9 +76,9 @@ pub trait Documents: Pages {
     /// Like `load`, but reads `fields`. Fails if they exceed the limits of the command.
     fn load_fields(&self, key: &[u8], fields: &Fields, each: &mut Visitor<'_>) -> Result<(), Error>;
     /// Trades the local scoring statistics, of segments and unindexed documents, for those of the whole index. Also returns the partial results of
-    /// the [shard requests](crate::survey()) to remote ranges, whose keys can then be loaded. `None` if the whole index is local. Remote ranges are
+    /// the [shard requests](crate::execute_shard_request()) to remote ranges, whose keys can then be loaded. `None` if the whole index is local. Remote ranges are
     /// asked once per command: a second query of the command gets the same results.
-    fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<Findings>, Error> {
+    fn exchange(&self, _own: &dyn Fn() -> Counts) -> Result<Option<PartialResult>, Error> {
         Ok(None)
     }
     /// Records vector search counters for FT.PROFILE.

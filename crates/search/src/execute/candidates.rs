@@ -7,17 +7,17 @@ use roaring::{MultiOps, RoaringBitmap};
 
 use super::lists::take_candidates;
 use crate::budget::{Budget, Scope};
+use crate::collector::partial_result::{VectorSearch, VectorWork};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::findings::{VectorSearch, VectorWork};
-use crate::index::Index;
-use crate::matcher::{Limit, TermId, Terms, limit_of};
+use crate::execute::matcher::{Limit, TermId, Terms, limit_of};
+use crate::index::IndexDefinition;
 use crate::query::{Condition, Interval, Node, Query, VectorClause};
 use crate::schema::FieldMask;
 use crate::segment::format::{Details, POSTINGS, TERMS, TermKind, item_table, numbers, points, value_of};
 use crate::segment::postings::{Cursor, add_rows};
 use crate::segment::{Pages, Segment};
-use crate::text::PatternKind;
+use crate::tokenizer::PatternKind;
 
 /// Up to this many rows are always tested by their column values instead of through postings, whatever the number of terms.
 const FEW_ROWS: u64 = 16;
@@ -88,7 +88,7 @@ impl Candidates {
 
 /// Finds the candidates of one query in one segment.
 pub(super) struct Sieve<'a> {
-    pub(super) index: &'a Index,
+    pub(super) index: &'a IndexDefinition,
     pub(super) query: &'a Query,
     pub(super) segment: &'a Segment,
     pub(super) pages: &'a dyn Documents,

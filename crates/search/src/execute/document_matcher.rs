@@ -1,21 +1,21 @@
-//! [`Judge`]: matches whole documents against a query, and accumulates the corpus statistics for scoring.
+//! [`DocumentMatcher`]: matches whole documents against a query, and accumulates the corpus statistics for scoring.
 
 use std::collections::BTreeSet;
 
 use super::candidates::{StoredTerm, find_terms};
 use crate::budget::{Budget, Scope};
+use crate::collector::partial_result::{Counts, PartialResult};
+use crate::documents::fields::Fields;
 use crate::documents::{Document, Documents};
 use crate::error::Error;
-use crate::fields::Fields;
-use crate::findings::{Counts, Findings};
-use crate::index::Index;
-use crate::matcher::{Detail, Distances, Hit, Matcher};
+use crate::execute::matcher::{Detail, Distances, Hit, Matcher};
+use crate::execute::score::{self, Evidence, Scoring, Totals};
+use crate::index::IndexDefinition;
+use crate::index::field_values::{Admission, FieldValues, fields_to_read};
 use crate::query::{Condition, Query};
 use crate::schema::Kind;
-use crate::score::{self, Evidence, Scoring, Totals};
 use crate::segment::Segment;
 use crate::segment::format::Norms;
-use crate::summary::{Admission, Summary, summarized_fields};
 
 /// A match that is not yet scored: its scoring inputs and vector distances.
 pub(super) struct Found {
@@ -35,8 +35,8 @@ impl Found {
     }
 }
 
-pub(super) struct Judge<'a> {
-    pub(super) index: &'a Index,
+pub(super) struct DocumentMatcher<'a> {
+    pub(super) index: &'a IndexDefinition,
     pub(super) query: &'a Query,
     pub(super) documents: &'a dyn Documents,
     pub(super) detail: Detail,
@@ -46,17 +46,17 @@ pub(super) struct Judge<'a> {
     fields: Option<Fields>,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> DocumentMatcher<'a> {
     /// Creates a document matcher, whose memory is charged to `scope`.
     pub(super) fn new(
-        index: &'a Index,
+        index: &'a IndexDefinition,
         query: &'a Query,
         detail: Detail,
         documents: &'a dyn Documents,
         scope: &'a dyn Budget,
-    ) -> Result<Judge<'a>, Error> {
+    ) -> Result<DocumentMatcher<'a>, Error> {
         let matcher = Matcher::new(index, query, detail, scope)?;
-        Ok(Judge { index, query, documents, detail, matcher, totals: Totals::default(), fields: None })
+        Ok(DocumentMatcher { index, query, documents, detail, matcher, totals: Totals::default(), fields: None })
     }
 
     /// Finds the query's terms in a segment, and adds the segment to the scoring statistics.
@@ -75,18 +75,18 @@ impl<'a> Judge<'a> {
 
     /// Replaces the local scoring statistics with those of the whole index, and returns the partial results of remote ranges. All local documents
     /// must have been counted.
-    pub(super) fn exchange(&mut self) -> Result<Findings, Error> {
+    pub(super) fn exchange(&mut self) -> Result<PartialResult, Error> {
         let Totals { documents, length } = self.totals;
         let own = || match self.detail {
             Detail::Verdict => Counts::default(),
             _ => Counts { documents, length, terms: self.matcher.terms.counts() },
         };
-        let Some(findings) = self.documents.exchange(&own)? else { return Ok(Findings::default()) };
+        let Some(partial_result) = self.documents.exchange(&own)? else { return Ok(PartialResult::default()) };
         if self.detail > Detail::Verdict {
-            self.totals = Totals { documents: findings.counts.documents, length: findings.counts.length };
-            findings.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_count(count))?;
+            self.totals = Totals { documents: partial_result.counts.documents, length: partial_result.counts.length };
+            partial_result.counts.terms.iter().try_for_each(|count| self.matcher.terms.set_count(count))?;
         }
-        Ok(findings)
+        Ok(partial_result)
     }
 
     /// Whether the test of a document analyses its TEXT fields.
@@ -102,8 +102,8 @@ impl<'a> Judge<'a> {
     /// Matches a document against the query. If `is_new`, also adds it to the scoring statistics.
     pub(super) fn test(&mut self, document: Document<'_>, is_new: bool) -> Result<Option<Found>, Error> {
         let scope = Scope::new(self.documents);
-        let Admission::Indexed(summary) = Summary::of(self.index, document, &scope)? else { return Ok(None) };
-        let length = self.matcher.read(&summary)?;
+        let Admission::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else { return Ok(None) };
+        let length = self.matcher.read(&field_values)?;
         if is_new {
             self.totals.documents += 1;
             self.totals.length = self.totals.length.saturating_add(length.into());
@@ -112,8 +112,11 @@ impl<'a> Judge<'a> {
         if self.query.options.in_keys.as_ref().is_some_and(|keys| !keys.contains(document.key)) {
             return Ok(None);
         }
-        let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: summary.score };
-        self.matcher.test(&summary, &scope)?.map(|matched| self.found(matched, norms, summary.payload)).transpose()
+        let norms = Norms { length, frequency_max: self.matcher.terms.frequency_max(), score: field_values.score };
+        self.matcher
+            .test(&field_values, &scope)?
+            .map(|matched| self.found(matched, norms, field_values.payload))
+            .transpose()
     }
 
     /// Loads and matches an indexed document that the scoring statistics already include.
@@ -141,7 +144,7 @@ impl<'a> Judge<'a> {
 }
 
 /// The fields that decide whether a document matches, and its score.
-fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Fields {
+fn tested_fields(index: &IndexDefinition, query: &Query, reads_texts: bool) -> Fields {
     let mut named = BTreeSet::from_iter(query.probes.iter().filter_map(|probe| probe.tag_field));
     named.extend(query.nearest.as_ref().map(|nearest| nearest.clause.field));
     query.root.walk(&mut |node| {
@@ -161,7 +164,7 @@ fn tested_fields(index: &Index, query: &Query, reads_texts: bool) -> Fields {
         })
     });
 
-    summarized_fields(index, |at| {
+    fields_to_read(index, |at| {
         named.contains(&at) || (reads_texts && matches!(index.schema.fields[at].kind, Kind::Text(_)))
     })
 }

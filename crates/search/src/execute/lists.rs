@@ -7,9 +7,9 @@ use dstore_vectors::{Candidate, Estimator, Goal, ListId, Outlined, Scan, block_b
 use roaring::RoaringBitmap;
 
 use crate::budget::{Budget, Scope};
+use crate::collector::partial_result::VectorWork;
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::findings::VectorWork;
 use crate::query::{Plan, VectorClause};
 use crate::segment::{Group, Segment};
 
@@ -98,11 +98,11 @@ fn scan(
     if refines {
         scan.widen(REFINED_DEVIATIONS);
     }
-    let centres = groups.iter().map(|(_, group)| group.centres()).collect::<Result<Vec<_>, _>>()?;
+    let centroids = groups.iter().map(|(_, group)| group.centroids()).collect::<Result<Vec<_>, _>>()?;
     let mut outlined = Outlined::default();
-    for (centres, outline) in &centres {
-        scope.hold(centres.len() + outline.len())?;
-        outlined.add(&mut scan, centres, outline);
+    for (centroids, outline) in &centroids {
+        scope.hold(centroids.len() + outline.len())?;
+        outlined.add(&mut scan, centroids, outline);
     }
     let opened = groups.iter().map(|(_, group)| group.open_lists()).collect::<Result<Vec<_>, _>>()?;
     let (mut work, mut following) = (VectorWork::default(), None);

@@ -3,13 +3,13 @@
 
 use dstore_vectors::{Bounds, Estimator, Goal};
 
-use super::judge::{Found, Judge};
+use super::document_matcher::{DocumentMatcher, Found};
 use super::lists::take_candidates;
 use super::rows::Selection;
-use crate::best::{Best, rank_of};
 use crate::budget::{Budget, Scope};
+use crate::collector::partial_result::{VectorSearch, VectorWork};
+use crate::collector::top_k::{TopK, rank_of};
 use crate::error::Error;
-use crate::findings::{VectorSearch, VectorWork};
 use crate::query::{Condition, Nearest};
 use crate::schema::Source;
 use crate::segment::format::{KEYS, item_table};
@@ -19,14 +19,14 @@ pub(super) struct Neighbours<'a> {
     nearest: &'a Nearest,
     prefers_short_keys: bool,
     /// The top-k, ordered by distance, then by key length if `prefers_short_keys`, then by key.
-    best: Best<(u64, (usize, Vec<u8>)), Found>,
+    best: TopK<(u64, (usize, Vec<u8>)), Found>,
     /// Accounts for the memory of `best`.
     budget: &'a dyn Budget,
 }
 
 impl<'a> Neighbours<'a> {
     pub(super) fn new(nearest: &'a Nearest, prefers_short_keys: bool, budget: &'a dyn Budget) -> Neighbours<'a> {
-        Neighbours { nearest, prefers_short_keys, best: Best::new(nearest.count), budget }
+        Neighbours { nearest, prefers_short_keys, best: TopK::new(nearest.count), budget }
     }
 
     pub(super) fn offer(&mut self, key: &[u8], found: Found) -> Result<(), Error> {
@@ -40,19 +40,19 @@ impl<'a> Neighbours<'a> {
     pub(super) fn offer_rows<'s>(
         &mut self,
         mut selections: Vec<Selection<'s>>,
-        judge: &mut Judge<'s>,
+        document_matcher: &mut DocumentMatcher<'s>,
     ) -> Result<(), Error> {
         if self.nearest.count == 0 {
             return Ok(());
         }
-        selections.iter_mut().try_for_each(|selection| selection.make_exact(judge))?;
-        let (scope, documents) = (Scope::new(self.budget), judge.documents);
+        selections.iter_mut().try_for_each(|selection| selection.make_exact(document_matcher))?;
+        let (scope, documents) = (Scope::new(self.budget), document_matcher.documents);
         let (clause, estimator) = (&self.nearest.clause, self.nearest.clause.origin.estimator());
         // Checking the 8-bit code first pays only if testing a document means parsing JSON or text. One hash field costs no more to load than a code,
         // and leaves the segment cache to the IVF lists.
-        let tries_codes = judge.index.source() == Source::Json || judge.reads_texts();
+        let tries_codes = document_matcher.index.source() == Source::Json || document_matcher.reads_texts();
         for Hopeful { low, at, row, is_from_list } in
-            find_hopefuls((self.nearest, &estimator), &mut selections, judge, &scope)?
+            find_hopefuls((self.nearest, &estimator), &mut selections, document_matcher, &scope)?
         {
             let column = |table| selections[at].segment.column(table, documents);
             if let Some(&(bar, _)) = self.best.bar() {
@@ -67,7 +67,7 @@ impl<'a> Neighbours<'a> {
             }
             let mut keys = column(KEYS)?;
             let key = keys.get(row)?;
-            judge.test_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
+            document_matcher.test_key(key)?.map_or(Ok(()), |found| self.offer(key, found))?;
         }
         Ok(())
     }
@@ -97,10 +97,10 @@ fn bounds_of(items: &[u8], estimator: &Estimator) -> Option<Bounds> {
 fn find_hopefuls(
     (nearest, estimator): (&Nearest, &Estimator),
     selections: &mut [Selection<'_>],
-    judge: &Judge<'_>,
+    document_matcher: &DocumentMatcher<'_>,
     scope: &dyn Budget,
 ) -> Result<Vec<Hopeful>, Error> {
-    let (&Nearest { count, ref clause }, documents) = (nearest, judge.documents);
+    let (&Nearest { count, ref clause }, documents) = (nearest, document_matcher.documents);
     let goal = Goal::Nearest { count, effort: clause.effort };
     let mut segments = Vec::from_iter(selections.iter_mut().map(|it| (it.segment, &mut it.candidates.rows)));
     let listed = take_candidates(&mut segments, (clause, estimator), goal, documents, scope)?;
@@ -112,7 +112,7 @@ fn find_hopefuls(
         is_from_list: true,
     }));
 
-    let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), Best::new(count));
+    let (compared, mut highs): (u64, _) = (segments.iter().map(|(_, rows)| rows.len()).sum(), TopK::new(count));
     scope.spend(estimator.work() * compared as usize)?;
     for (at, (segment, rows)) in segments.iter().enumerate() {
         let mut items = segment.column(item_table(clause.field), documents)?;
@@ -126,7 +126,7 @@ fn find_hopefuls(
             }
         }
     }
-    let is_filtered = !matches!(judge.query.root.condition, Condition::Everything);
+    let is_filtered = !matches!(document_matcher.query.root.condition, Condition::Everything);
     documents.note(VectorWork::of(
         if is_filtered { VectorSearch::FilteredKnn } else { VectorSearch::Knn },
         compared + listed.len() as u64,

@@ -5,17 +5,17 @@ use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;
 
 use super::candidates::{Candidates, Sieve, select};
-use super::judge::{Found, Judge};
+use super::document_matcher::{DocumentMatcher, Found};
 use crate::budget::{Budget, Scope};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::matcher::TermId;
+use crate::execute::matcher::TermId;
+use crate::index::field_values::{FieldValues, Item};
 use crate::query::{Condition, Scorer};
 use crate::schema::Kind;
 use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS, item_table, numbers, points};
 use crate::segment::postings::Cursor;
 use crate::segment::{Column, Segment};
-use crate::summary::{Item, Summary};
 
 /// The candidates of a query in a segment.
 pub(super) struct Selection<'a> {
@@ -30,15 +30,15 @@ impl<'a> Selection<'a> {
     /// Adds a segment to the scoring statistics, and returns its candidates if it has any. Their memory is charged to `kept`.
     pub(super) fn of(
         segment: &'a Segment,
-        judge: &mut Judge<'a>,
+        document_matcher: &mut DocumentMatcher<'a>,
         kept: &dyn Budget,
     ) -> Result<Option<Selection<'a>>, Error> {
-        let Judge { index, query, documents, .. } = *judge;
+        let DocumentMatcher { index, query, documents, .. } = *document_matcher;
         let scope = Scope::new(documents);
-        let found = judge.count_segment(segment, &scope)?;
+        let found = document_matcher.count_segment(segment, &scope)?;
         let mut probes = vec![Vec::new(); query.probes.len()];
         for term in &found {
-            for &probe in &judge.matcher.terms.get(term.id).probes {
+            for &probe in &document_matcher.matcher.terms.get(term.id).probes {
                 probes[probe].push(term);
             }
         }
@@ -56,10 +56,10 @@ impl<'a> Selection<'a> {
     }
 
     /// Removes the candidates that do not match.
-    pub(super) fn make_exact(&mut self, judge: &mut Judge<'a>) -> Result<(), Error> {
+    pub(super) fn make_exact(&mut self, document_matcher: &mut DocumentMatcher<'a>) -> Result<(), Error> {
         if !self.candidates.are_exact {
-            let mut reader = RowReader::new(self, false, judge)?;
-            let rows = select(&self.candidates.rows, |row| Ok(reader.test(row, judge)?.is_some()))?;
+            let mut reader = RowReader::new(self, false, document_matcher)?;
+            let rows = select(&self.candidates.rows, |row| Ok(reader.test(row, document_matcher)?.is_some()))?;
             self.candidates = Candidates { rows, are_exact: true };
         }
         Ok(())
@@ -79,11 +79,11 @@ impl<'a> RowReader<'a> {
     pub(super) fn new(
         selection: &Selection<'a>,
         needs_evidence: bool,
-        judge: &Judge<'_>,
+        document_matcher: &DocumentMatcher<'_>,
     ) -> Result<RowReader<'a>, Error> {
         let (mut fields, mut needs_documents) =
-            (Vec::new(), needs_evidence && judge.query.options.scorer == Scorer::Hamming);
-        judge.query.root.walk(&mut |node| match node.condition {
+            (Vec::new(), needs_evidence && document_matcher.query.options.scorer == Scorer::Hamming);
+        document_matcher.query.root.walk(&mut |node| match node.condition {
             Condition::Numeric { field, .. } | Condition::Geo { field, .. } | Condition::Missing { field } => {
                 fields.push(field)
             }
@@ -107,7 +107,7 @@ impl<'a> RowReader<'a> {
                 .map(|field| Ok((field, column(item_table(field))?)))
                 .collect::<Result<_, Error>>()?,
             norms: column(NORMS)?,
-            summary: Summary::empty(judge.index),
+            field_values: FieldValues::empty(document_matcher.index),
         });
         let (mut entries, first) = (column(POSTINGS)?, selection.candidates.rows.min().unwrap_or(0));
         for (at, &(id, place)) in selection.terms.iter().enumerate() {
@@ -120,11 +120,15 @@ impl<'a> RowReader<'a> {
     }
 
     #[inline]
-    pub(super) fn test(&mut self, row: u32, judge: &mut Judge<'_>) -> Result<Option<Found>, Error> {
+    pub(super) fn test(
+        &mut self,
+        row: u32,
+        document_matcher: &mut DocumentMatcher<'_>,
+    ) -> Result<Option<Found>, Error> {
         match self {
             RowReader::Certain => Ok(Some(Found::unexplained())),
-            RowReader::Postings(reader) => reader.test(row, judge),
-            RowReader::Documents(keys) => judge.test_key(keys.get(row)?),
+            RowReader::Postings(reader) => reader.test(row, document_matcher),
+            RowReader::Documents(keys) => document_matcher.test_key(keys.get(row)?),
         }
     }
 }
@@ -139,17 +143,17 @@ pub(super) struct PostingReader<'a> {
     /// The fields whose values the query tests.
     items: Vec<(usize, Column<'a>)>,
     norms: Column<'a>,
-    summary: Summary<'static>,
+    field_values: FieldValues<'static>,
 }
 
 impl PostingReader<'_> {
-    fn test(&mut self, row: u32, judge: &mut Judge<'_>) -> Result<Option<Found>, Error> {
-        judge.matcher.terms.clear_postings();
+    fn test(&mut self, row: u32, document_matcher: &mut DocumentMatcher<'_>) -> Result<Option<Found>, Error> {
+        document_matcher.matcher.terms.clear_postings();
         while let Some(mut lowest) = self.ahead.peek_mut().filter(|lowest| lowest.0.0 <= row) {
             let Reverse((current, at)) = *lowest;
             let (id, cursor) = &mut self.cursors[at];
             if current == row {
-                judge.matcher.terms.post_stored(*id, Details::decode(cursor.details())?)?;
+                document_matcher.matcher.terms.post_stored(*id, Details::decode(cursor.details())?)?;
             }
             match cursor.advance(row)? {
                 Some(next) => *lowest = Reverse((next, at)),
@@ -157,16 +161,19 @@ impl PostingReader<'_> {
             }
         }
         for (field, column) in &mut self.items {
-            let items = column.get(row)?.get(1..).map(|items| match judge.index.schema.fields[*field].kind {
-                Kind::Numeric => numbers(items).map(Item::Number).collect(),
-                Kind::Geo => points(items).map(Item::Point).collect(),
-                _ => Default::default(),
-            });
-            self.summary.set_items(*field, items);
+            let items =
+                column.get(row)?.get(1..).map(|items| match document_matcher.index.schema.fields[*field].kind {
+                    Kind::Numeric => numbers(items).map(Item::Number).collect(),
+                    Kind::Geo => points(items).map(Item::Point).collect(),
+                    _ => Default::default(),
+                });
+            self.field_values.set_items(*field, items);
         }
-        let Some(matched) = judge.matcher.test_filter(&self.summary, &Scope::new(judge.documents))? else {
+        let Some(matched) =
+            document_matcher.matcher.test_filter(&self.field_values, &Scope::new(document_matcher.documents))?
+        else {
             return Ok(None);
         };
-        judge.found(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
+        document_matcher.found(matched, Norms::decode(self.norms.get(row)?), None).map(Some)
     }
 }

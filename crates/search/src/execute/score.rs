@@ -1,6 +1,6 @@
 //! The scorers. Their formulas are those that Redis prints for EXPLAINSCORE.
 
-use crate::matcher::{Detail, GroupKind, Hit, TermId, Terms};
+use crate::execute::matcher::{Detail, GroupKind, Hit, TermId, Terms};
 use crate::query::{Condition, Node, Query, QueryOptions, Scorer};
 
 /// BM25's saturation of frequencies. Redis has it in single precision, which shows in the scores.

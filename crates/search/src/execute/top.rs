@@ -4,13 +4,13 @@
 //! over each term's postings. Only a row whose bound reaches the top-k threshold is scored exactly.
 
 use super::candidates::POSTING_WORK;
-use super::judge::Judge;
+use super::document_matcher::DocumentMatcher;
 use super::rows::{RowReader, Selection};
-use crate::best::{Best, rank_of};
 use crate::budget::{Budget, Scope};
+use crate::collector::top_k::{TopK, rank_of};
 use crate::error::Error;
+use crate::execute::score::bm25;
 use crate::query::{Condition, Node, Scorer};
-use crate::score::bm25;
 use crate::segment::format::{Details, KEYS, NORMS, Norms, POSTINGS};
 use crate::segment::postings::Cursor;
 
@@ -49,15 +49,22 @@ struct Ceiling {
 }
 
 /// Removes the matches outside the segment's top `count`, if pruning applies. Returns how many. The scoring statistics must be complete.
-pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut Judge<'_>) -> Result<u64, Error> {
+pub(super) fn keep_best(
+    selection: &mut Selection<'_>,
+    count: usize,
+    document_matcher: &mut DocumentMatcher<'_>,
+) -> Result<u64, Error> {
     let matches = selection.candidates.rows.len();
-    if judge.query.options.scorer != Scorer::Bm25Std || !selection.candidates.are_exact || matches <= 3 * count as u64 {
+    if document_matcher.query.options.scorer != Scorer::Bm25Std
+        || !selection.candidates.are_exact
+        || matches <= 3 * count as u64
+    {
         return Ok(0);
     }
     let scope = Scope::new(selection.documents);
-    let (ceilings, margin) = ceilings(selection, judge, &scope)?;
-    let (mut best, mut reader) = (Best::new(count), RowReader::new(selection, true, judge)?);
-    let mut keys = judge
+    let (ceilings, margin) = ceilings(selection, document_matcher, &scope)?;
+    let (mut best, mut reader) = (TopK::new(count), RowReader::new(selection, true, document_matcher)?);
+    let mut keys = document_matcher
         .query
         .options
         .prefers_short_keys
@@ -72,9 +79,9 @@ pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut
         }
         let length = keys.as_mut().map_or(Ok(0), |keys| keys.get(row).map(<[u8]>::len))?;
         if best.bar().is_none_or(|(bar, _)| (highest, length) < *bar)
-            && let Some(found) = reader.test(row, judge)?
+            && let Some(found) = reader.test(row, document_matcher)?
         {
-            best.offer(((rank_of(-judge.scoring().score(&found.evidence)), length), row), (), 0, &scope)?;
+            best.offer(((rank_of(-document_matcher.scoring().score(&found.evidence)), length), row), (), 0, &scope)?;
         }
     }
     selection.candidates.rows = best.into_sorted().map(|((_, row), ())| row).collect();
@@ -82,10 +89,14 @@ pub(super) fn keep_best(selection: &mut Selection<'_>, count: usize, judge: &mut
 }
 
 /// The upper bounds on the candidates' scores, and the safety factor that covers their rounding errors.
-fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> Result<(Vec<Ceiling>, f64), Error> {
-    let (Selection { segment, documents, candidates, terms }, scoring) = (selection, judge.scoring());
-    let mut weights = Weights { probes: vec![0.0; judge.query.probes.len()], ..Weights::default() };
-    weights.add(&judge.query.root, 1.0);
+fn ceilings(
+    selection: &Selection<'_>,
+    document_matcher: &DocumentMatcher<'_>,
+    scope: &Scope<'_>,
+) -> Result<(Vec<Ceiling>, f64), Error> {
+    let (Selection { segment, documents, candidates, terms }, scoring) = (selection, document_matcher.scoring());
+    let mut weights = Weights { probes: vec![0.0; document_matcher.query.probes.len()], ..Weights::default() };
+    weights.add(&document_matcher.query.root, 1.0);
     let (mut norms, mut entries, count) =
         (segment.column(NORMS, *documents)?, segment.column(POSTINGS, *documents)?, candidates.rows.len() as usize);
     scope.spend(POSTING_WORK * count)?;
@@ -99,7 +110,8 @@ fn ceilings(selection: &Selection<'_>, judge: &Judge<'_>, scope: &Scope<'_>) -> 
     }
     let (mut cursor, mut parts) = (Cursor::new(&entries), weights.everything);
     for &(term, place) in terms {
-        let weight: f64 = judge.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
+        let weight: f64 =
+            document_matcher.matcher.terms.get(term).probes.iter().map(|probe| weights.probes[*probe]).sum();
         let (rarity, mut rest, mut steps) = (scoring.rarity(term).abs(), &mut ceilings[..], 10);
         parts += weight;
         cursor.open(&mut entries, place)?;

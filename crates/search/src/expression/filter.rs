@@ -3,8 +3,8 @@
 use super::{Expression, KEY, Value};
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
+use crate::documents::fields::Fields;
 use crate::error::Error;
-use crate::fields::Fields;
 use crate::schema::{Locator, Schema, Source};
 
 #[derive(Clone, Debug)]

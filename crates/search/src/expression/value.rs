@@ -5,13 +5,13 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 use dstore_json::Value as Json;
 
-use crate::best::rank_of;
 use crate::budget::Budget;
+use crate::collector::top_k::rank_of;
 use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::Locator;
-use crate::values::{first_element, load, show_json};
+use crate::schema::values::{first_element, load, show_json};
 
 /// A dynamically typed value. `Ord` is the total order for sorting and grouping: null, numbers, texts, lists, maps. The comparison operators of
 /// expressions follow different rules.

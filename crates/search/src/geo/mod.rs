@@ -1,5 +1,7 @@
 //! Points on the earth, and circles around them.
 
+pub(crate) mod shape;
+
 use crate::arguments::keyword;
 use crate::error::{Error, refuse};
 use crate::numbers::parse_float;

@@ -1,4 +1,4 @@
-//! [`Summary`]: the typed values of a document's schema fields.
+//! [`FieldValues`]: the typed values of a document's schema fields.
 //!
 //! A value of the wrong type keeps its document out of the index, so every field is checked. That copies nothing. Words, tags and the
 //! elements of vectors are extracted later, and only from the fields that a query needs.
@@ -7,17 +7,17 @@ use dstore_json::Value;
 use smallvec::SmallVec;
 
 use crate::budget::{Budget, Capped};
+use crate::documents::fields::Fields;
 use crate::documents::{Content, Document};
 use crate::error::{Error, excerpt};
-use crate::fields::Fields;
 use crate::geo::Point;
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
+use crate::schema::distance::Vector;
 use crate::schema::{Field, Kind, TagOptions};
-use crate::text::{Language, fold};
-use crate::vector::Vector;
+use crate::tokenizer::{Language, fold};
 
-/// The memory limit for reading one document's indexed fields, and separately for its `Summary`. A search's default budget is larger.
+/// The memory limit for reading one document's indexed fields, and separately for its `FieldValues`. A search's default budget is larger.
 pub const COVERED_BYTES_MAX: usize = 128 << 20;
 /// The work limit for filtering one document and extracting its field values: about a second.
 const WORK_MAX: usize = 1 << 30;
@@ -35,7 +35,7 @@ pub(crate) enum Item<'a> {
 type Items<'a> = SmallVec<[Item<'a>; 1]>;
 
 #[derive(Debug)]
-pub(crate) struct Summary<'a> {
+pub(crate) struct FieldValues<'a> {
     /// Each field's values in schema order; `None` if the field is missing. A null or an empty array is not missing, but has no items.
     fields: Vec<Option<Items<'a>>>,
     /// Decides which synonyms apply to the document; see `Skips::epoch`.
@@ -47,7 +47,7 @@ pub(crate) struct Summary<'a> {
 
 /// Whether a document is in the index.
 pub(crate) enum Admission<'a> {
-    Indexed(Summary<'a>),
+    Indexed(FieldValues<'a>),
     /// The index's FILTER or SKIPINITIALSCAN leaves it out.
     Filtered,
     /// The field at this position of the schema has a value of the wrong type.
@@ -60,13 +60,13 @@ pub(crate) enum Admission<'a> {
 }
 
 /// The fields that an index covers: those of its schema, its filter and its options.
-pub fn covered_fields(index: &Index) -> Fields {
-    summarized_fields(index, |_| true)
+pub fn covered_fields(index: &IndexDefinition) -> Fields {
+    fields_to_read(index, |_| true)
 }
 
-/// The fields that a summary reads, if only some positions of the schema are `wanted`.
-pub(crate) fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -> Fields {
-    let (Index { schema, options, .. }, mut fields) = (index, Fields::default());
+/// The fields that [`FieldValues`] reads, if only some positions of the schema are `wanted`.
+pub(crate) fn fields_to_read(index: &IndexDefinition, wanted: impl Fn(usize) -> bool) -> Fields {
+    let (IndexDefinition { schema, options, .. }, mut fields) = (index, Fields::default());
     let own = schema.fields.iter().enumerate().filter(|(at, _)| wanted(*at)).map(|(_, field)| &field.locator);
     let special = [&options.language_field, &options.score_field, &options.payload_field];
     for locator in own.chain(special.into_iter().flatten()) {
@@ -78,10 +78,14 @@ pub(crate) fn summarized_fields(index: &Index, wanted: impl Fn(usize) -> bool) -
     fields
 }
 
-impl<'a> Summary<'a> {
+impl<'a> FieldValues<'a> {
     /// Decides whether a document belongs in the index, and extracts its field values. Their memory is charged to `budget`, which should be a `Scope`
     /// that is dropped with the result.
-    pub(crate) fn of(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
+    pub(crate) fn of(
+        index: &IndexDefinition,
+        document: Document<'a>,
+        budget: &dyn Budget,
+    ) -> Result<Admission<'a>, Error> {
         budget.spend(50 + 30 * index.schema.fields.len())?;
         if index.skips.hides_document(document.version) {
             return Ok(Admission::Filtered);
@@ -89,12 +93,12 @@ impl<'a> Summary<'a> {
             return Ok(Admission::ExceedsLimits);
         }
         let capped = Capped::new(budget, WORK_MAX, COVERED_BYTES_MAX);
-        let admission = Summary::read(index, document, &capped);
+        let admission = FieldValues::read(index, document, &capped);
         if capped.is_exceeded() { Ok(Admission::ExceedsLimits) } else { admission }
     }
 
-    fn read(index: &Index, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
-        let Index { schema, options, .. } = index;
+    fn read(index: &IndexDefinition, document: Document<'a>, budget: &dyn Budget) -> Result<Admission<'a>, Error> {
+        let IndexDefinition { schema, options, .. } = index;
         if let Some((_, filter)) = &options.filter
             && !filter.accepts(schema, document, budget)?
         {
@@ -119,26 +123,27 @@ impl<'a> Summary<'a> {
             }
         }
         let epoch = index.skips.epoch(document.version);
-        let mut summary = Summary { fields, epoch, language: options.language, score: options.score, payload: None };
+        let mut field_values =
+            FieldValues { fields, epoch, language: options.language, score: options.score, payload: None };
         if let Some(field) = &options.language_field {
-            summary.language = field.text(document, budget)?.and_then(Language::named).unwrap_or(options.language);
+            field_values.language = field.text(document, budget)?.and_then(Language::named).unwrap_or(options.language);
         }
         if let Some(field) = &options.score_field {
             let score = match document.content {
                 Content::Hash(_) => field.text(document, budget)?.and_then(parse_float),
                 Content::Json(json) => field.select(json, budget)?.first().and_then(|value| value.as_f64()),
             };
-            summary.score = score.map_or(options.score, |score| score as f32);
+            field_values.score = score.map_or(options.score, |score| score as f32);
         }
         if let Some(field) = &options.payload_field {
-            summary.payload = field.text(document, budget)?;
+            field_values.payload = field.text(document, budget)?;
         }
-        Ok(Admission::Indexed(summary))
+        Ok(Admission::Indexed(field_values))
     }
 
-    /// A summary in which all fields are missing.
-    pub(crate) fn empty(index: &Index) -> Summary<'a> {
-        Summary {
+    /// The values of a document that lacks all fields.
+    pub(crate) fn empty(index: &IndexDefinition) -> FieldValues<'a> {
+        FieldValues {
             fields: vec![None; index.schema.fields.len()],
             language: index.options.language,
             epoch: 0,
@@ -166,7 +171,7 @@ impl<'a> Summary<'a> {
     /// Calls `each` for every tag of a TAG field, in lower case unless the field is case-sensitive.
     pub(crate) fn for_each_tag(
         &self,
-        index: &Index,
+        index: &IndexDefinition,
         position: usize,
         budget: &dyn Budget,
         mut each: impl FnMut(&[u8]) -> Result<(), Error>,

@@ -1,4 +1,4 @@
-//! [`Index`]: an index definition, as built by FT.CREATE, FT.ALTER and FT.SYNUPDATE. It holds no indexed data.
+//! [`IndexDefinition`]: an index definition, as built by FT.CREATE, FT.ALTER and FT.SYNUPDATE. It holds no indexed data.
 //!
 //! The stored form is the commands that recreate the index. So a later version must accept all that this version accepts.
 //!
@@ -10,6 +10,9 @@
 //!
 //! SKIPINITIALSCAN is not stored in its command. Entries `SKIP version:u64 subject...` follow the commands instead.
 
+pub(crate) mod field_values;
+pub(crate) mod skips;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, BufMut, Bytes};
@@ -19,12 +22,12 @@ use sha2::{Digest as _, Sha256};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Filter;
+use crate::index::skips::{Skips, Subject};
 use crate::numbers::parse_float;
 use crate::schema::{Kind, Locator, Schema, Source};
 use crate::segment::digest_of;
 use crate::segment::format::SEGMENT_FORMAT;
-use crate::skips::{Skips, Subject};
-use crate::text::{Language, StopWords, folded};
+use crate::tokenizer::{Language, StopWords, folded};
 
 /// The most bytes of an index's stored form, with its synonyms. Definitions are parsed without a budget.
 pub const DEFINITION_BYTES_MAX: usize = 256 << 10;
@@ -34,7 +37,7 @@ const FORMAT: u8 = 1;
 
 /// The definition of an index.
 #[derive(Clone, Debug)]
-pub struct Index {
+pub struct IndexDefinition {
     name: Bytes,
     /// FT.CREATE, and each FT.ALTER since.
     history: Vec<Vec<Bytes>>,
@@ -135,13 +138,13 @@ impl IndexOptions {
     }
 }
 
-impl Index {
+impl IndexDefinition {
     /// FT.CREATE.
     ///
     /// # Errors
     ///
     /// If the definition is invalid, or beyond a limit.
-    pub fn create(name: &[u8], args: &[Bytes]) -> Result<Index, Error> {
+    pub fn create(name: &[u8], args: &[Bytes]) -> Result<IndexDefinition, Error> {
         check_name(name)?;
         let command = own_command("FT.CREATE", name, args)?;
         let mut args = Arguments::new(&command[2..]);
@@ -154,7 +157,7 @@ impl Index {
         schema.source = options.source;
         schema.add_fields(&mut args)?;
         let kept = command.iter().rev().enumerate().rev().filter(|(behind, _)| !skips_at.contains(behind));
-        Ok(Index {
+        Ok(IndexDefinition {
             name: command[1].clone(),
             history: vec![kept.map(|(_, word)| word.clone()).collect()],
             schema,
@@ -190,21 +193,25 @@ impl Index {
     ///
     /// # Errors
     ///
-    /// As [`Index::create`]. The index is then unchanged.
+    /// As [`IndexDefinition::create`]. The index is then unchanged.
     pub fn alter(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        self.change(Index::add_fields, args)
+        self.change(IndexDefinition::add_fields, args)
     }
 
     /// FT.SYNUPDATE.
     ///
     /// # Errors
     ///
-    /// As [`Index::alter`].
+    /// As [`IndexDefinition::alter`].
     pub fn update_synonyms(&mut self, args: &[Bytes]) -> Result<(), Error> {
-        self.change(Index::add_synonyms, args)
+        self.change(IndexDefinition::add_synonyms, args)
     }
 
-    fn change(&mut self, apply: fn(&mut Index, &[Bytes]) -> Result<(), Error>, args: &[Bytes]) -> Result<(), Error> {
+    fn change(
+        &mut self,
+        apply: fn(&mut IndexDefinition, &[Bytes]) -> Result<(), Error>,
+        args: &[Bytes],
+    ) -> Result<(), Error> {
         let mut changed = self.clone();
         apply(&mut changed, args)?;
         if changed.unscanned.is_none() {
@@ -321,8 +328,8 @@ impl Index {
     ///
     /// # Errors
     ///
-    /// If [`Index::encode`] did not write these bytes.
-    pub fn decode(stored: &[u8]) -> Result<Index, Error> {
+    /// If [`IndexDefinition::encode`] did not write these bytes.
+    pub fn decode(stored: &[u8]) -> Result<IndexDefinition, Error> {
         check_size(stored.len())?;
         let damaged = || Error::Refused("The stored definition of the index is damaged".into());
         let mut stored = stored.strip_prefix(&[FORMAT]).ok_or_else(damaged)?;
@@ -330,7 +337,7 @@ impl Index {
         while !stored.is_empty() {
             match (take_command(&mut stored).as_deref(), &mut index) {
                 (Some([verb, name, args @ ..]), None) if verb == "FT.CREATE" => {
-                    index = Some(Index::create(name, args)?)
+                    index = Some(IndexDefinition::create(name, args)?)
                 }
                 (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.ALTER" => index.add_fields(args)?,
                 (Some([verb, _, args @ ..]), Some(index)) if verb == "FT.SYNUPDATE" => index.add_synonyms(args)?,
@@ -340,7 +347,7 @@ impl Index {
                 _ => return Err(damaged()),
             }
         }
-        index.map(|index| Index { unscanned: None, ..index }).ok_or_else(damaged)
+        index.map(|index| IndexDefinition { unscanned: None, ..index }).ok_or_else(damaged)
     }
 }
 

@@ -6,8 +6,8 @@ use super::lexer::{Atom, Token, unescaped};
 use super::parser::{Parsed, Parser};
 use super::{Condition, Nearest, Node, Plan, Proximity, VectorClause};
 use crate::arguments::keyword;
+use crate::collector::partial_result::VectorSearch;
 use crate::error::{Error, excerpt, refuse};
-use crate::findings::VectorSearch;
 use crate::numbers::{parse_float, parse_integer};
 use crate::schema::{Algorithm, Kind};
 

@@ -4,7 +4,7 @@ use super::lexer::{Token, unescaped};
 use super::parser::{Operator, Parsed, Parser, join, phrase_of};
 use super::{Condition, Node};
 use crate::error::{Error, refuse};
-use crate::text::{Language, PatternKind, folded, is_han, words};
+use crate::tokenizer::{Language, PatternKind, folded, is_han, words};
 
 fn han_count(word: &[u8]) -> usize {
     word.utf8_chunks().flat_map(|chunk| chunk.valid().chars()).filter(|&character| is_han(character)).count()

@@ -4,16 +4,16 @@ use super::parser::LEAF_COST;
 use super::{Condition, Node, Probe, Query};
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::schema::FieldMask;
-use crate::text::{
+use crate::tokenizer::{
     Language, PATTERN_BYTES_MAX, Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, sound,
 };
 
 pub(super) const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
-pub(super) fn expand(index: &Index, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
+pub(super) fn expand(index: &IndexDefinition, query: &mut Query, budget: &dyn Budget) -> Result<(), Error> {
     let Query { root, probes, options, .. } = query;
     let is_too_long = |pattern: &Pattern| pattern.kind != PatternKind::Exact && pattern.text.len() > PATTERN_BYTES_MAX;
     if probes.iter().flat_map(|probe| &probe.patterns).any(is_too_long) {
@@ -33,7 +33,7 @@ pub(super) fn expand(index: &Index, query: &mut Query, budget: &dyn Budget) -> R
 }
 
 struct Expander<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     probes: &'a mut [Probe],
     budget: &'a dyn Budget,
     language: Language,

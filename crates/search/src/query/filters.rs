@@ -8,12 +8,12 @@ use super::parser::{Parsed, Parser};
 use super::tree::Bound;
 use super::{Condition, Interval, Node, Probe, Proximity, VectorClause};
 use crate::error::{Error, excerpt, refuse};
+use crate::geo::shape::{Relation, ShapeClause};
 use crate::geo::{Circle, Point};
 use crate::numbers::{general, parse_float};
 use crate::schema::Kind;
-use crate::shape::{Relation, ShapeClause};
-use crate::text::{Pattern, PatternKind, fold};
-use crate::vector::Origin;
+use crate::schema::distance::Origin;
+use crate::tokenizer::{Pattern, PatternKind, fold};
 
 impl<'a> Parser<'a> {
     /// Takes `@name`.

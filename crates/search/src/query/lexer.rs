@@ -1,7 +1,7 @@
 //! Cuts a query into tokens. As in Redis, punctuation without a meaning only separates them.
 
 use crate::error::{Error, excerpt};
-use crate::text::PatternKind;
+use crate::tokenizer::PatternKind;
 
 /// A literal or a parameter reference. Its escapes are not yet removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -16,7 +16,7 @@ pub(crate) use tree::{Condition, Interval, Nearest, Node, Plan, Probe, Proximity
 
 use crate::budget::Budget;
 use crate::error::{Error, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 
 /// The longest text of a query: enough for 20,000 UUIDs as tags.
 pub const QUERY_BYTES_MAX: usize = 1 << 20;
@@ -36,7 +36,7 @@ pub(crate) struct Query {
 
 impl Query {
     pub(crate) fn parse(
-        index: &Index,
+        index: &IndexDefinition,
         text: &[u8],
         options: &QueryOptions,
         budget: &dyn Budget,

@@ -8,7 +8,7 @@ use super::tree::{Bound, Interval, Proximity};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
 use crate::geo::{Circle, Point};
-use crate::text::Language;
+use crate::tokenizer::Language;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scorer {

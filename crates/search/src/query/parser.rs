@@ -13,10 +13,10 @@ use super::lexer::{Atom, Lexer, Token, unescaped};
 use super::{Condition, Node, Probe, Proximity, QUERY_DEPTH_MAX, Query, QueryOptions};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::text::{Language, Pattern, PatternKind, folded, words};
+use crate::tokenizer::{Language, Pattern, PatternKind, folded, words};
 
 const FUZZY_EDITS_MAX: usize = 3;
 /// About the memory and the work of one leaf, in the query and in its matcher.
@@ -25,7 +25,7 @@ pub(super) const LEAF_COST: usize = 500;
 pub(super) type Parsed = Result<Option<Node>, Error>;
 
 pub(super) struct Parser<'a> {
-    pub(super) index: &'a Index,
+    pub(super) index: &'a IndexDefinition,
     pub(super) options: &'a QueryOptions,
     pub(super) lexer: Lexer<'a>,
     pub(super) distance_names: Vec<Bytes>,
@@ -44,7 +44,7 @@ pub(super) enum Operator {
 
 impl<'a> Parser<'a> {
     pub(super) fn new(
-        index: &'a Index,
+        index: &'a IndexDefinition,
         text: &'a [u8],
         options: &'a QueryOptions,
         budget: &'a dyn Budget,

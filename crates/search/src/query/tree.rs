@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use crate::error::{Error, excerpt};
 use crate::geo::Circle;
+use crate::geo::shape::ShapeClause;
 use crate::numbers::parse_float;
 use crate::schema::FieldMask;
-use crate::shape::ShapeClause;
-use crate::text::Pattern;
-use crate::vector::Origin;
+use crate::schema::distance::Origin;
+use crate::tokenizer::Pattern;
 
 #[derive(Debug)]
 pub(crate) struct Node {

@@ -8,9 +8,9 @@ use dstore_resp::Reply;
 use super::numbers::{self, field, index};
 use crate::dictionary::Dictionary;
 use crate::error::{Error, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::schema::{Algorithm, Field, Kind, Source, VectorOptions};
-use crate::text::StopWords;
+use crate::tokenizer::StopWords;
 
 /// The sentinels that Redis saves where a value does not apply.
 const NO_LIFETIME: u64 = (-1000i64).cast_unsigned();
@@ -26,7 +26,7 @@ const FEW_TEXT_FIELDS: u32 = 32;
 /// # Errors
 ///
 /// If the index uses a feature that Redis Stack 7.4 lacks.
-pub fn check_savable(index: &Index, aliases: &[Bytes]) -> Result<(), Error> {
+pub fn check_savable(index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), Error> {
     Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION)).index(index, aliases)
 }
 
@@ -35,7 +35,7 @@ pub fn check_savable(index: &Index, aliases: &[Bytes]) -> Result<(), Error> {
 /// # Errors
 ///
 /// As [`check_savable`].
-pub fn save_indexes(indexes: &[(Index, Vec<Bytes>)]) -> Result<ModuleWriter, Error> {
+pub fn save_indexes(indexes: &[(IndexDefinition, Vec<Bytes>)]) -> Result<ModuleWriter, Error> {
     let mut writer = Writer(ModuleWriter::new(ModuleName::INDEXES, numbers::INDEXES_VERSION));
     writer.integers([numbers::BEFORE_KEYS, indexes.len() as u64]);
     for (index, aliases) in indexes {
@@ -75,7 +75,7 @@ fn flags<const N: usize>(flags: [(u64, bool); N]) -> u64 {
     flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag).sum()
 }
 
-fn index_flags(Index { options, schema, synonyms, .. }: &Index) -> u64 {
+fn index_flags(IndexDefinition { options, schema, synonyms, .. }: &IndexDefinition) -> u64 {
     let any = |test: fn(&Field) -> bool| schema.fields.iter().any(test);
     let has_many_texts = options.max_text_fields || schema.text_fields(|_, _| true).count_ones() > FEW_TEXT_FIELDS;
     flags([
@@ -136,8 +136,8 @@ impl Writer {
         texts.try_for_each(|text| self.text(text))
     }
 
-    fn index(&mut self, index: &Index, aliases: &[Bytes]) -> Result<(), Error> {
-        let Index { options, schema, synonyms, .. } = index;
+    fn index(&mut self, index: &IndexDefinition, aliases: &[Bytes]) -> Result<(), Error> {
+        let IndexDefinition { options, schema, synonyms, .. } = index;
         self.text(index.name())?;
         self.integers([index_flags(index), schema.fields.len() as u64]);
         let mut sortable = 0;

@@ -14,7 +14,7 @@ const LANES: usize = 16;
 
 /// The type of a vector's elements. They are little-endian.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Element {
+pub(crate) enum ScalarType {
     Float32,
     Float64,
     Float16,
@@ -23,47 +23,47 @@ pub(crate) enum Element {
     UInt8,
 }
 
-impl Element {
-    pub(crate) const ALL: [Element; 6] =
+impl ScalarType {
+    pub(crate) const ALL: [ScalarType; 6] =
         [Self::Float32, Self::Float64, Self::Float16, Self::BFloat16, Self::Int8, Self::UInt8];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Element::Float32 => "FLOAT32",
-            Element::Float64 => "FLOAT64",
-            Element::Float16 => "FLOAT16",
-            Element::BFloat16 => "BFLOAT16",
-            Element::Int8 => "INT8",
-            Element::UInt8 => "UINT8",
+            ScalarType::Float32 => "FLOAT32",
+            ScalarType::Float64 => "FLOAT64",
+            ScalarType::Float16 => "FLOAT16",
+            ScalarType::BFloat16 => "BFLOAT16",
+            ScalarType::Int8 => "INT8",
+            ScalarType::UInt8 => "UINT8",
         }
     }
 
     pub(crate) fn bytes_len(self) -> usize {
         match self {
-            Element::Float64 => 8,
-            Element::Float32 => 4,
-            Element::Float16 | Element::BFloat16 => 2,
-            Element::Int8 | Element::UInt8 => 1,
+            ScalarType::Float64 => 8,
+            ScalarType::Float32 => 4,
+            ScalarType::Float16 | ScalarType::BFloat16 => 2,
+            ScalarType::Int8 | ScalarType::UInt8 => 1,
         }
     }
 
     /// Whether a number of a JSON array can be an element.
     pub(crate) fn admits(self, number: f64) -> bool {
         match self {
-            Element::Int8 => f64::from(number as i8) == number,
-            Element::UInt8 => f64::from(number as u8) == number,
-            Element::Float32 | Element::Float64 | Element::Float16 | Element::BFloat16 => true,
+            ScalarType::Int8 => f64::from(number as i8) == number,
+            ScalarType::UInt8 => f64::from(number as u8) == number,
+            ScalarType::Float32 | ScalarType::Float64 | ScalarType::Float16 | ScalarType::BFloat16 => true,
         }
     }
 
     fn encode(self, numbers: &[Value]) -> Vec<u8> {
         let numbers = numbers.iter().map(|number| number.as_f64().unwrap_or_default());
         match self {
-            Element::Float32 => numbers.flat_map(|number| (number as f32).to_le_bytes()).collect(),
-            Element::Float64 => numbers.flat_map(f64::to_le_bytes).collect(),
-            Element::Float16 => numbers.flat_map(|number| f16::from_f32(number as f32).to_le_bytes()).collect(),
-            Element::BFloat16 => numbers.flat_map(|number| bf16::from_f32(number as f32).to_le_bytes()).collect(),
-            Element::Int8 | Element::UInt8 => numbers.map(|number| number as i16 as u8).collect(),
+            ScalarType::Float32 => numbers.flat_map(|number| (number as f32).to_le_bytes()).collect(),
+            ScalarType::Float64 => numbers.flat_map(f64::to_le_bytes).collect(),
+            ScalarType::Float16 => numbers.flat_map(|number| f16::from_f32(number as f32).to_le_bytes()).collect(),
+            ScalarType::BFloat16 => numbers.flat_map(|number| bf16::from_f32(number as f32).to_le_bytes()).collect(),
+            ScalarType::Int8 | ScalarType::UInt8 => numbers.map(|number| number as i16 as u8).collect(),
         }
     }
 
@@ -77,31 +77,31 @@ impl Element {
             Vector::Numbers(numbers) => &self.encode(numbers),
         };
         match self {
-            Element::Float32 => all(blob, f32::from_le_bytes),
-            Element::Float64 => all(blob, f64::from_le_bytes),
-            Element::Float16 => all(blob, widen_f16),
-            Element::BFloat16 => all(blob, bf16::from_le_bytes),
-            Element::Int8 => all(blob, i8::from_le_bytes),
-            Element::UInt8 => all(blob, u8::from_le_bytes),
+            ScalarType::Float32 => all(blob, f32::from_le_bytes),
+            ScalarType::Float64 => all(blob, f64::from_le_bytes),
+            ScalarType::Float16 => all(blob, widen_f16),
+            ScalarType::BFloat16 => all(blob, bf16::from_le_bytes),
+            ScalarType::Int8 => all(blob, i8::from_le_bytes),
+            ScalarType::UInt8 => all(blob, u8::from_le_bytes),
         }
     }
 
     /// Rounds a distance to the precision that Redis has for this type.
     pub(crate) fn round(self, distance: f64) -> f64 {
-        if self == Element::Float64 { distance } else { f64::from(distance as f32) }
+        if self == ScalarType::Float64 { distance } else { f64::from(distance as f32) }
     }
 
     /// The sum of the squared differences if `DIFFERENCES` is set; otherwise the dot product.
     fn sum<const DIFFERENCES: bool>(self, left: &[u8], right: &[u8]) -> f64 {
         match self {
-            Element::Float32 => sum::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
-            Element::Float64 => sum::<DIFFERENCES, _, _>(left, right, f64::from_le_bytes),
-            Element::Float16 => sum::<DIFFERENCES, _, _>(left, right, widen_f16),
-            Element::BFloat16 => {
+            ScalarType::Float32 => sum::<DIFFERENCES, _, _>(left, right, f32::from_le_bytes),
+            ScalarType::Float64 => sum::<DIFFERENCES, _, _>(left, right, f64::from_le_bytes),
+            ScalarType::Float16 => sum::<DIFFERENCES, _, _>(left, right, widen_f16),
+            ScalarType::BFloat16 => {
                 sum::<DIFFERENCES, _, _>(left, right, |[low, high]| f32::from_le_bytes([0, 0, low, high]))
             }
-            Element::Int8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte as i8)),
-            Element::UInt8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte)),
+            ScalarType::Int8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte as i8)),
+            ScalarType::UInt8 => sum::<DIFFERENCES, _, _>(left, right, |[byte]| f64::from(byte)),
         }
     }
 }
@@ -152,14 +152,14 @@ pub(crate) enum Vector<'a> {
 /// The vector of a query.
 #[derive(Clone, Debug)]
 pub(crate) struct Origin {
-    element: Element,
+    element: ScalarType,
     metric: Metric,
     blob: bytes::Bytes,
     norm: f64,
 }
 
 impl Origin {
-    pub(crate) fn new(element: Element, metric: Metric, blob: bytes::Bytes) -> Origin {
+    pub(crate) fn new(element: ScalarType, metric: Metric, blob: bytes::Bytes) -> Origin {
         Origin { element, metric, norm: element.sum::<false>(&blob, &blob).sqrt(), blob }
     }
 
@@ -234,8 +234,8 @@ mod tests {
     fn each_type_and_length_gives_the_distances_of_the_formulas() {
         let json = |numbers: &[f64]| Value::parse(format!("{numbers:?}").as_bytes(), &dstore_json::Unlimited).unwrap();
         let dot = |left: &[f64], right: &[f64]| left.iter().zip(right).map(|(a, b)| a * b).sum::<f64>();
-        for element in Element::ALL {
-            let lowest = if element == Element::UInt8 { 1 } else { -125 };
+        for element in ScalarType::ALL {
+            let lowest = if element == ScalarType::UInt8 { 1 } else { -125 };
             for length in 1..=3 * LANES as i32 {
                 let [a, b] =
                     [37, 101].map(|step| Vec::from_iter((0..length).map(|at| f64::from(lowest + at * step % 251))));
@@ -256,10 +256,10 @@ mod tests {
         let numbers = Vec::from_iter((1..1000).map(|number| 1.0 / number as f32));
         let lane = |lane| numbers.iter().skip(lane).step_by(16).map(|number| number * number).sum::<f32>();
         let blob = Vec::from_iter(numbers.iter().flat_map(|number| number.to_le_bytes()));
-        assert_eq!(Element::Float32.sum::<false>(&blob, &blob), f64::from((0..16).map(lane).sum::<f32>()));
+        assert_eq!(ScalarType::Float32.sum::<false>(&blob, &blob), f64::from((0..16).map(lane).sum::<f32>()));
     }
 
-    fn bounds_and_distance(element: Element, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (Bounds, f64) {
+    fn bounds_and_distance(element: ScalarType, metric: Metric, [a, b]: [Vec<u8>; 2]) -> (Bounds, f64) {
         let (origin, mut code) = (Origin::new(element, metric, a.into()), Vec::new());
         dstore_vectors::encode(&element.numbers(Vector::Blob(&b)), metric, &mut code);
         (origin.estimator().bounds(&code).unwrap(), origin.distance(Vector::Blob(&b)))
@@ -269,7 +269,7 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 2000, rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_bounds_of_a_code_hold_for_any_bytes(element in select(&Element::ALL), metric in select(&Metric::ALL), blobs: [[u8; 8]; 2]) {
+        fn the_bounds_of_a_code_hold_for_any_bytes(element in select(&ScalarType::ALL), metric in select(&Metric::ALL), blobs: [[u8; 8]; 2]) {
             let (Bounds { low, high }, distance) = bounds_and_distance(element, metric, blobs.map(Vec::from));
             let is_open = low.is_infinite() && high.is_infinite();
             prop_assert!((low..=high).contains(&distance) || is_open || (low.is_nan() && distance.is_nan()));
@@ -283,7 +283,7 @@ mod tests {
             apart in select(&[0.0, 1e-6, 1.0f32]),
         ) {
             let blob = |apart: f32| pairs.iter().flat_map(|(a, b)| ((a + apart * b) * scale).to_le_bytes()).collect();
-            let (Bounds { low, high }, distance) = bounds_and_distance(Element::Float32, metric, [blob(0.0), blob(apart)]);
+            let (Bounds { low, high }, distance) = bounds_and_distance(ScalarType::Float32, metric, [blob(0.0), blob(apart)]);
             prop_assert!((low..=high).contains(&distance));
             prop_assert!(metric != Metric::Cosine || high - low < 0.03);
         }

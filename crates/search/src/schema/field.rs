@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::{FieldMask, Locator, Source, VectorOptions};
 use crate::arguments::{Arguments, keyword};
 use crate::error::{Error, excerpt, refuse};
-use crate::shape::Coordinates;
+use crate::geo::shape::Coordinates;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Field {

@@ -1,6 +1,8 @@
 //! [`Schema`]: the fields of an index, and where documents have their values.
 
+pub(crate) mod distance;
 mod field;
+pub(crate) mod values;
 mod vector;
 
 use std::collections::BTreeMap;
@@ -15,9 +17,9 @@ pub(crate) use vector::{Algorithm, VectorOptions};
 
 use crate::arguments::Arguments;
 use crate::budget::Budget;
+use crate::documents::fields::{FieldPath, Fields};
 use crate::documents::{Content, Document, Selected, Selections};
 use crate::error::{Error, excerpt, refuse};
-use crate::fields::{FieldPath, Fields};
 
 /// The most fields of an index, as in Redis.
 pub const FIELDS_MAX: usize = 1024;

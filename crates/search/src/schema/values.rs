@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::numbers::{parse_float, shown};
 use crate::schema::{Field, Kind, Locator};
 use crate::segment::format::SortValue;
-use crate::text::folded;
+use crate::tokenizer::folded;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Loaded {

@@ -6,7 +6,7 @@ use dstore_vectors::Metric;
 
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::error::{Error, excerpt, refuse};
-use crate::vector::Element;
+use crate::schema::distance::ScalarType;
 
 /// The maximum dimension of a vector: eight times that of large embeddings.
 pub const DIMENSIONS_MAX: usize = 32_768;
@@ -64,7 +64,7 @@ impl Algorithm {
 #[derive(Clone, Debug)]
 pub(crate) struct VectorOptions {
     pub(crate) algorithm: Algorithm,
-    pub(crate) element: Element,
+    pub(crate) element: ScalarType,
     pub(crate) dimensions: usize,
     pub(crate) metric: Metric,
     /// The options of the algorithm that FT.INFO shows.
@@ -105,7 +105,7 @@ impl VectorOptions {
                 ))
             };
             match option.as_str() {
-                "TYPE" => element = Some(args.choice(&Element::ALL, Element::name).map_err(invalid)?),
+                "TYPE" => element = Some(args.choice(&ScalarType::ALL, ScalarType::name).map_err(invalid)?),
                 "DIM" => dimensions = Some(args.positive().map_err(invalid)?),
                 "DISTANCE_METRIC" => metric = Some(args.choice(&Metric::ALL, Metric::name).map_err(invalid)?),
                 _ => {

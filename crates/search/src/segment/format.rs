@@ -18,7 +18,7 @@ use super::file::File;
 use super::lists::StoredGroup;
 use super::postings::{put_varint, take_varint};
 use super::table::Table;
-use crate::best::rank_of;
+use crate::collector::top_k::rank_of;
 use crate::error::{Error, damaged};
 use crate::geo::Point;
 

@@ -4,7 +4,7 @@
 //! vector space into *regions*, and each group scans all codes for those of its region. Groups of arbitrary rows would overlap, and a search would
 //! read twice as much.
 
-use dstore_vectors::{cluster, code_bytes, error_of, nearest_centre};
+use dstore_vectors::{cluster, code_bytes, error_of, nearest_centroid};
 
 use super::lists::{GroupWriter, ListedField};
 use super::table::Column;
@@ -68,7 +68,7 @@ impl Listing {
             }
             let items = columns[input].get(row)?;
             let first = self.listed.codes(items).next();
-            if first.is_some_and(|code| regions.is_empty() || nearest_centre(code, &regions) == self.region) {
+            if first.is_some_and(|code| regions.is_empty() || nearest_centroid(code, &regions) == self.region) {
                 group.push(place, items);
             }
             self.rows_read += 1;
@@ -95,6 +95,6 @@ impl Listing {
             sample.extend_from_slice(first.filter(|code| error_of(code).is_finite()).unwrap_or_default());
         }
         let codes = Vec::from_iter(sample.chunks(bytes));
-        Ok(cluster(&codes, codes.len() / count).into_iter().map(|region| region.centre).collect())
+        Ok(cluster(&codes, codes.len() / count).into_iter().map(|region| region.centroid).collect())
     }
 }

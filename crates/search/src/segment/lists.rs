@@ -58,7 +58,7 @@ pub(super) struct StoredGroup {
     dimensions: u32,
     /// The centroids of all lists, in one chunk.
     #[prost(message, optional, tag = 3)]
-    centres: Option<Extent>,
+    centroids: Option<Extent>,
     /// The location of each IVF list. An entry's id is its row number.
     #[prost(message, repeated, tag = 4)]
     lists: Vec<Extent>,
@@ -111,23 +111,31 @@ impl GroupWriter {
             }
         }
         let clusters = cluster(&codes, LIST_ENTRIES.min(codes.len() / LISTS_MIN).max(2));
-        let (mut centres, mut lists, mut refinements) = (Vec::new(), Vec::new(), Vec::new());
-        for Cluster { centre, members } in clusters {
-            let (mut writer, mut list) = (ListWriter::new(&centre, metric), Vec::new());
+        let (mut centroids, mut lists, mut refinements) = (Vec::new(), Vec::new(), Vec::new());
+        for Cluster { centroid, members } in clusters {
+            let (mut writer, mut list) = (ListWriter::new(&centroid, metric), Vec::new());
             let mut own = Vec::with_capacity(members.len() * refinement_bytes(dimensions));
             for member in members {
                 writer.push_refined(rows[member as usize], codes[member as usize], &mut list, &mut own);
             }
             lists.push(file.append_within(&list, LIST_PAGE_BYTES));
             refinements.push(own);
-            centres.extend(centre);
+            centroids.extend(centroid);
         }
         drop(self.codes);
-        let outline = (!centres.is_empty()).then(|| file.append(&outline(&centres, dimensions, metric)));
-        let centres = (!centres.is_empty()).then(|| file.append(&centres));
+        let outline = (!centroids.is_empty()).then(|| file.append(&outline(&centroids, dimensions, metric)));
+        let centroids = (!centroids.is_empty()).then(|| file.append(&centroids));
         let strays = (!strays.is_empty()).then(|| file.append(&encode_bitmap(strays)));
         let refinements = refinements.into_iter().map(|own| file.append(&own)).collect();
-        StoredGroup { field: field as u32, dimensions: dimensions as u32, centres, lists, strays, outline, refinements }
+        StoredGroup {
+            field: field as u32,
+            dimensions: dimensions as u32,
+            centroids,
+            lists,
+            strays,
+            outline,
+            refinements,
+        }
     }
 }
 
@@ -145,11 +153,11 @@ impl<'a> Group<'a> {
     }
 
     /// The 8-bit codes of the group's centroids, and their 1-bit index (*outline*).
-    pub(crate) fn centres(self) -> Result<(Chunk, Chunk), Error> {
-        let Some((centres, outline)) = self.stored.centres.zip(self.stored.outline) else {
+    pub(crate) fn centroids(self) -> Result<(Chunk, Chunk), Error> {
+        let Some((centroids, outline)) = self.stored.centroids.zip(self.stored.outline) else {
             return Ok(Default::default());
         };
-        Ok((self.file.read(centres)?, self.file.read(outline)?))
+        Ok((self.file.read(centroids)?, self.file.read(outline)?))
     }
 
     pub(crate) fn open_lists(self) -> Result<Lists<'a>, Error> {
@@ -176,7 +184,7 @@ impl<'a> Group<'a> {
     pub(super) fn rows(self) -> Result<RoaringBitmap, Error> {
         let (mut rows, dimensions) = (self.strays()?, self.stored.dimensions as usize);
         let lists = self.open_lists()?;
-        for number in 0..(self.centres()?.0.len() / code_bytes(dimensions)) as u32 {
+        for number in 0..(self.centroids()?.0.len() / code_bytes(dimensions)) as u32 {
             let ids = Vec::from_iter(list_ids(&lists.get(number)?, dimensions));
             if self.has_refinements() && self.refinements(number)?.len() != ids.len() * refinement_bytes(dimensions) {
                 return Err(damaged());
@@ -232,7 +240,7 @@ mod tests {
     use dstore_resp::ProtocolVersion;
 
     use super::*;
-    use crate::{Documents, Index, MemoryDocuments, search};
+    use crate::{Documents, IndexDefinition, MemoryDocuments, search};
 
     fn words(text: &str) -> Vec<Bytes> {
         text.split(' ').map(|word| word.to_owned().into()).collect()
@@ -240,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_group_may_lack_refinements_but_must_not_have_short_ones() {
-        let index = Index::create(b"i", &words("SCHEMA v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2")).unwrap();
+        let index = IndexDefinition::create(b"i", &words("SCHEMA v VECTOR HNSW 6 TYPE UINT8 DIM 2 DISTANCE_METRIC L2"))
+            .unwrap();
         let mut documents = MemoryDocuments::default();
         for [low, high] in (0..3_000).map(u16::to_le_bytes) {
             documents.set_hash(&[low, high], vec![("v".into(), vec![low, 20 * high].into())]);

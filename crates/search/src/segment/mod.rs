@@ -13,7 +13,7 @@
 //! | `file`, `cache` | files that consist of pages, and the cache of those |
 //! | `table` | lists of byte strings within a file |
 //! | `postings` | the rows that have one term |
-//! | `lists` | the vectors of a field, around centres |
+//! | `lists` | the vectors of a field, around centroids |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
 //! | `merge`, `listing` | one segment from several, and its lists |

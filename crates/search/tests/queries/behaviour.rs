@@ -1,6 +1,6 @@
 //! What Redis 8 added, and where DSTORE differs on purpose.
 
-use dstore_search::{Index, indexed_keys, info, profile, spell_check};
+use dstore_search::{IndexDefinition, indexed_keys, info, profile, spell_check};
 
 use crate::support::{Fixture, refusal, words};
 
@@ -8,7 +8,9 @@ use crate::support::{Fixture, refusal, words};
 fn the_stored_form_is_stable() {
     let stored = b"\x01\0\0\0\x05\0\0\0\x09FT.CREATE\0\0\0\x01i\0\0\0\x06SCHEMA\0\0\0\x01t\0\0\0\x03TAG";
     assert_eq!(Fixture::new("SCHEMA t TAG").index.encode(), stored);
-    assert!((0..=stored.len()).all(|length| Index::decode(&stored[..length]).is_ok() == (length == stored.len())));
+    assert!(
+        (0..=stored.len()).all(|length| IndexDefinition::decode(&stored[..length]).is_ok() == (length == stored.len()))
+    );
 }
 
 #[test]
@@ -16,7 +18,7 @@ fn the_stored_form_keeps_names_that_look_like_options() {
     let mut fixture = Fixture::with("SCHEMA t TEXT", &["zebra"]);
     fixture.index.alter(&words("SCHEMA ADD weight NUMERIC")).unwrap();
     fixture.index.update_synonyms(&words("group zebra SKIPINITIALSCAN")).unwrap();
-    fixture.index = Index::decode(&fixture.index.encode()).unwrap();
+    fixture.index = IndexDefinition::decode(&fixture.index.encode()).unwrap();
     assert_eq!(fixture.keys("skipinitialscan -@weight:[0 1]"), "1 a");
 }
 

@@ -1,8 +1,8 @@
 //! Each limit is met, and the budget bounds what no limit does.
 
 use dstore_search::{
-    DEFINITION_BYTES_MAX, DIMENSIONS_MAX, Error, FIELDS_MAX, Index, QUERY_BYTES_MAX, QUERY_DEPTH_MAX, RESULTS_MAX,
-    TEXT_FIELDS_MAX, explain, profile,
+    DEFINITION_BYTES_MAX, DIMENSIONS_MAX, Error, FIELDS_MAX, IndexDefinition, QUERY_BYTES_MAX, QUERY_DEPTH_MAX,
+    RESULTS_MAX, TEXT_FIELDS_MAX, explain, profile,
 };
 
 use crate::support::{Fixture, refusal, words};
@@ -35,7 +35,7 @@ fn definitions_have_limits() {
     assert_limit(DEFINITION_BYTES_MAX, |bytes| refusal(&definition(bytes)));
     let mut full = Fixture::new(&definition(DEFINITION_BYTES_MAX)).index;
     assert!(full.update_synonyms(&words("group x")).is_err() && full.alter(&words("SCHEMA ADD u TAG")).is_err());
-    assert!(Index::decode(&full.encode()).is_ok());
+    assert!(IndexDefinition::decode(&full.encode()).is_ok());
 }
 
 #[test]

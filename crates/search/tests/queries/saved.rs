@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use dstore_rdb::ModuleParts;
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits};
-use dstore_search::{Error, Index, check_savable, described_commands, save_indexes, saved_commands};
+use dstore_search::{Error, IndexDefinition, check_savable, described_commands, save_indexes, saved_commands};
 
 use crate::support::words;
 
@@ -26,7 +26,7 @@ fn cases() -> impl Iterator<Item = Case> {
 fn save(commands: impl IntoIterator<Item = Vec<Bytes>>) -> Result<Vec<u8>, Error> {
     let mut commands = commands.into_iter();
     let first = commands.next().unwrap();
-    let (mut index, mut aliases) = (Index::create(&first[1], &first[2..])?, Vec::new());
+    let (mut index, mut aliases) = (IndexDefinition::create(&first[1], &first[2..])?, Vec::new());
     for command in commands {
         match &command[0][..] {
             b"FT.ALTER" => index.alter(&command[2..])?,
@@ -93,7 +93,7 @@ fn what_redis_stack_lacks_is_not_saved() {
         "a\0b TAG",
     ] {
         assert!(
-            check_savable(&Index::create(b"i", &words(&format!("SCHEMA {field}"))).unwrap(), &[]).is_err(),
+            check_savable(&IndexDefinition::create(b"i", &words(&format!("SCHEMA {field}"))).unwrap(), &[]).is_err(),
             "{field}"
         );
     }

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dstore_json::{Unlimited, Value};
 use dstore_resp::{ProtocolVersion, Reply};
-use dstore_search::{Documents, Error, Index, MemoryDocuments, search};
+use dstore_search::{Documents, Error, IndexDefinition, MemoryDocuments, search};
 
-type Command = fn(&Index, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>;
+type Command = fn(&IndexDefinition, &[Bytes], ProtocolVersion, &dyn Documents) -> Result<Reply, Error>;
 
 pub(crate) fn words(text: &str) -> Vec<Bytes> {
     text.split(' ').filter(|word| !word.is_empty()).map(|word| word.to_owned().into()).collect()
@@ -13,11 +13,11 @@ pub(crate) fn words(text: &str) -> Vec<Bytes> {
 
 /// Why a definition is refused. Empty if it is not.
 pub(crate) fn refusal(definition: &str) -> String {
-    Index::create(b"i", &words(definition)).err().map(|error| error.to_string()).unwrap_or_default()
+    IndexDefinition::create(b"i", &words(definition)).err().map(|error| error.to_string()).unwrap_or_default()
 }
 
 pub(crate) struct Fixture {
-    pub(crate) index: Index,
+    pub(crate) index: IndexDefinition,
     pub(crate) documents: MemoryDocuments,
     pub(crate) work_max: usize,
     pub(crate) bytes_max: usize,
@@ -25,7 +25,7 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new(definition: &str) -> Fixture {
-        let index = Index::create(b"i", &words(definition)).unwrap();
+        let index = IndexDefinition::create(b"i", &words(definition)).unwrap();
         Fixture { index, documents: MemoryDocuments::default(), work_max: usize::MAX, bytes_max: usize::MAX }
     }
 

@@ -1,7 +1,7 @@
 //! [`Catalog`]: the search indexes and dictionaries of an export. For those that the file cannot hold, the output has the commands.
 
 use bytes::Bytes;
-use dstore_search::{Dictionary, Index, check_savable, save_dictionaries};
+use dstore_search::{Dictionary, IndexDefinition, check_savable, save_dictionaries};
 use dstore_storage::Reader;
 
 use crate::restore::Definitions;
@@ -9,7 +9,7 @@ use crate::restore::Definitions;
 #[derive(Default)]
 pub(super) struct Catalog {
     /// Each with its aliases.
-    pub(super) indexes: Vec<(Index, Vec<Bytes>)>,
+    pub(super) indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     pub(super) dictionaries: Vec<(Bytes, Dictionary)>,
     /// The commands for all others, as lines for `redis-cli`.
     pub(super) left_out: Vec<String>,

@@ -5,14 +5,14 @@ use std::ops::Range;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use dstore_search::{Dictionary, Index};
+use dstore_search::{Dictionary, IndexDefinition};
 use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SPAN};
 use dstore_storage::{Direction, Reader};
 
 /// See the [module](self).
 pub struct Definitions {
     /// Each index with its aliases.
-    pub indexes: Vec<(Index, Vec<Bytes>)>,
+    pub indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     /// Each dictionary behind its name.
     pub dictionaries: Vec<(Bytes, Dictionary)>,
 }
@@ -29,7 +29,8 @@ impl Definitions {
             if record.starts_with(&[ALIAS]) {
                 aliases.entry(record.slice(1..)).or_default().push(name);
             } else {
-                let index = record.strip_prefix(&[INDEX]).and_then(|definition| Index::decode(definition).ok());
+                let index =
+                    record.strip_prefix(&[INDEX]).and_then(|definition| IndexDefinition::decode(definition).ok());
                 indexes.push(index.ok_or_else(|| anyhow!("the index {} is damaged", name.escape_ascii()))?);
             }
         }

@@ -79,7 +79,7 @@ impl World {
         informant.write_back();
         let catalog = Catalog::read(informant);
         if let Some(reshapes) = &mut self.reshapes {
-            reshapes.churn.learn(catalog.planned_cuts());
+            reshapes.churn.learn(catalog.planned_splits());
         }
         let nodes: Vec<u64> = self.present().into_iter().map(|machine| node_of(machine).0).collect();
         let trip = mover.trip(&catalog.assignments(), &nodes);

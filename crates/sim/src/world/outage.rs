@@ -44,8 +44,8 @@ impl World {
             self.push(SURVEY_INTERVAL, Event::Aimed(Kind::Join, Fault::Join, 0));
         }
         self.survey_until(outage.begins.min(until), &Damage::default());
-        if outage.hits_library && !outage.trouble.is_slowness() {
-            self.await_library_entries(outage.after_entries);
+        if outage.hits_metadata && !outage.trouble.is_slowness() {
+            self.await_metadata_entries(outage.after_entries);
         }
         self.recorder.availability.began = self.now;
         let mut damage = match outage.trouble {
@@ -91,12 +91,12 @@ impl World {
             if self.now >= deadline || self.has_failed() {
                 return None;
             }
-            self.await_library_entries(1);
+            self.await_metadata_entries(1);
             let survey = self.survey(&Damage::default());
             self.recorder.availability.surveys.push(survey);
             let leaders = self.machines.iter().filter(|machine| machine.leads(METADATA_RANGE));
             let mut prepared = leaders.flat_map(|leader| prepared_parts(leader, METADATA_RANGE));
-            if let Some((id, _)) = prepared.find(|(_, part)| part.assumptions.changes_library) {
+            if let Some((id, _)) = prepared.find(|(_, part)| part.assumptions.changes_metadata) {
                 break machine_of(id.node.0);
             }
         };
@@ -115,7 +115,7 @@ impl World {
 
     fn begin_outage(&mut self, outage: &Outage) -> Damage {
         let (key, until) = (self.nemesis.pick(&Vec::from_iter(Probe::keys())).1.clone(), self.temper.faults_until);
-        let range = if outage.hits_library { METADATA_RANGE } else { self.range_with(&key) };
+        let range = if outage.hits_metadata { METADATA_RANGE } else { self.range_with(&key) };
         let mut lost = self.voters_in(range);
         while lost.len() > 2 {
             lost.remove(self.nemesis.below(lost.len() as u64) as usize);
@@ -156,7 +156,7 @@ impl World {
     }
 
     /// Runs until some node has applied so many more entries of the metadata range, but for less than a second.
-    fn await_library_entries(&mut self, count: u64) {
+    fn await_metadata_entries(&mut self, count: u64) {
         let last = |world: &World| {
             let cores = world.machines.iter().filter_map(|machine| machine.process.as_ref()).map(Process::core);
             cores.filter_map(|core| core.applied(METADATA_RANGE)).map(|at| at.position.index.0).max().unwrap_or(0)
@@ -275,7 +275,7 @@ fn prepared_parts(machine: &Machine, range: RangeId) -> impl Iterator<Item = (Id
 /// The keys that a part reads or changes. A change of the library may keep no others locked, whatever its record says.
 fn used_keys(part: &Part) -> Locks {
     let mut locks = Locks::of(part);
-    if part.assumptions.changes_library {
+    if part.assumptions.changes_metadata {
         locks.writes = KeySet::default();
         for change in part.changes.iter().filter_map(WireChange::to_change) {
             locks.writes.add_change(&change);

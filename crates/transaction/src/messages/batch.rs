@@ -38,7 +38,7 @@ pub struct Tickets {
 
 /// A member of a batch that came through the range of this part.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Guest {
+pub struct ForwardedRequest {
     /// Its connection.
     #[prost(message, required, tag = "1")]
     pub origin: Origin,

@@ -7,8 +7,8 @@ use dstore_storage::layout::{key, tag};
 
 use super::{Id, Subject};
 
-/// From feature level 13 on: a key with this prefix is an encoded [`Survey`](dstore_kv::Survey), and its value is the answer. No record has such a key.
-pub const SURVEY_PREFIX: [u8; 2] = [tag::INDEX, 0xFF];
+/// From feature level 13 on: a key with this prefix is an encoded [`ShardRequest`](dstore_kv::ShardRequest), and its value is the answer. No record has such a key.
+pub const SHARD_REQUEST_PREFIX: [u8; 2] = [tag::INDEX, 0xFF];
 
 /// Asks the leader of a range for records. Answer: a [`Page`].
 #[derive(Clone, PartialEq, prost::Message)]
@@ -55,9 +55,9 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// Whether one of its keys is a survey.
-    pub fn has_survey(&self) -> bool {
-        self.keys.iter().any(|key| key.starts_with(&SURVEY_PREFIX))
+    /// Whether one of its keys is a shard request.
+    pub fn has_shard_request(&self) -> bool {
+        self.keys.iter().any(|key| key.starts_with(&SHARD_REQUEST_PREFIX))
     }
 }
 
@@ -73,9 +73,9 @@ pub enum Purpose {
     /// It is the point of a backup.
     #[prost(message, tag = "11")]
     Point(()),
-    /// From feature level 13 on: it freezes or reads a moment of searches.
+    /// From feature level 13 on: it freezes or reads a shared snapshot of searches.
     #[prost(message, tag = "16")]
-    Moment(()),
+    SharedSnapshot(()),
 }
 
 /// Asks for the first records of a span.

@@ -25,7 +25,7 @@ pub struct Id {
 pub enum TransactionName {
     /// The transaction runs the current request of this lane of the coordinator's node.
     Lane(LaneId),
-    /// The transaction runs a batch, or the request of a guest.
+    /// The transaction runs a batch, or a forwarded request.
     Numbered(u64),
 }
 

@@ -10,7 +10,7 @@ use dstore_kv::{Change, DatabaseSet, Growth, RangeState};
 use dstore_storage::layout::head::Head;
 use dstore_storage::layout::key;
 
-use self::batch::{Guest, Reserved, Tickets, Writer};
+use self::batch::{ForwardedRequest, Reserved, Tickets, Writer};
 use self::fetch::{Fetch, Page, Pin};
 pub use self::ids::{Id, Participant, Subject, TransactionName};
 use self::read::{Reads, Replies};
@@ -37,7 +37,7 @@ pub struct Envelope {
     /// About the states that it has pinned.
     #[prost(message, repeated, tag = "6")]
     pub pins: Vec<Pin>,
-    /// For its gates.
+    /// For its pacers.
     #[prost(message, repeated, tag = "7")]
     pub pauses: Vec<Pause>,
 }
@@ -50,7 +50,7 @@ pub struct Pause {
     pub subject: Subject,
     /// A hash of the index's first prefix.
     #[prost(uint32, tag = "2")]
-    pub gate: u32,
+    pub pacer: u32,
     /// The pause is over, or is no longer wanted. No answer.
     #[prost(bool, tag = "3")]
     pub has_ended: bool,
@@ -228,7 +228,7 @@ pub struct Part {
     pub after: Vec<Id>,
     /// In the part of a home: the members that its leader has handed over, and that change something.
     #[prost(message, repeated, tag = "17")]
-    pub guests: Vec<Guest>,
+    pub forwarded_requests: Vec<ForwardedRequest>,
     /// The data keys that a command of a batch has filled, and a later one has used. No blocked client may wait for them.
     #[prost(bytes = "bytes", repeated, tag = "18")]
     pub reused: Vec<Bytes>,
@@ -238,7 +238,7 @@ pub struct Part {
     /// Whether a client waits for its Finish.
     #[prost(bool, tag = "20")]
     pub is_awaited: bool,
-    /// The data keys that a batch has filled for the blocked guests of its home. No other client may wait for them.
+    /// The data keys that a batch has filled for the blocked forwarded requests of its home. No other client may wait for them.
     #[prost(bytes = "bytes", repeated, tag = "21")]
     pub served: Vec<Bytes>,
     /// With `served`: that home.
@@ -250,10 +250,10 @@ pub struct Part {
     /// Whether the part's evaluation has served a blocked client.
     #[prost(bool, tag = "24")]
     pub has_woken: bool,
-    /// In a change of the library: the locks that stay after Prepare, which needs all keys. Older releases ignore it, and keep all keys locked.
+    /// In a change of the metadata: the locks that stay after Prepare, which needs all keys. Older releases ignore it, and keep all keys locked.
     #[prost(message, optional, boxed, tag = "25")]
     pub held: Option<Box<WireLocks>>,
-    /// The scripts, functions and indexes that the evaluation has used. Without it, the part conflicts with any prepared change of the library.
+    /// The scripts, functions and indexes that the evaluation has used. Without it, the part conflicts with any prepared change of the metadata.
     #[prost(message, optional, tag = "26")]
     pub used_code: Option<WireKeys>,
 }
@@ -332,10 +332,10 @@ pub struct Assumptions {
     pub needs_time: bool,
     /// The version of scripts, functions, users and settings.
     #[prost(uint64, tag = "6")]
-    pub library_version: u64,
+    pub metadata_version: u64,
     /// Whether it makes `stamp` their new version.
     #[prost(bool, tag = "7")]
-    pub changes_library: bool,
+    pub changes_metadata: bool,
     /// The commands that were refused for lack of space.
     #[prost(message, required, tag = "8")]
     pub quota_state: QuotaState,
@@ -385,10 +385,10 @@ pub struct Wait {
     /// For XREADGROUP CLAIM: it gets a turn after this time, also without a write.
     #[prost(uint32, optional, tag = "5")]
     pub claim_interval_ms: Option<u32>,
-    /// From feature level 10 on: the wait has no evaluation. The leader puts it in line, and then looks whether its keys have data.
+    /// From feature level 10 on: the wait has no evaluation. The leader queues it, and then looks whether its keys have data.
     #[prost(bool, tag = "6")]
     pub is_unchecked: bool,
-    /// If it waits as a guest: its home. Writes of its keys are cheaper there.
+    /// If it waits as a forwarded request: its home. Writes of its keys are cheaper there.
     #[prost(uint64, optional, tag = "7")]
     pub home: Option<u64>,
 }
@@ -445,8 +445,8 @@ pub struct WatchedKey {
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Refusal {
     /// None for a conflict: a key has changed or is locked, or an unreplicated lock has ended.
-    #[prost(oneof = "Why", tags = "8, 9, 10, 11, 15, 16, 17, 18, 32")]
-    pub why: Option<Why>,
+    #[prost(oneof = "RefusalReason", tags = "8, 9, 10, 11, 15, 16, 17, 18, 32")]
+    pub why: Option<RefusalReason>,
     /// For a batch: the data keys that are the cause, as far as they are known.
     #[prost(bytes = "bytes", repeated, tag = "1")]
     pub keys: Vec<Bytes>,
@@ -454,7 +454,7 @@ pub struct Refusal {
 
 /// Why a step is refused.
 #[derive(Clone, PartialEq, prost::Oneof)]
-pub enum Why {
+pub enum RefusalReason {
     /// EXEC fails.
     #[prost(message, tag = "8")]
     WatchedKeyChanged(()),
@@ -473,7 +473,7 @@ pub enum Why {
     /// A feed or a blocked client must see each write of the batch by itself.
     #[prost(message, tag = "16")]
     Observed(()),
-    /// These guests may not run any more: their clients have left, or their gateways have sent them again.
+    /// These forwarded requests may not run any more: their clients have left, or their gateways have sent them again.
     #[prost(message, tag = "17")]
     Dismissed(Tickets),
     /// This range has not voted, or long work has locked the named keys there.
@@ -582,8 +582,8 @@ impl Verdict {
     pub const CONFLICT: Verdict = Verdict::No(Refusal { why: None, keys: Vec::new() });
 }
 
-impl From<Why> for Verdict {
-    fn from(why: Why) -> Verdict {
+impl From<RefusalReason> for Verdict {
+    fn from(why: RefusalReason) -> Verdict {
         Verdict::No(Refusal { why: Some(why), keys: Vec::new() })
     }
 }

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use dstore_raft::Time;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::batch::Reserved;
-use dstore_transaction::messages::{Refusal, Verdict, Why};
+use dstore_transaction::messages::{Refusal, RefusalReason, Verdict};
 use dstore_transaction::{Locks, Member, Waiter};
 use dstore_wire::{Done, Origin, Refused, Told};
 
 use crate::commit::commits::Commits;
 use crate::commit::context::Context;
-use crate::commit::line::LineId;
 use crate::commit::outbox::{Outbox, Output};
+use crate::commit::queue::QueueId;
 use crate::commit::transaction::{Event, Transaction};
 use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Regroup};
 
@@ -22,10 +22,10 @@ use crate::evaluation::{Evaluation, EvaluationRequest, MemberResult, Members, Re
 const COMMANDS_PER_INTERVAL: usize = 64;
 const INTERVALS_MAX: usize = 4;
 
-/// A batch member (*seat*): one request, with its retry state at the coordinator.
+/// A batch member: one request, with its retry state at the coordinator.
 #[derive(Debug)]
-pub(in crate::commit) struct Seat {
-    pub(in crate::commit) member: Member,
+pub(in crate::commit) struct BatchMember {
+    pub(in crate::commit) inner: Member,
     /// The member's client gets an error at this time.
     pub(in crate::commit) deadline: Time,
     /// How many of this member's batches were refused, or could not reserve one of its keys.
@@ -44,10 +44,10 @@ pub(in crate::commit) struct Seat {
     pub(in crate::commit) taken: Option<(RangeId, Bytes)>,
 }
 
-impl Seat {
-    pub(in crate::commit) fn new(member: Member, deadline: Time) -> Seat {
-        Seat {
-            member,
+impl BatchMember {
+    pub(in crate::commit) fn new(inner: Member, deadline: Time) -> BatchMember {
+        BatchMember {
+            inner,
             deadline,
             refusals: 0,
             rounds: 0,
@@ -75,15 +75,15 @@ pub(in crate::commit) enum BatchFailure {
 #[derive(Debug, Default)]
 pub(in crate::commit) struct BatchClient {
     /// The members that have no outcome yet.
-    pub(in crate::commit) seats: Vec<Seat>,
+    pub(in crate::commit) members: Vec<BatchMember>,
     /// The members deferred to the next batch: the evaluation had no room for them, or their keys could not be reserved.
-    pub(in crate::commit) postponed: Vec<Seat>,
+    pub(in crate::commit) postponed: Vec<BatchMember>,
     /// The blocked clients that the batch's evaluation has served, while they have no outcome.
     pub(in crate::commit) woken: Vec<Waiter>,
     /// The blocking commands that found no data in the confirmed batch and must wait, each with its timeout reply.
-    pub(in crate::commit) blocked: Vec<(Seat, Done)>,
+    pub(in crate::commit) blocked: Vec<(BatchMember, Done)>,
     /// The queue that the batch came from, if any.
-    pub(in crate::commit) line: Option<LineId>,
+    pub(in crate::commit) queue: Option<QueueId>,
     /// The ranges of the batch's evaluation.
     pub(in crate::commit) ranges: Vec<RangeId>,
     /// The read and write sets of the batch's evaluation. Set after a failure.
@@ -98,12 +98,12 @@ pub(in crate::commit) struct BatchClient {
 
 impl BatchClient {
     /// A batch of these members, of which there is at least one.
-    pub(super) fn new(now: Time, seats: Vec<Seat>, line: Option<LineId>) -> BatchClient {
+    pub(super) fn new(now: Time, members: Vec<BatchMember>, queue: Option<QueueId>) -> BatchClient {
         BatchClient {
-            size: seats.len(),
-            writes: seats[0].member.request.batch.writes(),
-            seats,
-            line,
+            size: members.len(),
+            writes: members[0].inner.request.batch.writes(),
+            members,
+            queue,
             began: now,
             ..BatchClient::default()
         }
@@ -132,14 +132,14 @@ impl BatchClient {
             Event::Confirmed { has_written } => {
                 let evaluation = transaction.conclude(
                     has_written,
-                    self.seats.iter().map(|seat| &*seat.member.request.batch),
+                    self.members.iter().map(|member| &*member.inner.request.batch),
                     context,
                 );
                 self.succeed(*evaluation, &mut context.outbox);
             }
             Event::Regroup(how) => self.give_up(BatchFailure::Regroup(how), transaction, context),
             // The next evaluation finds the members that need this range.
-            Event::Refused(Refusal { why: Some(Why::Stalled(range)), .. })
+            Event::Refused(Refusal { why: Some(RefusalReason::Stalled(range)), .. })
                 if context.outbox.ranges.participant(RangeId(range)).is_none() =>
             {
                 self.give_up(outdated, transaction, context)
@@ -171,15 +171,15 @@ impl BatchClient {
         context: &mut Context<'_>,
     ) {
         let taken = BTreeSet::from_iter(taken);
-        self.postponed.extend(self.seats.extract_if(.., |seat| {
-            let key = seat.member.request.batch.data_keys().find_map(|key| taken.get(&key[..]));
-            seat.taken = key.map(|key| (range, key.clone()));
-            seat.taken.is_some()
+        self.postponed.extend(self.members.extract_if(.., |member| {
+            let key = member.inner.request.batch.data_keys().find_map(|key| taken.get(&key[..]));
+            member.taken = key.map(|key| (range, key.clone()));
+            member.taken.is_some()
         }));
-        let Some(first) = self.seats.first() else {
+        let Some(first) = self.members.first() else {
             return self.give_up(BatchFailure::Regroup(Regroup::Outdated), transaction, context);
         };
-        transaction.work = first.member.request.batch.clone();
+        transaction.work = first.inner.request.batch.clone();
         transaction.handle_verdict(range, Verdict::Granted(grant), context);
     }
 
@@ -193,51 +193,52 @@ impl BatchClient {
 
     /// Marks the members of a client that no longer waits, so that they are not retried.
     pub(in crate::commit) fn leave(&mut self, origin: Origin) {
-        for seat in self.seats.iter_mut().chain(&mut self.postponed) {
-            seat.has_left |= seat.member.request.origin == origin;
+        for member in self.members.iter_mut().chain(&mut self.postponed) {
+            member.has_left |= member.inner.request.origin == origin;
         }
     }
 
     /// Whether the batch takes longer than its size explains.
     pub(in crate::commit) fn is_slow(&self, now: Time, interval: Duration) -> bool {
-        let commands: usize = self.seats.iter().map(|seat| seat.member.request.batch.commands().count()).sum();
+        let commands: usize = self.members.iter().map(|member| member.inner.request.batch.commands().count()).sum();
         now.since(self.began) >= interval * (1 + commands / COMMANDS_PER_INTERVAL).min(INTERVALS_MAX) as u32
     }
 
     fn members(&self, commits: &Commits) -> Members {
-        let all = self.seats.iter().map(|seat| seat.member.clone()).collect();
-        Members { all, home: self.line.and_then(LineId::home), outcomes: commits.outcomes() }
+        let all = self.members.iter().map(|member| member.inner.clone()).collect();
+        Members { all, home: self.queue.and_then(QueueId::home), outcomes: commits.outcomes() }
     }
 
     fn is_tracking(&self) -> bool {
-        self.seats
+        self.members
             .iter()
-            .map(|seat| &seat.member)
+            .map(|member| &member.inner)
             .chain(self.woken.iter().map(|it| &it.member))
             .any(|member| member.request.batch.is_tracking())
     }
 
     /// Whether the home range refused the batch because this forwarded request's commit ticket was invalid.
-    pub(in crate::commit) fn has_dismissed(&self, guest: &Member) -> bool {
-        let Some(BatchFailure::Refused(Refusal { why: Some(Why::Dismissed(tickets)), .. })) = &self.failure else {
+    pub(in crate::commit) fn has_dismissed(&self, forwarded: &Member) -> bool {
+        let Some(BatchFailure::Refused(Refusal { why: Some(RefusalReason::Dismissed(tickets)), .. })) = &self.failure
+        else {
             return false;
         };
-        guest.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
+        forwarded.ticket.is_some_and(|ticket| tickets.all.contains(&ticket))
     }
 
     fn note_evaluation(&mut self, evaluation: &mut Evaluation) {
         self.woken = std::mem::take(&mut evaluation.woken);
-        self.postponed.extend(self.seats.drain(evaluation.results.len() - self.woken.len()..));
+        self.postponed.extend(self.members.drain(evaluation.results.len() - self.woken.len()..));
         self.ranges = evaluation.parts.keys().copied().collect();
     }
 
     /// Sends the results of an evaluation that is validated or committed.
     fn succeed(&mut self, evaluation: Evaluation, outbox: &mut Outbox<'_>) {
         let mut results = evaluation.results.into_iter();
-        for (seat, mut result) in self.seats.drain(..).zip(&mut results) {
+        for (member, mut result) in self.members.drain(..).zip(&mut results) {
             match result.done.pop_if(|_| result.blocks) {
-                Some(nothing) => self.blocked.push((seat, nothing)),
-                None => send(seat.member, result, outbox),
+                Some(nothing) => self.blocked.push((member, nothing)),
+                None => send(member.inner, result, outbox),
             }
         }
         self.woken.drain(..).zip(results).for_each(|(woken, result)| send(woken.member, result, outbox));
@@ -245,7 +246,7 @@ impl BatchClient {
 
     /// Tells all members and woken clients that the commit timed out with an unknown outcome.
     fn lose(&mut self, outbox: &mut Outbox<'_>) {
-        let members = self.seats.drain(..).map(|seat| seat.member).chain(self.woken.drain(..).map(|it| it.member));
+        let members = self.members.drain(..).map(|member| member.inner).chain(self.woken.drain(..).map(|it| it.member));
         members.for_each(|member| outbox.answer(member.request, Err(Refused::Lost)));
     }
 }

@@ -12,7 +12,7 @@ use dstore_range::blocking::{Awaited, Found, is_move, timeout_reply};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::batch::Ticket;
-use dstore_transaction::messages::{Action, Part, Participant, Refusal, Verdict, Wait, Why};
+use dstore_transaction::messages::{Action, Part, Participant, Refusal, RefusalReason, Verdict, Wait};
 use dstore_transaction::{Member, awaited_keys};
 use dstore_wire::messages::UNBLOCKED;
 use dstore_wire::{Done, Hint, Refused};
@@ -27,7 +27,7 @@ use crate::evaluation::{Evaluation, EvaluationRequest};
 pub(super) struct BlockingClient {
     pub(super) single: SingleClient,
     /// The home range and its leader's commit ticket, if the command was forwarded there.
-    guest: Option<(RangeId, Ticket)>,
+    forwarded: Option<(RangeId, Ticket)>,
     /// The client is answered without data from this time on.
     until: Time,
     /// Whether the wait ends with an error, after CLIENT UNBLOCK.
@@ -50,7 +50,7 @@ impl BlockingClient {
             until: timeout.map_or(Time::default(), |timeout| batch.items[0].arrived + timeout),
             has_found_nothing: batch.items[0].has_waited && batch.taker().is_some(),
             single,
-            guest: None,
+            forwarded: None,
             fails: false,
             was_offered: false,
             nothing: None,
@@ -59,8 +59,8 @@ impl BlockingClient {
     }
 
     /// Sets the ticket and the timeout reply of a command that found no data in a batch of its home range.
-    pub(super) fn after_batch(self, guest: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
-        BlockingClient { guest, nothing: Some(nothing), ..self }
+    pub(super) fn after_batch(self, forwarded: Option<(RangeId, Ticket)>, nothing: Done) -> BlockingClient {
+        BlockingClient { forwarded, nothing: Some(nothing), ..self }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
@@ -68,7 +68,7 @@ impl BlockingClient {
             Event::Begun if self.only_lacks_place(context) => self.wait_again(transaction, context),
             Event::Locked => {
                 let request = EvaluationRequest {
-                    guest: self.guest(),
+                    forwarded: self.forwarded(),
                     ..self.single.evaluation_request(transaction, context.now)
                 };
                 transaction.begin_evaluation(request, context);
@@ -102,7 +102,9 @@ impl BlockingClient {
                 }
                 self.single.handle(event, transaction, context);
             }
-            Event::Refused(Refusal { why: Some(Why::Dismissed(_)), .. }) => self.dismiss(transaction, context),
+            Event::Refused(Refusal { why: Some(RefusalReason::Dismissed(_)), .. }) => {
+                self.dismiss(transaction, context)
+            }
             Event::Answer(subject, verdict) if transaction.locking.is_about(subject) => {
                 if let Verdict::Granted(_) = verdict {
                     mark!(TransactionWoken);
@@ -214,7 +216,7 @@ impl BlockingClient {
             dstore_kv::claim_interval(command.spec, &command.args).map(|interval| interval.as_millis() as u32);
         let waited_us = context.now.since(self.single.request.batch.items[0].arrived).as_micros() as u64;
         self.renewal_step = context.interval / 4;
-        let home = self.guest.map(|(home, _)| home.0);
+        let home = self.forwarded.map(|(home, _)| home.0);
         self.has_found_nothing = true;
         self.was_offered = false;
         transaction.go_idle(None);
@@ -222,8 +224,9 @@ impl BlockingClient {
     }
 
     /// The home range and the request, if the command was forwarded.
-    pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
-        self.guest.map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
+    pub(super) fn forwarded(&self) -> Option<(RangeId, Member)> {
+        self.forwarded
+            .map(|(home, ticket)| (home, Member { request: self.single.request.clone(), ticket: Some(ticket) }))
     }
 
     pub(super) fn was_offered(&self) -> bool {

@@ -7,12 +7,12 @@
 mod batch;
 mod blocking;
 mod feed;
-mod moment;
 mod search;
+mod shared_snapshot;
 mod single;
 mod waits;
 
-pub(super) use self::batch::{BatchClient, BatchFailure, Seat};
+pub(super) use self::batch::{BatchClient, BatchFailure, BatchMember};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,16 +24,16 @@ use dstore_wire::{Batch, Done, Request};
 
 use self::blocking::BlockingClient;
 use self::feed::FeedClient;
-pub(super) use self::moment::MomentClient;
 use self::search::{SearchClient, may_search};
+pub(super) use self::shared_snapshot::SnapshotClient;
 use self::single::SingleClient;
 use super::commits::Commits;
 use super::context::Context;
-use super::line::LineId;
 use super::locking::{BatchLocks, Locking};
+use super::queue::QueueId;
 use super::transaction::{Event, Transaction};
 use crate::cache::RangeCache;
-use crate::evaluation::{Moment, asks_for_point};
+use crate::evaluation::{SharedSnapshot, asks_for_point};
 use crate::status::OpenTransaction;
 
 #[derive(Debug)]
@@ -43,7 +43,7 @@ enum Client {
     Blocking(BlockingClient),
     Feed(FeedClient),
     Search(SearchClient),
-    Moment(MomentClient),
+    SharedSnapshot(SnapshotClient),
     /// `KV.BACKUP POINT`, a read of all keys.
     Point(SingleClient),
 }
@@ -65,9 +65,9 @@ impl ActiveTransaction {
     }
 
     /// The transaction for a request of this node that runs alone.
-    pub(super) fn alone(seat: Seat) -> ActiveTransaction {
-        let name = TransactionName::Lane(seat.member.request.origin.lane);
-        ActiveTransaction::of_seat(name, seat, |single, timeout| match &single.request.batch.items[0].work {
+    pub(super) fn alone(member: BatchMember) -> ActiveTransaction {
+        let name = TransactionName::Lane(member.inner.request.origin.lane);
+        ActiveTransaction::of_member(name, member, |single, timeout| match &single.request.batch.items[0].work {
             work if crate::evaluation::feed_cursor(work).is_some() => {
                 Client::Feed(FeedClient::new(BlockingClient::new(single, timeout)))
             }
@@ -79,20 +79,25 @@ impl ActiveTransaction {
     }
 
     /// The transaction for a forwarded blocking command that found no data in a batch of its home range.
-    pub(super) fn of_blocked(name: TransactionName, home: RangeId, seat: Seat, nothing: Done) -> ActiveTransaction {
-        let guest = seat.member.ticket.map(|ticket| (home, ticket));
-        ActiveTransaction::of_seat(name, seat, |single, timeout| {
-            Client::Blocking(BlockingClient::new(single, timeout).after_batch(guest, nothing))
+    pub(super) fn of_blocked(
+        name: TransactionName,
+        home: RangeId,
+        member: BatchMember,
+        nothing: Done,
+    ) -> ActiveTransaction {
+        let forwarded = member.inner.ticket.map(|ticket| (home, ticket));
+        ActiveTransaction::of_member(name, member, |single, timeout| {
+            Client::Blocking(BlockingClient::new(single, timeout).after_batch(forwarded, nothing))
         })
     }
 
     /// The transaction for one request. `client` builds its driver, and is passed the timeout of a blocking command.
-    fn of_seat(
+    fn of_member(
         name: TransactionName,
-        seat: Seat,
+        member: BatchMember,
         client: impl FnOnce(SingleClient, Option<Duration>) -> Client,
     ) -> ActiveTransaction {
-        let Seat { member: Member { request, .. }, deadline, is_long, .. } = seat;
+        let BatchMember { inner: Member { request, .. }, deadline, is_long, .. } = member;
         let timeout = request
             .batch
             .waiting_command()
@@ -107,35 +112,35 @@ impl ActiveTransaction {
     pub(super) fn of_batch(
         now: Time,
         name: TransactionName,
-        seats: Vec<Seat>,
-        line: Option<LineId>,
+        members: Vec<BatchMember>,
+        queue: Option<QueueId>,
         locks: BatchLocks,
     ) -> ActiveTransaction {
-        let deadline = seats.iter().map(|seat| seat.deadline).max().unwrap_or(now);
+        let deadline = members.iter().map(|member| member.deadline).max().unwrap_or(now);
         let transaction =
-            Transaction::new(seats[0].member.request.batch.clone(), Locking::for_batch(name, locks), deadline);
-        ActiveTransaction::new(transaction, Client::Batch(BatchClient::new(now, seats, line)))
+            Transaction::new(members[0].inner.request.batch.clone(), Locking::for_batch(name, locks), deadline);
+        ActiveTransaction::new(transaction, Client::Batch(BatchClient::new(now, members, queue)))
     }
 
     /// The transaction that takes a shared snapshot. `work` is the request of the first search that waits for it.
-    pub(super) fn of_moment(
+    pub(super) fn of_shared_snapshot(
         name: TransactionName,
-        moment: Arc<Moment>,
+        snapshot: Arc<SharedSnapshot>,
         work: Arc<Batch>,
         deadline: Time,
     ) -> ActiveTransaction {
         let transaction = Transaction::new(work, Locking::new(name), deadline);
-        ActiveTransaction::new(transaction, Client::Moment(MomentClient::new(moment)))
+        ActiveTransaction::new(transaction, Client::SharedSnapshot(SnapshotClient::new(snapshot)))
     }
 
-    pub(super) fn moment(&self) -> Option<&MomentClient> {
-        if let Client::Moment(moment) = &self.client { Some(moment) } else { None }
+    pub(super) fn snapshot(&self) -> Option<&SnapshotClient> {
+        if let Client::SharedSnapshot(snapshot) = &self.client { Some(snapshot) } else { None }
     }
 
     /// Tells a waiting search that the transaction of a shared snapshot has ended.
-    pub(super) fn handle_moment(&mut self, ended: &MomentClient, context: &mut Context<'_>) {
+    pub(super) fn handle_shared_snapshot(&mut self, ended: &SnapshotClient, context: &mut Context<'_>) {
         if let Client::Search(search) = &mut self.client {
-            search.handle_moment(ended, &mut self.transaction, context);
+            search.handle_shared_snapshot(ended, &mut self.transaction, context);
         }
     }
 
@@ -153,7 +158,7 @@ impl ActiveTransaction {
                 Client::Blocking(client) => client.handle(event, transaction, context),
                 Client::Feed(client) => client.handle(event, transaction, context),
                 Client::Search(client) => client.handle(event, transaction, context),
-                Client::Moment(client) => client.handle(event, transaction, context),
+                Client::SharedSnapshot(client) => client.handle(event, transaction, context),
             }
         }
     }
@@ -204,8 +209,8 @@ impl ActiveTransaction {
     }
 
     /// The home range and the request, if this is a forwarded blocking command.
-    pub(super) fn guest(&self) -> Option<(RangeId, Member)> {
-        if let Client::Blocking(blocking) = &self.client { blocking.guest() } else { None }
+    pub(super) fn forwarded(&self) -> Option<(RangeId, Member)> {
+        if let Client::Blocking(blocking) = &self.client { blocking.forwarded() } else { None }
     }
 
     fn was_offered(&self) -> bool {
@@ -269,13 +274,13 @@ impl ActiveTransaction {
                 let phase = if self.transaction.is_idle() { "queued" } else { status.phase };
                 add(&search.single.request, OpenTransaction { phase, ..status })
             }
-            Client::Moment(_) => {}
+            Client::SharedSnapshot(_) => {}
             Client::Blocking(blocking) | Client::Feed(FeedClient { blocking, .. }) => {
                 add(&blocking.single.request, status)
             }
             Client::Batch(batch) => {
-                for seat in batch.seats.iter().chain(&batch.postponed) {
-                    add(&seat.member.request, OpenTransaction { conflicts: seat.refusals, ..status });
+                for member in batch.members.iter().chain(&batch.postponed) {
+                    add(&member.inner.request, OpenTransaction { conflicts: member.refusals, ..status });
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! [`SearchClient`]: a request that may search an index. After a conflict, a read-only search uses a shared snapshot ([`Moment`]) instead of locks.
+//! [`SearchClient`]: a request that may search an index. After a conflict, a read-only search uses a [`SharedSnapshot`] instead of locks.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use dstore_transaction::KeySet;
 use dstore_transaction::messages::Refusal;
 use dstore_wire::{Work, planted};
 
-use super::moment::{MomentClient, MomentEnd};
+use super::shared_snapshot::{SnapshotClient, SnapshotEnd};
 use super::single::SingleClient;
 use crate::commit::context::Context;
 use crate::commit::transaction::{Event, Transaction};
-use crate::evaluation::{Evaluation, EvaluationRequest, Moment, MomentUse};
-use crate::indexes::searched_index;
+use crate::evaluation::{Evaluation, EvaluationRequest, SharedSnapshot, SnapshotUse};
+use crate::search::indexes::searched_index;
 
 /// After this many shared snapshots that failed or lacked a key, a search takes its own locks, so that it cannot starve.
 const WAITS_MAX: u32 = 3;
@@ -25,11 +25,11 @@ pub(super) struct SearchClient {
     index: Option<Bytes>,
     /// The combined read set of the evaluations so far. Empty unless the last one could have used a shared snapshot.
     keys: KeySet,
-    moments: u32,
+    shared_snapshots: u32,
     /// The number of the shared snapshot that the search waits for.
     awaited: Option<u64>,
     /// The shared snapshot that the current evaluation reads, with its stamp.
-    reading: Option<(Arc<Moment>, u64)>,
+    reading: Option<(Arc<SharedSnapshot>, u64)>,
 }
 
 /// Whether the work has a search command, or a script, which might call one.
@@ -45,11 +45,11 @@ fn only_reads(evaluation: &Evaluation) -> bool {
 impl SearchClient {
     pub(super) fn new(single: SingleClient) -> SearchClient {
         let index = single.request.batch.commands().find_map(searched_index).cloned();
-        SearchClient { single, index, keys: KeySet::default(), moments: 0, awaited: None, reading: None }
+        SearchClient { single, index, keys: KeySet::default(), shared_snapshots: 0, awaited: None, reading: None }
     }
 
     pub(super) fn handle(&mut self, event: Event, transaction: &mut Transaction, context: &mut Context<'_>) {
-        let may_wait = self.moments < WAITS_MAX && transaction.locking.wanted().is_empty();
+        let may_wait = self.shared_snapshots < WAITS_MAX && transaction.locking.wanted().is_empty();
         match event {
             Event::Begun if may_wait && self.skips_attempt(context) => self.wait(transaction, context),
             Event::Evaluated(evaluation) => self.handle_evaluated(evaluation, transaction, context),
@@ -73,7 +73,7 @@ impl SearchClient {
 
     /// Whether recent conflicts on the index predict that an optimistic attempt would fail. If so, sets `keys` to the index's spans.
     fn skips_attempt(&mut self, context: &mut Context<'_>) -> bool {
-        let is_plain = self.moments == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
+        let is_plain = self.shared_snapshots == 0 && matches!(self.single.request.batch.items[0].work, Work::One(_));
         let index = self.index.as_ref().filter(|_| is_plain);
         let Some(spans) = index.and_then(|name| context.outbox.ranges.indexes.take_skip(name)) else { return false };
         self.keys = spans;
@@ -81,7 +81,7 @@ impl SearchClient {
     }
 
     fn note_attempt(&self, met_conflict: bool, context: &mut Context<'_>) {
-        if let Some(name) = self.index.as_ref().filter(|_| self.moments == 0) {
+        if let Some(name) = self.index.as_ref().filter(|_| self.shared_snapshots == 0) {
             context.outbox.ranges.indexes.note_attempt(name, met_conflict);
         }
     }
@@ -90,28 +90,29 @@ impl SearchClient {
         transaction.end(context);
         transaction.go_idle(None);
         transaction.timer = context.now + context.interval;
-        self.moments += 1;
-        self.awaited = Some(context.moments.join(&self.keys, transaction.name(), &transaction.work));
+        self.shared_snapshots += 1;
+        self.awaited = Some(context.shared_snapshots.join(&self.keys, transaction.name(), &transaction.work));
     }
 
     /// Resumes the search when its snapshot's transaction has ended. Ignores a snapshot that only an earlier request of this lane waited for.
-    pub(super) fn handle_moment(
+    pub(super) fn handle_shared_snapshot(
         &mut self,
-        ended: &MomentClient,
+        ended: &SnapshotClient,
         transaction: &mut Transaction,
         context: &mut Context<'_>,
     ) {
-        if self.awaited.take_if(|number| *number == ended.moment.number).is_none() {
+        if self.awaited.take_if(|number| *number == ended.snapshot.number).is_none() {
             return;
         }
         match &ended.end {
-            MomentEnd::Refused => transaction.begin_attempt(context),
-            MomentEnd::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
-            MomentEnd::Confirmed => {
-                self.reading = Some((ended.moment.clone(), ended.stamp));
-                let moment =
-                    (!planted!(context.commits, SearchPastMoment)).then(|| MomentUse::Reads(ended.moment.clone()));
-                let request = EvaluationRequest { moment, ..self.single.evaluation_request(transaction, context.now) };
+            SnapshotEnd::Refused => transaction.begin_attempt(context),
+            SnapshotEnd::Failed(error) => self.single.answer(Ok(vec![error.clone()]), transaction, context),
+            SnapshotEnd::Confirmed => {
+                self.reading = Some((ended.snapshot.clone(), ended.stamp));
+                let snapshot =
+                    (!planted!(context.commits, SearchPastMoment)).then(|| SnapshotUse::Reads(ended.snapshot.clone()));
+                let request =
+                    EvaluationRequest { snapshot, ..self.single.evaluation_request(transaction, context.now) };
                 transaction.begin_evaluation(request, context);
             }
         }
@@ -127,10 +128,10 @@ impl SearchClient {
             context.outbox.ranges.indexes.learn(name, &evaluation.searched);
         }
         self.note_keys(&evaluation);
-        let Some((moment, stamp)) = self.reading.take() else { return transaction.check(evaluation, context) };
+        let Some((snapshot, stamp)) = self.reading.take() else { return transaction.check(evaluation, context) };
         let is_confirmed = only_reads(&evaluation)
             && evaluation.is_read_at(stamp)
-            && evaluation.parts.values().all(|(locks, _)| moment.keys.covers(&locks.reads));
+            && evaluation.parts.values().all(|(locks, _)| snapshot.keys.covers(&locks.reads));
         self.single.request.sign(0, &mut evaluation.messages);
         transaction.evaluation = Some(evaluation);
         if is_confirmed {

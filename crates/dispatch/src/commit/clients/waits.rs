@@ -47,8 +47,8 @@ impl ActiveTransaction {
         let Some(batch) = self.batch() else {
             return self.transaction.work.stopwatch.note_parts(since..now, parts, rest, node);
         };
-        for seat in batch.seats.iter().chain(&batch.postponed) {
-            seat.member.request.batch.stopwatch.note_parts(since..now, parts, rest, node);
+        for member in batch.members.iter().chain(&batch.postponed) {
+            member.inner.request.batch.stopwatch.note_parts(since..now, parts, rest, node);
         }
     }
 }

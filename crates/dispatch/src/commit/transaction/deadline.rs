@@ -35,7 +35,7 @@ impl Transaction {
             self.locking.note_stalled(range, &mut context.outbox);
         }
         // Metadata changes run one at a time. Without a fixed deadline, a client that gives up and retries would queue behind its own requests.
-        if self.changes_library && self.is_half_closed {
+        if self.changes_metadata && self.is_half_closed {
             self.obstacle = Obstacle::Queue;
             self.deadline = self.item().arrived + context.request_timeout;
         } else {
@@ -46,7 +46,7 @@ impl Transaction {
     /// Extends the deadline of a metadata change after each participant's answer, because the change waits for two commits in every range.
     pub(super) fn prolong_commit(&mut self, context: &Context<'_>) {
         if let Phase::Voting(id) = self.phase
-            && self.changes_library
+            && self.changes_metadata
             && let Some(at) = context.commits.advanced_at(id)
         {
             self.deadline = self.deadline.max(at + context.request_timeout);

@@ -25,7 +25,7 @@ use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_transaction::messages::batch::Reserved;
 use dstore_transaction::messages::{
-    Action, Id, InDoubt, Part, Participant, QuotaState, Refusal, Subject, TransactionName, Verdict, Why,
+    Action, Id, InDoubt, Part, Participant, QuotaState, Refusal, RefusalReason, Subject, TransactionName, Verdict,
 };
 use dstore_transaction::{KeySet, Locks};
 use dstore_wire::{Batch, Done, Item, Told};
@@ -138,7 +138,7 @@ pub(super) struct Transaction {
     /// The scripts, functions and indexes that earlier evaluations have read. Leaders validate these along with the frozen data.
     used_code: KeySet,
     /// Whether the last evaluation changes the metadata: scripts, functions, indexes, users or settings.
-    changes_library: bool,
+    changes_metadata: bool,
     /// Whether the transaction's client has closed its sending side.
     is_half_closed: bool,
     /// Whether an attempt was revoked because a vote was slow. The next attempt waits half a request timeout longer for its votes.
@@ -164,7 +164,7 @@ impl Transaction {
             before_evaluation: Default::default(),
             frozen_at: 0,
             used_code: KeySet::default(),
-            changes_library: false,
+            changes_metadata: false,
             is_half_closed: false,
             was_revoked: false,
             timer: Time::default(),
@@ -272,12 +272,12 @@ impl Transaction {
             name: self.name(),
             batch: self.work.clone(),
             members: None,
-            guest: None,
+            forwarded: None,
             is_long: false,
             date_ms: self.locking.date_ms(now),
             quota_state: self.quota_state.clone(),
             at_least: self.locking.changed_at(),
-            moment: None,
+            snapshot: None,
         }
     }
 
@@ -350,8 +350,8 @@ impl Transaction {
         }
         let lock_number = self.locking.number();
         // A metadata change left in doubt would block all later ones. So it first takes unreplicated locks, which show that all leaders answer.
-        let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_library);
-        self.changes_library = locks_all;
+        let locks_all = evaluation.parts.values().any(|(_, part)| part.assumptions.changes_metadata);
+        self.changes_metadata = locks_all;
         if let Some(keys) =
             self.foreseen_conflict(&mut evaluation, context).or((lock_number == 0 && locks_all).then(Vec::new))
         {
@@ -489,7 +489,7 @@ impl Transaction {
                     self.stage(context);
                 }
             }
-            (Verdict::No(Refusal { why: Some(Why::Busy(_)), .. }), Phase::Locking(_) | Phase::Staging(_)) => {
+            (Verdict::No(Refusal { why: Some(RefusalReason::Busy(_)), .. }), Phase::Locking(_) | Phase::Staging(_)) => {
                 self.put_off(range, context)
             }
             (Verdict::Waiting(()), Phase::Locking(_)) => self.handle_queued(range, context),
@@ -526,32 +526,34 @@ impl Transaction {
     /// Prepares the next attempt so that it avoids a refusal, or fails if no attempt can.
     pub(super) fn retry(&mut self, refusal: Refusal, context: &mut Context<'_>) {
         match refusal.why {
-            Some(Why::Stalled(range)) => {
+            Some(RefusalReason::Stalled(range)) => {
                 self.was_revoked = context.outbox.ranges.participant(RangeId(range)).is_some();
                 self.emit(Event::Obstructed(Obstacle::Range(RangeId(range))))
             }
-            Some(Why::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
-            Some(Why::TooLarge(())) => self.fail("ERR the changes are too large for one log entry; nothing was done"),
-            Some(Why::OverQuota(quota_state)) => {
+            Some(RefusalReason::WatchedKeyChanged(())) => self.emit(Event::Failed(Done::Block(None))),
+            Some(RefusalReason::TooLarge(())) => {
+                self.fail("ERR the changes are too large for one log entry; nothing was done")
+            }
+            Some(RefusalReason::OverQuota(quota_state)) => {
                 self.quota_state = self.quota_state.join(&quota_state);
                 self.begin_attempt(context);
             }
-            Some(Why::Overtaken(())) => {
+            Some(RefusalReason::Overtaken(())) => {
                 self.evaluation.iter().for_each(|evaluation| self.locking.want_ranges(evaluation, &context.outbox));
                 self.refuse(Refusal::default(), context);
             }
-            Some(Why::Busy(range)) => {
+            Some(RefusalReason::Busy(range)) => {
                 mark!(TransactionBusy);
                 // A congested leader admits a Prepare under locks. Without locks, one large part could keep the next one out at every attempt.
                 self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.emit(Event::Obstructed(Obstacle::Busy(RangeId(range))));
             }
-            Some(Why::InDoubt(in_doubt)) => {
+            Some(RefusalReason::InDoubt(in_doubt)) => {
                 mark!(TransactionInDoubt);
                 self.emit(Event::Obstructed(Obstacle::InDoubt(in_doubt)));
             }
             // The clients that can meet `Observed` or `Dismissed` handle them by themselves.
-            None | Some(Why::Observed(()) | Why::Dismissed(_)) => {
+            None | Some(RefusalReason::Observed(()) | RefusalReason::Dismissed(_)) => {
                 mark!(TransactionHolds);
                 self.evaluation.iter().for_each(|evaluation| self.locking.want(evaluation, &context.outbox));
                 self.conflicts += 1;
@@ -584,7 +586,7 @@ impl Transaction {
         let is_late = context.now >= self.deadline;
         match &self.phase {
             // A Finish is late, so reply now. A tracking client then gets its invalidation after the reply.
-            Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_library => {
+            Phase::Voting(id) if context.commits.is_committed(*id) && !self.changes_metadata => {
                 self.handle_vote(*id, Ok(()), context)
             }
             Phase::Voting(_) if is_late => self.emit(Event::Lost),
@@ -599,7 +601,7 @@ impl Transaction {
             }
             // A metadata change releases its locks even after its long evaluation has begun, because they block all clients.
             &Phase::Evaluating { is_long }
-                if (!is_long || self.changes_library) && self.is_evaluation_stuck(context) =>
+                if (!is_long || self.changes_metadata) && self.is_evaluation_stuck(context) =>
             {
                 self.stuck_evaluations += 1;
                 self.locking.release(&[], &mut context.outbox);

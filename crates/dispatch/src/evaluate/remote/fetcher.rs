@@ -10,7 +10,7 @@ use bytes::Bytes;
 use dstore_raft::NodeId;
 use dstore_range::STAMP_MAX;
 use dstore_transaction::messages::Subject;
-use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SURVEY_PREFIX, Scan, State};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_wire::planted;
 
 use super::excerpt::Excerpt;
@@ -98,7 +98,7 @@ impl Fetcher {
             (self.excerpt, self.fetch.pins) = (None, self.fetch.number >= UNPINNED_MAX);
         }
         // Always pin for a search's shard request: it costs too much to be repeated with each fetch.
-        self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SURVEY_PREFIX));
+        self.fetch.pins |= wanted.keys.keys().next_back().is_some_and(|key| key.starts_with(&SHARD_REQUEST_PREFIX));
         self.keys.extend(wanted.keys);
         self.scans.extend(wanted.scans.into_iter().map(|(scan, _)| scan));
         self.phase = Phase::Due;

@@ -192,9 +192,9 @@ impl Fetches {
                     start: wanted.span.start.clone(),
                     end: wanted.span.end.clone(),
                     at_least: request.at_least.get(&range).copied().unwrap_or(0),
-                    pins: is_long || request.moment.is_some(),
-                    purpose: if request.moment.is_some() {
-                        Some(Purpose::Moment(()))
+                    pins: is_long || request.snapshot.is_some(),
+                    purpose: if request.snapshot.is_some() {
+                        Some(Purpose::SharedSnapshot(()))
                     } else {
                         purpose_of(&request.batch)
                     },

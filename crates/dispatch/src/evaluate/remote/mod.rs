@@ -15,7 +15,6 @@ mod layer;
 mod page_reader;
 pub(super) mod pages;
 mod spill;
-mod surveyor;
 
 use dstore_wire::NodeLimits;
 

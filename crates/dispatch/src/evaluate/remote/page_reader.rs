@@ -7,11 +7,11 @@ use dstore_kv::{Direction, View, ViewError};
 use dstore_resp::glob_matches;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::key;
-use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, SURVEY_PREFIX, Scan, State, Stub, Value};
+use dstore_transaction::messages::fetch::{Fetch, Page, Purpose, SHARD_REQUEST_PREFIX, Scan, State, Stub, Value};
 use prost::Message as _;
 
-use super::surveyor::Surveyor;
 use crate::evaluate::misses::record_bytes;
+use crate::search::shard_executor::ShardExecutor;
 use dstore_range::eval::Barrier;
 
 /// A value up to this size is sent although a stub would do. It costs about as much as its key.
@@ -28,7 +28,7 @@ pub(super) fn read(
     fetch: &Fetch,
     view: &dyn View,
     (state, locked): (State, &impl Barrier),
-    surveyor: Option<&Surveyor>,
+    shard_executor: Option<&ShardExecutor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
     let page = Page { subject: fetch.subject, number: fetch.number, state: Some(state), ..Page::default() };
@@ -37,8 +37,10 @@ pub(super) fn read(
     let (mut keys, mut scans) = (fetch.keys.iter(), fetch.scans.iter());
     while reader.has_room() {
         if let Some(key) = keys.next() {
-            let mut record = match surveyor.filter(|_| key.starts_with(&SURVEY_PREFIX)) {
-                Some(surveyor) => Some(reader.survey(surveyor, key.slice(SURVEY_PREFIX.len()..), view)?),
+            let mut record = match shard_executor.filter(|_| key.starts_with(&SHARD_REQUEST_PREFIX)) {
+                Some(shard_executor) => {
+                    Some(reader.shard_request(shard_executor, key.slice(SHARD_REQUEST_PREFIX.len()..), view)?)
+                }
                 None => view.get(key)?,
             };
             if fetch.takes_stubs.get(reader.page.values.len()) == Some(&true) {
@@ -69,9 +71,19 @@ impl PageReader<'_> {
     }
 
     /// Answers a search's shard request. Also adds the top-k documents while the page has room, which saves a round trip.
-    fn survey(&mut self, surveyor: &Surveyor, survey: Bytes, view: &dyn View) -> Result<Bytes, ViewError> {
-        let answer = surveyor.answer(survey, view)?;
-        for name in answer.findings.iter().filter(|_| answer.lists_documents).flat_map(|findings| &findings.items) {
+    fn shard_request(
+        &mut self,
+        shard_executor: &ShardExecutor,
+        shard_request: Bytes,
+        view: &dyn View,
+    ) -> Result<Bytes, ViewError> {
+        let answer = shard_executor.answer(shard_request, view)?;
+        for name in answer
+            .partial_result
+            .iter()
+            .filter(|_| answer.lists_documents)
+            .flat_map(|partial_result| &partial_result.items)
+        {
             if !self.has_room() {
                 break;
             }

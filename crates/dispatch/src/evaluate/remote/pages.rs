@@ -11,14 +11,14 @@ use dstore_raft::Time;
 use dstore_range::eval::{Decided, IoMode, OverlayView, Ownership};
 use dstore_range::{AppliedView, Job, NodeError, NodePool, Range, spans_of};
 use dstore_storage::{Caching, Engine, RangeId, Reader};
-use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SURVEY_PREFIX, Scan, State};
+use dstore_transaction::messages::fetch::{Fetch, Page, Pin, Purpose, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_transaction::messages::{Id, Subject};
 use dstore_wire::{NodeLimits, Now, planted};
 
-use super::surveyor::Surveyor;
 use super::{page_bytes, page_reader};
 use crate::evaluate::job::{JobDone, JobResult, job};
 use crate::evaluate::source::state_of;
+use crate::search::shard_executor::ShardExecutor;
 
 /// The limit on unanswered fetches plus pins. Further fetches are refused.
 const FETCHES_MAX: usize = 16_384;
@@ -27,7 +27,7 @@ const FETCHES_MAX: usize = 16_384;
 const JOBS_MAX: usize = 8;
 
 /// The most concurrent jobs with a search's shard request, which can take long.
-const SURVEYS_MAX: usize = 3;
+const SHARD_REQUESTS_MAX: usize = 3;
 
 /// The most engine snapshots for pins. Each may keep a copy of the write buffer.
 const VIEWS_MAX: usize = 32;
@@ -62,14 +62,14 @@ struct Pinned {
     state: State,
     /// The prepared parts whose outcome is known. Empty if the state is kept for later fetches.
     decided: Decided,
-    surveyor: Surveyor,
+    shard_executor: ShardExecutor,
 }
 
 /// A state that is kept for later fetches.
 struct KeptPin {
     pinned: Pinned,
     used_at: Time,
-    /// See [`Surveyor::pin`].
+    /// See [`ShardExecutor::pin`].
     _alive: Arc<()>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct Pages {
     open: BTreeMap<((Id, RangeId), u64), FetchWait>,
     jobs: usize,
     /// Counts the running shard requests of searches: each such job holds a clone.
-    surveys: Arc<()>,
+    shard_requests: Arc<()>,
     pins: BTreeMap<(Id, RangeId), KeptPin>,
     expires_at: Time,
     latest: Weak<PinnedView>,
@@ -103,8 +103,20 @@ pub(crate) struct Pages {
 impl Pages {
     /// Creates the state for a node.
     pub(crate) fn new(pool: NodePool, limits: &NodeLimits) -> Pages {
-        let (queue, open, surveys, pins, expires_at, latest, views) = Default::default();
-        Pages { pool, limits: limits.clone(), queue, due: 0, open, jobs: 0, surveys, pins, expires_at, latest, views }
+        let (queue, open, shard_requests, pins, expires_at, latest, views) = Default::default();
+        Pages {
+            pool,
+            limits: limits.clone(),
+            queue,
+            due: 0,
+            open,
+            jobs: 0,
+            shard_requests,
+            pins,
+            expires_at,
+            latest,
+            views,
+        }
     }
 
     /// Queues a fetch. Returns a page only to refuse the fetch, or to report that a repeated one is still pending.
@@ -199,7 +211,7 @@ impl Pages {
         let pin = (Id { number: fetch.pinned_by.unwrap_or(fetch.subject.id.number), ..fetch.subject.id }, range);
         // Writers wait for a shared snapshot's pin, so it skips the threads. Other work must notice a stalled disk while it can still release locks.
         let is_empty = fetch.keys.is_empty() && fetch.scans.is_empty();
-        let only_pins = fetch.purpose == Some(Purpose::Moment(())) && is_empty && !self.pins.contains_key(&pin);
+        let only_pins = fetch.purpose == Some(Purpose::SharedSnapshot(())) && is_empty && !self.pins.contains_key(&pin);
         if (is_cold || fetch.pins) && !only_pins && !self.has_thread_for(fetch) {
             return Ok(Err(FetchWait::Thread));
         } else if let Some(pinned) = self.pins.get(&pin).filter(|_| fetch.pins).map(|pin| pin.pinned.clone()) {
@@ -235,9 +247,9 @@ impl Pages {
         }
         let Some(frozen) = self.freeze(fetch, state.index, engine, led) else { return refused() };
         let alive = Arc::new(());
-        let surveyor =
-            Surveyor { span: ownership.span().clone(), settings: settings.clone(), pin: Arc::downgrade(&alive) };
-        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided, surveyor };
+        let shard_executor =
+            ShardExecutor { span: ownership.span().clone(), settings: settings.clone(), pin: Arc::downgrade(&alive) };
+        let pinned = Pinned { frozen, ownership: ownership.clone(), state, decided, shard_executor };
         if fetch.pins {
             mark!(StatePinned);
             self.pins.insert(pin, KeptPin { pinned: pinned.clone(), used_at: now.mono, _alive: alive });
@@ -250,7 +262,8 @@ impl Pages {
     }
 
     fn has_thread_for(&self, fetch: &Fetch) -> bool {
-        self.jobs < JOBS_MAX && (Arc::strong_count(&self.surveys) <= SURVEYS_MAX || !fetch.has_survey())
+        self.jobs < JOBS_MAX
+            && (Arc::strong_count(&self.shard_requests) <= SHARD_REQUESTS_MAX || !fetch.has_shard_request())
     }
 
     /// An engine snapshot with the fetch's range at applied index `index`. None if there are too many: waiting could deadlock, since the evaluation
@@ -280,19 +293,23 @@ impl Pages {
         let is_own = |scan: &Scan| spans.iter().any(|span| span.start <= scan.start && scan.end <= span.end);
         let pattern_bytes = if let Some(Purpose::Names(pattern)) = &fetch.purpose { pattern.len() } else { 0 };
         (&ownership.span().start, &ownership.span().end) == (&fetch.start, &fetch.end)
-            && fetch.keys.iter().all(|key| spans.contain(key) || (fetch.pins && key.starts_with(&SURVEY_PREFIX)))
+            && fetch.keys.iter().all(|key| spans.contain(key) || (fetch.pins && key.starts_with(&SHARD_REQUEST_PREFIX)))
             && fetch.scans.iter().all(is_own)
             && pattern_bytes <= self.limits.commands.pattern_bytes_max
     }
 
-    fn job(&mut self, fetch: &Fetch, Pinned { frozen, ownership, state, decided, surveyor }: Pinned) -> PageOutput {
+    fn job(
+        &mut self,
+        fetch: &Fetch,
+        Pinned { frozen, ownership, state, decided, shard_executor }: Pinned,
+    ) -> PageOutput {
         let (fetch, cost_max) = (fetch.clone(), page_bytes(&self.limits));
-        let counted = fetch.has_survey().then(|| self.surveys.clone());
+        let counted = fetch.has_shard_request().then(|| self.shard_requests.clone());
         self.jobs += 1;
         self.open.insert((name_of(fetch.subject), fetch.number), FetchWait::Thread);
         PageOutput::Job(job(move || {
             let view = OverlayView::of_node(&*frozen.data, IoMode::Blocking);
-            let page = read_page(&fetch, &view, (state, &ownership, &decided), Some(&surveyor), cost_max)?;
+            let page = read_page(&fetch, &view, (state, &ownership, &decided), Some(&shard_executor), cost_max)?;
             drop(counted);
             Ok(JobResult::Page(page.into()))
         }))
@@ -303,11 +320,16 @@ fn read_page(
     fetch: &Fetch,
     view: &dyn View,
     (state, ownership, decided): (State, &Ownership, &Decided),
-    surveyor: Option<&Surveyor>,
+    shard_executor: Option<&ShardExecutor>,
     cost_max: u64,
 ) -> Result<Page, ViewError> {
-    let page =
-        page_reader::read(fetch, &decided.over(view), (state, &decided.undecided(ownership)), surveyor, cost_max)?;
+    let page = page_reader::read(
+        fetch,
+        &decided.over(view),
+        (state, &decided.undecided(ownership)),
+        shard_executor,
+        cost_max,
+    )?;
     Ok(Page { after: decided.committed(), ..page })
 }
 

@@ -1,25 +1,25 @@
 //! Eviction: finds the keys that a policy gives up first, and deletes them. `docs/internals/eviction.md` gives the reasons.
 //!
 //! ```text
-//!  Ranking: a score for each key ──> survey: walks the keys, keeps the lowest ──> evict: deletes those whose score has not risen
+//!  Ranking: a score for each key ──> sampling scan: walks the keys, keeps the lowest ──> evict: deletes those whose score has not risen
 //! ```
 
 pub(crate) mod ranking;
-pub(crate) mod survey;
+pub(crate) mod sampling;
 
 use dstore_resp::Reply;
 use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::key;
 
 use self::ranking::{Ranked, Ranking};
-use self::survey::Candidate;
+use self::sampling::Candidate;
 use crate::eval::context::{Context, Mode, Outcome};
 use crate::eval::error::ViewError;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::key_use::KeyHash;
 use crate::eval::stop::Stop;
 use crate::eval::view::View;
-use crate::keyspace::happenings::evicted;
+use crate::keyspace::events::evicted;
 use crate::keyspace::object::{MEMORY_SAMPLES, key_bytes};
 
 /// A key counts as in use if it was read in this time, after its last write.
@@ -89,7 +89,7 @@ pub fn evict<'a>(view: &'a dyn View, context: Context<'a>, wanted: Wanted<'_>) -
     Ok(done)
 }
 
-/// Removes a key if it still is what the survey has seen.
+/// Removes a key if it still is what the sampling scan has seen.
 fn remove(
     evaluation: &mut Evaluation<'_>,
     candidate: &Candidate,

@@ -1,7 +1,7 @@
 //! [`Lap`]: one walk through all keys of a range that a quota may evict. It finds the keys with the lowest scores, and a [`Sample`]
 //! of all.
 //!
-//! Each key is visited once, so its name cannot favour it. A lap is one *survey* if the keys with the lowest scores fit into memory.
+//! Each key is visited once, so its name cannot favour it. A lap is one *sampling scan* if the keys with the lowest scores fit into memory.
 //! Otherwise it is several, each of which ends when it has enough keys below a ceiling that the last lap's sample has given.
 
 use std::collections::{BTreeMap, BinaryHeap};
@@ -97,9 +97,9 @@ impl Sample {
     }
 }
 
-/// How many candidates a survey keeps.
+/// How many candidates a sampling scan keeps.
 #[derive(Clone, Copy, Debug)]
-pub struct SurveyLimits {
+pub struct SamplingLimits {
     /// Their number.
     pub keys_max: usize,
     /// Their memory.
@@ -135,11 +135,11 @@ impl Lap {
     ///
     /// # Errors
     /// If the view fails.
-    pub fn survey(
+    pub fn sample_keys(
         &mut self,
         (view, owner): (&dyn View, &Owner),
         (uses, now_ms): (Option<&UseRecorder>, u64),
-        limits: SurveyLimits,
+        limits: SamplingLimits,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Vec<Candidate>, ViewError> {
         let Some(from) = self.next.take() else { return Ok(Vec::new()) };

@@ -6,7 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Builder, Index, Page, Segment, SegmentCache};
+use dstore_search::{Builder, IndexDefinition, Page, Segment, SegmentCache};
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::catalog::INDEXED_DB;
@@ -22,7 +22,7 @@ use crate::search::reader::{Loaded, Reader};
 /// Calls `work` with a reader for which nothing has expired. So a segment does not depend on when it was built.
 pub(super) fn with_reader<T>(
     view: &dyn View,
-    index: &Index,
+    index: &IndexDefinition,
     limits: &Limits,
     segments: SegmentCache,
     work: impl FnOnce(&Reader<'_, '_>) -> T,

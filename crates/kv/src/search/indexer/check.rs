@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use dstore_call::Limits;
-use dstore_search::{Budget, Error, Index, Page, Pages, SegmentCache};
+use dstore_search::{Budget, Error, IndexDefinition, Page, Pages, SegmentCache};
 use dstore_storage::layout::index::SectionId;
 
 use super::batch::{Batch, blame_section, with_reader};
@@ -104,7 +104,7 @@ impl IndexCheck {
 #[derive(Debug)]
 struct Comparison {
     section: SectionId,
-    index: Arc<Index>,
+    index: Arc<IndexDefinition>,
     /// Without the segments that were read.
     manifest: Manifest,
     /// The data keys that are still to be read.

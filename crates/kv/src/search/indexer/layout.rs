@@ -5,7 +5,7 @@ use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use dstore_search::Index;
+use dstore_search::IndexDefinition;
 use dstore_storage::Direction;
 use dstore_storage::layout::index::{IndexId, SectionId};
 use dstore_storage::layout::library::catalog::{INDEX, SPAN};
@@ -20,7 +20,7 @@ const CHAIN_SECTIONS_MAX: usize = 3;
 
 /// The definitions of the indexes that have keys in a range.
 #[derive(Debug, Default)]
-pub struct Catalog(pub(super) BTreeMap<IndexId, Arc<Index>>);
+pub struct Catalog(pub(super) BTreeMap<IndexId, Arc<IndexDefinition>>);
 
 impl Catalog {
     /// Reads those for a span of data keys.
@@ -30,7 +30,7 @@ impl Catalog {
     pub fn read(view: &dyn View, span: &Range<Bytes>) -> Result<Catalog, ViewError> {
         let mut catalog = Catalog::default();
         view.scan(&SPAN.start[..]..&SPAN.end[..], Direction::Forward, &mut |_, record| {
-            let index = record.strip_prefix(&[INDEX]).and_then(|definition| Index::decode(definition).ok());
+            let index = record.strip_prefix(&[INDEX]).and_then(|definition| IndexDefinition::decode(definition).ok());
             catalog.0.extend(
                 index.filter(|index| within(index, span).next().is_some()).map(|index| (index.id(), index.into())),
             );
@@ -40,7 +40,7 @@ impl Catalog {
     }
 }
 
-fn within(index: &Index, range: &Range<Bytes>) -> impl Iterator<Item = Range<Bytes>> {
+fn within(index: &IndexDefinition, range: &Range<Bytes>) -> impl Iterator<Item = Range<Bytes>> {
     spans_of(index)
         .map(|span| span.start.max(range.start.clone())..span.end.min(range.end.clone()))
         .filter(|span| !span.is_empty())
@@ -55,7 +55,7 @@ pub(super) struct Layout {
 
 impl Layout {
     /// A section that is not needed loses all its keys. The indexer then removes it.
-    pub(super) fn plan(sections: &Sections, catalog: &Catalog, cut: Option<&Bytes>) -> Layout {
+    pub(super) fn plan(sections: &Sections, catalog: &Catalog, split_key: Option<&Bytes>) -> Layout {
         let mut unused = BTreeMap::from_iter(sections.all.iter().map(|it| (&it.id, &it.manifest)));
         unused.retain(|id, manifest| manifest.end > id.anchor);
         let mut layout = Layout::default();
@@ -72,12 +72,14 @@ impl Layout {
                         later.anchor.clone()
                     });
                 }
-                let Some(cut) = cut else {
+                let Some(split_key) = split_key else {
                     layout.shorten(&chain);
                     continue;
                 };
-                if let Some((_, divided)) = chain.iter().find(|(id, manifest)| id.anchor < cut && *cut < manifest.end) {
-                    let half = SectionId { index, anchor: cut.clone() };
+                if let Some((_, divided)) =
+                    chain.iter().find(|(id, manifest)| id.anchor < split_key && *split_key < manifest.end)
+                {
+                    let half = SectionId { index, anchor: split_key.clone() };
                     unused.remove(&half);
                     layout.create(sections, &half, &divided.end);
                 }

@@ -83,7 +83,7 @@ pub struct Indexer {
     /// None until it is read.
     catalog: Option<Catalog>,
     /// Where the range is about to be split.
-    cut: Option<Bytes>,
+    split_key: Option<Bytes>,
     /// Whether the sections fit the catalog and the cut.
     is_laid_out: bool,
     /// Whether a section was filled, resized or removed since, which may allow a further change.
@@ -168,26 +168,30 @@ impl Indexer {
     }
 
     /// Names the key at which the range will be split, so that sections for the child are built beforehand.
-    pub fn set_cut(&mut self, cut: Option<&Bytes>) {
-        if self.cut.as_ref() != cut {
-            (self.cut, self.is_laid_out) = (cut.cloned(), false);
+    pub fn set_split_key(&mut self, split_key: Option<&Bytes>) {
+        if self.split_key.as_ref() != split_key {
+            (self.split_key, self.is_laid_out) = (split_key.cloned(), false);
         }
     }
 
     /// Whether a split at this key would leave all keys indexed that are indexed now.
-    pub fn is_divided_at(&self, cut: &Bytes) -> bool {
+    pub fn is_divided_at(&self, split_key: &Bytes) -> bool {
         let mut divided = self
             .sections
             .all
             .iter()
-            .filter(|it| it.id.anchor < cut && cut < (&it.manifest.end).min(&it.manifest.filled));
-        let half = |section: &Section| self.sections.get(&SectionId { index: section.id.index, anchor: cut.clone() });
-        divided.all(|section| half(section).is_some_and(|half| half.manifest.is_filled() && half.manifest.end > cut))
+            .filter(|it| it.id.anchor < split_key && split_key < (&it.manifest.end).min(&it.manifest.filled));
+        let half =
+            |section: &Section| self.sections.get(&SectionId { index: section.id.index, anchor: split_key.clone() });
+        divided
+            .all(|section| half(section).is_some_and(|half| half.manifest.is_filled() && half.manifest.end > split_key))
     }
 
     /// Ends the sections before a cut there. These operations must precede the split: the child's leader does not write their journals.
-    pub fn clip(&mut self, cut: &Bytes) -> Vec<WriteOp> {
-        self.clip_each(|section| (section.id.anchor < cut && *cut < section.manifest.reach).then(|| cut.clone()))
+    pub fn clip(&mut self, split_key: &Bytes) -> Vec<WriteOp> {
+        self.clip_each(|section| {
+            (section.id.anchor < split_key && *split_key < section.manifest.reach).then(|| split_key.clone())
+        })
     }
 
     /// Gives up sections, so that they are built again. Returns the operations.
@@ -195,13 +199,13 @@ impl Indexer {
         self.clip_each(|section| sections.contains(&section.id).then(|| section.id.anchor.clone()))
     }
 
-    fn clip_each(&mut self, cut_of: impl Fn(&Section) -> Option<Bytes>) -> Vec<WriteOp> {
+    fn clip_each(&mut self, split_key_of: impl Fn(&Section) -> Option<Bytes>) -> Vec<WriteOp> {
         self.begin_epoch();
         let clipped = Vec::from_iter(
-            self.sections.all.iter().filter_map(|it| Some((cut_of(it)?, it.id.clone(), it.manifest.clone()))),
+            self.sections.all.iter().filter_map(|it| Some((split_key_of(it)?, it.id.clone(), it.manifest.clone()))),
         );
-        Vec::from_iter(clipped.into_iter().map(|(cut, id, mut manifest)| {
-            manifest.clip(&cut);
+        Vec::from_iter(clipped.into_iter().map(|(split_key, id, mut manifest)| {
+            manifest.clip(&split_key);
             self.sections.set(id, Some(manifest))
         }))
     }
@@ -213,7 +217,7 @@ impl Indexer {
             || (self.has_progressed
                 && (self.len() <= PLANNED_SECTIONS_MAX || self.sections.all.iter().all(is_settled)));
         if let Some(catalog) = self.catalog.as_ref().filter(|_| is_due && self.writes.is_empty()) {
-            let mut changed = Layout::plan(&self.sections, catalog, self.cut.as_ref()).changed;
+            let mut changed = Layout::plan(&self.sections, catalog, self.split_key.as_ref()).changed;
             (self.is_laid_out, self.has_progressed) = (changed.len() <= PLANNED_SECTIONS_MAX, false);
             changed.truncate(PLANNED_SECTIONS_MAX);
             self.writes.extend(changed.into_iter().map(|(id, manifest)| Write::Manifest(id, Some(manifest.into()))));
@@ -311,7 +315,8 @@ impl Indexer {
         self.sections.all.iter().filter_map(|section @ Section { id, manifest, .. }| {
             // The rows of a section that waits for a split are also those of the section that it divides.
             let mut around = self.sections.around(&id.anchor).map(|at| &self.sections.all[at].id);
-            let is_half = self.cut.as_ref() == Some(&id.anchor) && around.any(|it| it.index == id.index && it != id);
+            let is_half =
+                self.split_key.as_ref() == Some(&id.anchor) && around.any(|it| it.index == id.index && it != id);
             let counted = manifest.segments.iter().filter(|_| !is_half && id.anchor < manifest.end);
             Some(IndexStatus {
                 name: self.catalog.as_ref()?.0.get(&id.index)?.name().clone(),

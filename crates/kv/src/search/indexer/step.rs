@@ -11,7 +11,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use dstore_call::Limits;
-use dstore_search::{Index, Merge, Page, SegmentCache, StoredSegment, listed_fields};
+use dstore_search::{IndexDefinition, Merge, Page, SegmentCache, StoredSegment, listed_fields};
 use dstore_storage::WriteOp;
 use dstore_storage::layout::index::SectionId;
 
@@ -74,7 +74,7 @@ pub struct IndexStep {
     pub(super) section: SectionId,
     pub(super) manifest: Manifest,
     /// None if it was dropped.
-    pub(super) index: Option<Arc<Index>>,
+    pub(super) index: Option<Arc<IndexDefinition>>,
     pub(super) task: Task,
     /// The files that other merges read and write.
     pub(super) busy: Vec<u64>,

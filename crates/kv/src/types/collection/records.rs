@@ -84,8 +84,8 @@ pub(crate) enum Table {
     Places = 30,
     /// The pages of these lists.
     Lists = 31,
-    /// The nodes of a vector set's tree, with the centres of their children.
-    Centres = 32,
+    /// The nodes of a vector set's tree, with the centroids of their children.
+    Centroids = 32,
     /// The parent of each list and node in that tree.
     Parents = 33,
     /// The rows of a vector set's matrix.

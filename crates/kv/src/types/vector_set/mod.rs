@@ -3,7 +3,7 @@
 //! - [`set`]: the head record, and the changes of one command. Read it first;
 //! - [`elements`]: the records of the elements; [`embedding`]: a vector as Redis keeps it;
 //! - [`settings`] and [`projection`]: what the first VADD fixes;
-//! - [`index`]: lists of similar elements around centres; [`search`]: the nearest elements; [`filter`]: conditions on attributes;
+//! - [`index`]: lists of similar elements around centroids; [`search`]: the nearest elements; [`filter`]: conditions on attributes;
 //! - [`dump`] and [`graph`]: a set as Redis saves it.
 
 mod commands;

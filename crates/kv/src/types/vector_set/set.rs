@@ -126,7 +126,7 @@ impl<'a> VectorSet<'a> {
         self.totals.additions
     }
 
-    /// The levels of centres above the elements.
+    /// The levels of centroids above the elements.
     pub(super) fn height(&self) -> u8 {
         self.index.height()
     }

@@ -169,7 +169,7 @@ impl World {
     /// Splits a range. Its sections for the child may be missing, begun or complete.
     fn split(&mut self, cut: Bytes, steps: u64) {
         let Some(at) = self.leaders.iter().position(|it| it.span.start < cut && cut < it.span.end) else { return };
-        self.leaders[at].indexer.set_cut(Some(&cut));
+        self.leaders[at].indexer.set_split_key(Some(&cut));
         (0..steps).all(|_| !self.leaders[at].indexer.is_divided_at(&cut) && self.advance(at));
         let Leader { span, mut indexer, .. } = self.leaders.remove(at);
         self.store.data.apply(&indexer.clip(&cut));

@@ -103,9 +103,10 @@ impl<'a> Diagnosis<'a> {
         // A split may have happened without any survivor hearing from its child.
         for plan in descriptors.open_plans().filter(|plan| plan.right == plan.number) {
             let parent = ranges.get(&RangeId(plan.left)).and_then(|facts| facts.shape.as_ref());
-            let has_split = parent.is_some_and(|parent| parent.span.end == plan.cut);
+            let has_split = parent.is_some_and(|parent| parent.span.end == plan.split_key);
             if let Some(before) = descriptors.ranges.get(&RangeId(plan.left)).filter(|_| has_split) {
-                let child = Shape { span: plan.cut.clone()..before.end.clone(), generation: plan.number, phase: None };
+                let child =
+                    Shape { span: plan.split_key.clone()..before.end.clone(), generation: plan.number, phase: None };
                 ranges.entry(RangeId(plan.right)).or_default().note_shape(Some(child));
             }
         }
@@ -135,22 +136,22 @@ impl<'a> Diagnosis<'a> {
         self.replies.len()
     }
 
-    /// The newest version of the library that any replica has.
-    pub(super) fn newest_library_version(&self) -> u64 {
-        self.replicas().map(|replica| replica.library_version).max().unwrap_or(0)
+    /// The newest version of the metadata that any replica has.
+    pub(super) fn newest_metadata_version(&self) -> u64 {
+        self.replicas().map(|replica| replica.metadata_version).max().unwrap_or(0)
     }
 
     /// Whether a leader lacks that version.
-    pub(super) fn has_leader_with_old_library(&self) -> bool {
-        let newest = self.newest_library_version();
-        self.replicas().any(|it| it.leads && it.of.shape.is_some() && it.library_version < newest)
+    pub(super) fn has_leader_with_old_metadata(&self) -> bool {
+        let newest = self.newest_metadata_version();
+        self.replicas().any(|it| it.leads && it.of.shape.is_some() && it.metadata_version < newest)
     }
 
-    /// Whether the library must continue from a replica that lacks that version.
-    pub(super) fn loses_library_change(&self) -> bool {
+    /// Whether the metadata range must continue from a replica that lacks that version.
+    pub(super) fn loses_metadata_change(&self) -> bool {
         let Some(facts) = self.ranges.get(&METADATA_RANGE) else { return false };
         matches!(self.finding(METADATA_RANGE, facts), Some(Finding::Recoverable(..)))
-            && facts.best().is_some_and(|(_, best)| best.library_version < self.newest_library_version())
+            && facts.best().is_some_and(|(_, best)| best.metadata_version < self.newest_metadata_version())
     }
 
     fn replicas(&self) -> impl Iterator<Item = &ReplicaReport> {

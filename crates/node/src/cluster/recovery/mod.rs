@@ -47,8 +47,8 @@ pub(super) struct OnlineRecovery {
     listening: Option<(u64, Time)>,
     /// The request that waits for a node to start, that node, and since when.
     starting: Option<((u64, NodeId), Time)>,
-    /// Whether the library continues without a change that other ranges know of.
-    loses_library_change: bool,
+    /// Whether the metadata range continues without a change that other ranges know of.
+    loses_metadata_change: bool,
 }
 
 impl Controller {
@@ -85,17 +85,17 @@ impl Controller {
             let stored = metadata::nodes(ranges.data())?;
             let is_stored = lost.iter().all(|node| stored.iter().any(|it| it.node == node.0 && it.is_lost));
             let waiting = findings.iter().find(|(_, finding)| !matches!(finding, Finding::Led));
-            self.recovery.loses_library_change |= diagnosis.loses_library_change();
+            self.recovery.loses_metadata_change |= diagnosis.loses_metadata_change();
             progress = match waiting {
                 Some((id, _)) => format!("range {id} has no leader yet"),
                 None if !is_stored => "the system range records the lost nodes".to_owned(),
-                None if diagnosis.has_leader_with_old_library() => "the ranges agree on users and settings".to_owned(),
-                None => return Ok(done(preview::result(self.recovery.loses_library_change))),
+                None if diagnosis.has_leader_with_old_metadata() => "the ranges agree on users and settings".to_owned(),
+                None => return Ok(done(preview::result(self.recovery.loses_metadata_change))),
             };
             if now.mono >= self.recovery.deadline {
                 return refuse(format!("the recovery has not ended ({progress}): run the command again"));
             }
-            next.library_version = diagnosis.newest_library_version();
+            next.metadata_version = diagnosis.newest_metadata_version();
             next.revivals = self.recovery.confirm(findings, is_stored);
         } else {
             let is_needed = findings.values().any(|it| matches!(it, Finding::Recoverable(..) | Finding::Lost(..)));

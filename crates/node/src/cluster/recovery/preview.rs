@@ -23,7 +23,7 @@ const RISKS: &str = "Acknowledged writes that only the lost nodes had are gone, 
 const MAJORITY_NAMED: &str = "These nodes are MOST OF THE CLUSTER. If they are only cut off from here, they still serve their clients.\n\
     They will then stop when they reach this node, and their writes are lost.";
 
-const LIBRARY_CHANGE_LOST: &str =
+const METADATA_CHANGE_LOST: &str =
     "A recent change of users, scripts or settings is lost, and a revoked password may work again: repeat that change.";
 
 /// Why the recovery must not go on, if so.
@@ -80,15 +80,15 @@ pub(super) fn text(
         lines.push(format!("{} {fate}", name(*id, diagnosis)));
     }
     lines.push(RISKS.to_owned());
-    lines.extend(diagnosis.loses_library_change().then(|| LIBRARY_CHANGE_LOST.to_owned()));
+    lines.extend(diagnosis.loses_metadata_change().then(|| METADATA_CHANGE_LOST.to_owned()));
     lines.extend((lost.len() > diagnosis.survivor_count()).then(|| MAJORITY_NAMED.to_owned()));
     lines.join("\n")
 }
 
 /// What a recovery says at its end.
-pub(super) fn result(loses_library_change: bool) -> String {
+pub(super) fn result(loses_metadata_change: bool) -> String {
     let text = "every range has a leader; the cluster now replaces the lost replicas";
-    if loses_library_change { format!("{text}\n{LIBRARY_CHANGE_LOST}") } else { text.to_owned() }
+    if loses_metadata_change { format!("{text}\n{METADATA_CHANGE_LOST}") } else { text.to_owned() }
 }
 
 /// A range's id, and what it stores.

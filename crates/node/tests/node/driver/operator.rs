@@ -42,7 +42,7 @@ impl Cluster {
     /// Asks once, if the system range has a leader.
     pub(crate) fn ask_to_reshape(&mut self, kind: ReshapeKind, name: &str, plan: u64) -> Option<Administered> {
         let cut = dstore_storage::layout::key::encode_prefix(0, name.as_bytes()).into();
-        let reshape = Some(Reshape { kind: kind.into(), cut, plan });
+        let reshape = Some(Reshape { kind: kind.into(), split_key: cut, plan });
         Some(self.administer(self.leader(SYSTEM_RANGE)?, &Administer { reshape, ..Administer::default() }))
     }
 

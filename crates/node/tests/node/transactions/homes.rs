@@ -25,7 +25,7 @@ fn make_home(cluster: &mut Cluster, node: u64, key: &str) {
 
 fn a_guest_runs_once_although_it_is_sent_again(cluster: &mut Cluster) {
     make_home(cluster, 3, "a");
-    // The first is prepared in its home, and the second waits in the line.
+    // The first is prepared in its home, and the second waits in the queue.
     silence_range_4(cluster);
     (0..2).for_each(|_| _ = begin(cluster, 3, TRANSFER));
     assert_eq!(records(cluster, 1).0, 1);

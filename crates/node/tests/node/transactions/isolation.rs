@@ -76,7 +76,7 @@ fn a_node_without_a_vote_in_the_library_notices_its_loss(cluster: &mut Cluster) 
     cluster.join(4, "four:1");
     run(cluster, 4, "SET a 1");
     cluster.pass(TEN_SECONDS);
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(TEN_SECONDS);
     for node in 1..=4 {
         for work in ["EVAL redis.call('incr','a') 1 a", "CONFIG SET maxmemory 1gb"] {
@@ -86,7 +86,7 @@ fn a_node_without_a_vote_in_the_library_notices_its_loss(cluster: &mut Cluster) 
 }
 
 /// Node 3 sends a change of the library. The metadata range votes, and loses its quorum before the Finish.
-fn lose_library_after_vote(cluster: &mut Cluster, change: &str) {
+fn lose_metadata_after_vote(cluster: &mut Cluster, change: &str) {
     cluster.withholds = |_, _, method, body| {
         let finishes = |step: &Step| matches!(step.action, Some(Action::Finish(true)));
         method == TRANSACT && Envelope::decode(body).is_ok_and(|envelope| envelope.steps.iter().any(finishes))
@@ -94,7 +94,7 @@ fn lose_library_after_vote(cluster: &mut Cluster, change: &str) {
     let client = cluster.connect(3);
     change.split("; ").for_each(|line| cluster.send(3, client, line));
     cluster.until("it is committed", |cluster| !cluster.withheld.is_empty());
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(TEN_SECONDS);
     cluster.take_replies(3);
 }
@@ -102,7 +102,7 @@ fn lose_library_after_vote(cluster: &mut Cluster, change: &str) {
 fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish(cluster: &mut Cluster) {
     cluster.flush();
     run(cluster, 1, &format!("ACL SETUSER app on >old +@all ~*; FUNCTION LOAD {LOAD}"));
-    lose_library_after_vote(cluster, "ACL SETUSER app resetpass >new");
+    lose_metadata_after_vote(cluster, "ACL SETUSER app resetpass >new");
     cluster.restart(2, "two:1", false);
     cluster.back(2);
     cluster.pass(TEN_SECONDS);
@@ -122,7 +122,7 @@ fn ranges_serve_if_the_library_is_lost_between_its_vote_and_its_finish(cluster: 
 fn a_replaced_function_runs_if_the_library_is_lost_before_its_finish() {
     let cluster = &mut cut_cluster();
     run(cluster, 1, &format!("FUNCTION LOAD {LOAD}"));
-    lose_library_after_vote(cluster, &format!("FUNCTION LOAD REPLACE {}", LOAD.replace("(1)", "(2)")));
+    lose_metadata_after_vote(cluster, &format!("FUNCTION LOAD REPLACE {}", LOAD.replace("(1)", "(2)")));
     for node in 1..=3 {
         assert_eq!(at_once(cluster, node, "FCALL f 1 z"), [":2"]);
         assert_eq!(at_once(cluster, node, "FCALL f 2 a z"), [":2"]);
@@ -176,7 +176,7 @@ fn a_leader_that_hears_neither_the_library_nor_half_of_the_nodes_admits_nobody()
     cluster.pass(4 * ELECTION_TIMEOUT);
     assert_eq!(cluster.leader(RangeId(4)), Some(1));
     assert!(run(cluster, 1, "AUTH leaked secret").starts_with("-LOADING"));
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(2 * ELECTION_TIMEOUT);
     assert_eq!(run(cluster, 1, "AUTH leaked secret"), "+OK");
 }
@@ -193,7 +193,7 @@ fn a_node_that_has_crashed_serves_while_the_library_has_no_quorum() {
     let cluster = &mut cut_cluster();
     cluster.flush();
     run(cluster, 1, "ACL SETUSER new on >secret +@all ~*");
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(TEN_SECONDS);
     cluster.restart(2, "two:1", false);
     cluster.back(2);
@@ -207,7 +207,7 @@ fn a_leader_that_has_missed_a_change_of_the_library_hands_over() {
     let cluster = &mut cut_cluster();
     cluster.withholds = |_, to, method, body| to == 2 && method == RAFT_METHOD && body.starts_with(&[8, 2]);
     run(cluster, 1, "CONFIG SET maxmemory 1gb");
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(TEN_SECONDS);
     hand_over(cluster, 1, 2);
     assert_eq!(run(cluster, 3, "SET a 1"), "+OK");

@@ -43,7 +43,7 @@ fn plain_keys_scripts_and_other_indexes_are_served() {
         "FT.DROPINDEX old",
     ];
     for change in changes {
-        for silence in [silence_range_4, silence_library] {
+        for silence in [silence_range_4, silence_metadata] {
             let cluster = &mut with_change_in_doubt(change, silence);
             for (request, reply) in [
                 ("AUTH app secret; SET a 2; GET a", "$1 2"),

@@ -31,19 +31,19 @@ mod homes;
 mod indexes;
 mod isolation;
 mod large;
-mod library_in_doubt;
 mod memory;
-mod moments;
+mod metadata_in_doubt;
 mod outlasting;
 mod protocol;
 mod reads;
 mod reshape;
 mod search;
+mod shard_requests;
+mod shared_snapshots;
 mod shares;
 mod slow_requests;
 mod spread;
 mod stale_replicas;
-mod surveys;
 mod tracking;
 
 use dstore_node::{Administer, HandOver, METADATA_RANGE, NodeLimits, RAFT_METHOD, RangeStatus, SessionId, is_prepared};
@@ -164,7 +164,7 @@ fn silence_range_4(cluster: &mut Cluster) {
     cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 4]);
 }
 
-fn silence_library(cluster: &mut Cluster) {
+fn silence_metadata(cluster: &mut Cluster) {
     cluster.withholds = |_, _, method, body| method == RAFT_METHOD && body.starts_with(&[8, 2]);
 }
 

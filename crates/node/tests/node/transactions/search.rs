@@ -119,7 +119,7 @@ fn a_cursor_ends_with_the_rights_that_have_chosen_its_rows() {
 fn a_search_by_an_alias_does_not_need_the_metadata_range() {
     let cluster = &mut indexed();
     run(cluster, 1, "FT.ALIASADD main all");
-    silence_library(cluster);
+    silence_metadata(cluster);
     cluster.pass(1000);
     assert_eq!(run(cluster, 3, "FT.SEARCH main * LIMIT 0 0"), "*1 :3");
 }

@@ -138,11 +138,12 @@ fn a_hybrid_search_has_a_cursor_for_each_half_with_the_keys_of_its_user() {
 }
 
 #[test]
-fn a_survey_that_is_too_large_gives_way_to_fetching_the_documents() {
+fn a_shard_request_that_is_too_large_gives_way_to_fetching_the_documents() {
     let cluster = &mut cut_cluster();
     fill(cluster);
     let lines = format!("FT.SEARCH all word39 LIMIT 0 0 PARAMS 2 unused {}", "x".repeat(2 << 20));
-    let (reply, _) = relay(cluster, &lines, |_, fetches| assert!(!fetches.iter().any(|fetch| fetch.has_survey())));
+    let (reply, _) =
+        relay(cluster, &lines, |_, fetches| assert!(!fetches.iter().any(|fetch| fetch.has_shard_request())));
     assert_eq!(reply, "*1 :2");
 }
 
@@ -167,7 +168,7 @@ fn the_parts_of_a_search_have_the_deadlines_of_documents_that_did_not_travel() {
 }
 
 #[test]
-fn damaged_surveys_and_answers_end_no_node() {
+fn damaged_shard_requests_and_answers_end_no_node() {
     let (cluster, mut babble) = (&mut cut_cluster(), Babble::new(1));
     fill(cluster);
     cluster.withholds = |_, _, method, _| method == TRANSACT;

@@ -3,7 +3,7 @@
 use super::*;
 
 scenarios! {
-    a_moment_shows_all_writes_before_its_searches_and_none_after_its_locks: JoinFrozenMoment, SearchPastMoment;
+    a_shared_snapshot_shows_all_writes_before_its_searches_and_none_after_its_locks: JoinFrozenMoment, SearchPastMoment;
 }
 
 const RED: &str = "FT.SEARCH all @color:{red} NOCONTENT";
@@ -28,7 +28,7 @@ fn transactions(cluster: &Cluster) -> u64 {
     counts.reads + counts.commits
 }
 
-fn a_moment_shows_all_writes_before_its_searches_and_none_after_its_locks(cluster: &mut Cluster) {
+fn a_shared_snapshot_shows_all_writes_before_its_searches_and_none_after_its_locks(cluster: &mut Cluster) {
     index(cluster);
     let locks = after_conflict(cluster, RED, 1);
     deliver(cluster, 1, &locks);
@@ -93,7 +93,7 @@ fn under_constant_searches_a_writer_keeps_most_of_its_rate() {
 }
 
 #[test]
-fn a_search_outlasts_the_loss_of_its_moment() {
+fn a_search_outlasts_the_loss_of_its_shared_snapshot() {
     let faults: [fn(&mut Cluster); 3] = [|_| (), |cluster| split(cluster, "d"), |cluster| lead_at(cluster, 2)];
     let cluster = &mut cut_cluster();
     index(cluster);

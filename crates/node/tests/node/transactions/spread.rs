@@ -1,4 +1,4 @@
-//! The same scenarios when node 3 has no replica but the library. Node 5 has the others.
+//! The same scenarios when node 3 has no replica but the metadata range. Node 5 has the others.
 
 #![allow(clippy::duplicate_mod, reason = "the scenarios run on two kinds of cluster")]
 
@@ -14,14 +14,14 @@ mod failures;
 mod isolation;
 #[path = "large.rs"]
 mod large;
-#[path = "moments.rs"]
-mod moments;
 #[path = "outlasting.rs"]
 mod outlasting;
 #[path = "protocol.rs"]
 mod protocol;
 #[path = "search.rs"]
 mod search;
+#[path = "shared_snapshots.rs"]
+mod shared_snapshots;
 #[path = "tracking.rs"]
 mod tracking;
 

@@ -1,14 +1,14 @@
 //! [`Evictor`]: a leader's eviction candidates for one quota, and the background scans that find them.
 //!
-//! A *survey* is one such scan over a snapshot. It yields the keys with the lowest scores as candidates, and a random sample that
-//! estimates the distribution of scores. A *lap* is one full pass over the range's keys, and takes several surveys in a large range.
+//! A *sampling scan* is one such scan over a snapshot. It yields the keys with the lowest scores as candidates, and a random sample that
+//! estimates the distribution of scores. A *lap* is one full pass over the range's keys, and takes several sampling scans in a large range.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use dstore_kv::{
-    Candidate, Evicted, KeyHash, Lap, PerDatabase, Policy, Quota, Ranking, Sample, SurveyLimits, UseRecorder,
+    Candidate, Evicted, KeyHash, Lap, PerDatabase, Policy, Quota, Ranking, Sample, SamplingLimits, UseRecorder,
 };
 use dstore_raft::Time;
 use dstore_storage::{Caching, Engine, LogIndex};
@@ -32,7 +32,7 @@ const CANDIDATES_MIN: u64 = 16;
 
 /// Under `volatile-ttl`, a new key with a short TTL is the best candidate at once, and survives only until the next scan. This factor
 /// stretches the time between scans, so that such a key can be read before it is evicted.
-const TTL_SURVEY_FACTOR: u64 = 2;
+const TTL_SAMPLING_FACTOR: u64 = 2;
 
 /// The next scan begins when only 1/N of the candidates are left.
 const REFILL_SHARE: usize = 4;
@@ -40,9 +40,9 @@ const REFILL_SHARE: usize = 4;
 /// The sample is outdated when the range has gained or lost more than 1/N of its keys, not counting evictions.
 const CHANGED_SHARE: u64 = 4;
 
-/// Any write also outdates a sample that is older than both this age and `SAMPLE_AGE_IN_SURVEYS` times the duration of its scan.
+/// Any write also outdates a sample that is older than both this age and `SAMPLE_AGE_IN_SCANS` times the duration of its scan.
 const SAMPLE_AGE_MIN: Duration = Duration::from_secs(2);
-const SAMPLE_AGE_IN_SURVEYS: u32 = 50;
+const SAMPLE_AGE_IN_SCANS: u32 = 50;
 
 /// The minimum pause before the next scan, if no candidate of the last scan was evicted.
 const FRUITLESS_PAUSE: Duration = Duration::from_millis(10);
@@ -88,7 +88,7 @@ struct Began {
 
 /// The result of the last full pass over the range's keys.
 #[derive(Debug)]
-struct Surveyed {
+struct Sampled {
     sample: Sample,
     began: Began,
     /// After this time, any write outdates the sample.
@@ -111,7 +111,7 @@ pub(super) struct Evictor {
     /// Whether a key was evicted since the last scan ended. `had_evicted` is the corresponding flag for the scan before.
     has_evicted: bool,
     had_evicted: bool,
-    surveyed: Option<Surveyed>,
+    sampled: Option<Sampled>,
     /// An unfinished pass over the keys, which the next scan resumes.
     lap: Option<Lap>,
     running: Option<Running>,
@@ -139,7 +139,7 @@ impl Evictor {
             ranking: None,
             has_evicted: true,
             had_evicted: true,
-            surveyed: None,
+            sampled: None,
             lap: None,
             running: None,
             evicted: Vec::new(),
@@ -166,7 +166,7 @@ impl Evictor {
 
     /// The number of keys that the policy may evict. If the range has not counted them, it is estimated from the last full pass.
     fn eligible(&self) -> u64 {
-        self.stock.eligible.or(self.surveyed.as_ref().map(|it| it.sample.visited)).unwrap_or(self.stock.keys)
+        self.stock.eligible.or(self.sampled.as_ref().map(|it| it.sample.visited)).unwrap_or(self.stock.keys)
     }
 
     /// Whether nothing can be evicted, and the sweep will not make room either.
@@ -193,11 +193,11 @@ impl Evictor {
         self.passed += done.passed;
         self.has_evicted |= !done.keys.is_empty();
         self.evicted.extend(done.keys.iter().map(|key| key.hash));
-        if let Some(surveyed) = &mut self.surveyed {
-            done.keys.iter().for_each(|key| surveyed.sample.remove(key.hash));
-            surveyed.evicted += done.keys.len() as u64;
+        if let Some(sampled) = &mut self.sampled {
+            done.keys.iter().for_each(|key| sampled.sample.remove(key.hash));
+            sampled.evicted += done.keys.len() as u64;
             let last = self.passed.checked_sub(1).map_or(0, |last| self.candidates[last].score);
-            surveyed.passed_score = surveyed.passed_score.map(|_| last);
+            sampled.passed_score = sampled.passed_score.map(|_| last);
         }
         if let Some(allowance) = &mut self.allowance {
             allowance.bytes = allowance.bytes.saturating_sub(done.bytes);
@@ -212,7 +212,7 @@ impl Evictor {
     fn scores(&self, uses: Option<&UseRecorder>, now_ms: u64) -> Scores {
         let (databases, policy) = (self.quota.databases.0.into(), self.quota.policy as u32);
         let mut scores = Scores { databases, policy, steps: Vec::new(), is_exhausted: self.is_exhausted() };
-        let Some(Surveyed { sample, passed_score, .. }) = self.surveyed.as_ref().filter(|_| self.eligible() > 0) else {
+        let Some(Sampled { sample, passed_score, .. }) = self.sampled.as_ref().filter(|_| self.eligible() > 0) else {
             return scores;
         };
         let mut all = sample.scores(uses, now_ms);
@@ -242,21 +242,21 @@ impl Evictor {
         self.candidates_wanted(context) > (candidates_bytes_max(context) / CANDIDATE_BYTES) as u64
     }
 
-    fn survey_factor(&self) -> u64 {
-        if self.quota.policy == Policy::VolatileTtl { TTL_SURVEY_FACTOR } else { 1 }
+    fn sampling_factor(&self) -> u64 {
+        if self.quota.policy == Policy::VolatileTtl { TTL_SAMPLING_FACTOR } else { 1 }
     }
 
     fn candidates_wanted(&self, context: &Context<'_, impl Engine>) -> u64 {
         let seen = self.eligible().min(self.stock.applied_keys);
-        (self.survey_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
+        (self.sampling_factor() * seen / context.executor.settings().limits.commands.maxmemory_samples as u64)
             .max(CANDIDATES_MIN)
     }
 
     /// Whether the sample of the last full pass no longer represents the range.
     fn is_outdated(&self, context: &Context<'_, impl Engine>) -> bool {
-        let Some(Surveyed { sample, began, fresh_until, evicted, .. }) = &self.surveyed else { return true };
+        let Some(Sampled { sample, began, fresh_until, evicted, .. }) = &self.sampled else { return true };
         let is_written = context.replica.state().applied().position.index > began.index;
-        let changes_max = self.survey_factor() * began.keys / CHANGED_SHARE;
+        let changes_max = self.sampling_factor() * began.keys / CHANGED_SHARE;
         let has_changed = (self.eligible() + evicted).abs_diff(began.keys) > changes_max;
         let is_old = context.now.mono >= *fresh_until && !self.is_large(context);
         is_written && (sample.is_empty() || is_old || (has_changed && self.lap.is_none()))
@@ -264,7 +264,7 @@ impl Evictor {
 
     /// Starts a scan if the candidates run low while the range must evict (`has_work`), or if the sample is outdated. A scan waits for
     /// the cluster's lowest score only while the data `is_near` its limit, because nodes provide that score only then.
-    pub(super) fn maybe_survey(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
+    pub(super) fn maybe_sample(&mut self, has_work: bool, is_near: bool, context: &mut Context<'_, impl Engine>) {
         let is_low = self.candidates.len() - self.passed <= self.candidates.len() / REFILL_SHARE;
         let is_idle = self.running.is_none() && (self.has_evicted || context.now.mono >= self.pauses_until);
         let is_due = is_idle
@@ -275,16 +275,16 @@ impl Evictor {
         let keys = self.awaited_keys.map_or(self.stock.keys, |awaited| awaited.min(self.stock.keys));
         self.awaited_keys = (is_due && self.stock.applied_keys < keys - keys / CHANGED_SHARE).then_some(keys);
         if is_due && self.awaited_keys.is_none() {
-            self.survey(is_low, context);
+            self.sample_keys(is_low, context);
         }
     }
 
-    fn survey(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
+    fn sample_keys(&mut self, is_low: bool, context: &mut Context<'_, impl Engine>) {
         let (uses, now_ms) = (context.executor.settings().state.uses.clone(), context.replica.date_ms(context.now));
         let Allowance { floor, ceiling, .. } =
             self.allowance.unwrap_or_else(|| divide(&[&self.scores(uses.as_deref(), now_ms).steps], 0)[0]);
         // Without a sample, the distribution of scores is unknown, so there is no ceiling.
-        let has_sample = self.surveyed.as_ref().is_some_and(|surveyed| !surveyed.sample.is_empty());
+        let has_sample = self.sampled.as_ref().is_some_and(|sampled| !sampled.sample.is_empty());
         let ceiling = (is_low && has_sample && self.is_large(context)).then_some(ceiling);
         // Since the floor was received, the other ranges have evicted up to the same score as this one.
         let floor = self.candidates[..self.passed].last().map_or(floor, |last| floor.max(last.score));
@@ -297,7 +297,7 @@ impl Evictor {
             Lap::new(self.quota.databases, ranking, self.eligible() < self.stock.keys / INDEX_SHARE)
         });
         let bytes_max = candidates_bytes_max(context);
-        let limits = SurveyLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
+        let limits = SamplingLimits { keys_max: self.candidates_wanted(context) as usize, bytes_max, ceiling };
         let (state, token, wanted) = (context.replica.state(), context.scheduler.next_token(), Arc::new(()));
         let (data, owner, is_wanted) =
             (state.engine().freeze(Caching::Pass), state.owner().clone(), Arc::downgrade(&wanted));
@@ -306,8 +306,8 @@ impl Evictor {
         context.scheduler.spawn(owner.range, token, move || {
             let view = OverlayView::frozen(owner.range, &*data);
             let found =
-                lap.survey((&view, &owner), (uses.as_deref(), now_ms), limits, &|| is_wanted.strong_count() > 0)?;
-            Ok(Read::Survey(Box::new((lap, found))))
+                lap.sample_keys((&view, &owner), (uses.as_deref(), now_ms), limits, &|| is_wanted.strong_count() > 0)?;
+            Ok(Read::EvictionSample(Box::new((lap, found))))
         });
     }
 
@@ -316,7 +316,7 @@ impl Evictor {
     }
 
     /// Stores the result of the scan that this evictor [awaits](Self::awaits).
-    pub(super) fn take_survey(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
+    pub(super) fn take_sample(&mut self, now: Time, mut lap: Lap, mut found: Vec<Candidate>) {
         let Some(Running { began, is_whole, .. }) = self.running.take() else { return };
         self.evicted.drain(..).for_each(|key| lap.sample.remove(key));
         if !is_whole {
@@ -330,11 +330,11 @@ impl Evictor {
         (self.candidates, self.passed, self.ranking) = (found, 0, Some(lap.sample.ranking));
         self.pauses_until = now + FRUITLESS_PAUSE.max(now.since(began.at));
         if lap.is_complete() {
-            let fresh_until = now + SAMPLE_AGE_MIN.max(SAMPLE_AGE_IN_SURVEYS * now.since(began.at));
+            let fresh_until = now + SAMPLE_AGE_MIN.max(SAMPLE_AGE_IN_SCANS * now.since(began.at));
             let (sample, passed_score) = (lap.sample, is_whole.then_some(0));
-            self.surveyed = Some(Surveyed { sample, began, fresh_until, evicted: 0, passed_score });
+            self.sampled = Some(Sampled { sample, began, fresh_until, evicted: 0, passed_score });
         } else {
-            self.surveyed.iter_mut().for_each(|surveyed| surveyed.passed_score = None);
+            self.sampled.iter_mut().for_each(|sampled| sampled.passed_score = None);
             self.lap = Some(lap);
         }
     }

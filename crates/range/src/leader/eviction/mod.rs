@@ -78,9 +78,9 @@ impl Eviction {
         self.prefetches.ended(token);
     }
 
-    pub(super) fn take_survey(&mut self, now: Time, token: Token, (lap, found): (Lap, Vec<Candidate>)) {
+    pub(super) fn take_sample(&mut self, now: Time, token: Token, (lap, found): (Lap, Vec<Candidate>)) {
         if let Some(evictor) = self.evictors.iter_mut().find(|evictor| evictor.awaits(token)) {
-            evictor.take_survey(now, lap, found);
+            evictor.take_sample(now, lap, found);
         }
     }
 
@@ -141,7 +141,7 @@ impl Eviction {
             evictor.set_stock(stock);
             let is_near = quota.excess(&size.bytes, quota.bytes_max / NEAR_SHARE) > 0;
             if is_near || evictor.is_large(context) {
-                evictor.maybe_survey(bytes > 0, is_near, context);
+                evictor.maybe_sample(bytes > 0, is_near, context);
             }
             if excess > 0
                 && !evictor.is_exhausted()

@@ -104,8 +104,8 @@ impl Reshaper {
     }
 
     /// The key at which the range is about to be split.
-    pub(super) fn cut(&self) -> Option<&bytes::Bytes> {
-        if let Some(Job::Split(split)) = &self.job { split.cut() } else { None }
+    pub(super) fn split_key(&self) -> Option<&bytes::Bytes> {
+        if let Some(Job::Split(split)) = &self.job { split.split_key() } else { None }
     }
 
     /// Whether a Prepare with these locks is refused, because the range waits for such transactions to end.

@@ -46,7 +46,7 @@ pub(super) struct Split {
 }
 
 impl Split {
-    pub(super) fn cut(&self) -> Option<&Bytes> {
+    pub(super) fn split_key(&self) -> Option<&Bytes> {
         (self.child != METADATA_RANGE).then_some(&self.counted.start)
     }
 
@@ -82,13 +82,17 @@ impl Reshaper {
         let counted = match context.replica.state().shape() {
             _ if self.job.is_some() => return false,
             None if child == METADATA_RANGE => all.start.into()..all.end.into(),
-            Some(shape) if plan.right == plan.number && shape.span.start < plan.cut && plan.cut < shape.span.end => {
+            Some(shape)
+                if plan.right == plan.number
+                    && shape.span.start < plan.split_key
+                    && plan.split_key < shape.span.end =>
+            {
                 let dividing = Shape { phase: Some(Phase::Dividing(plan.right)), ..shape.clone() };
                 if shape.phase.is_none() {
                     proposals.seal(context.replica);
                     self.log_shape(&dividing, proposals, context);
                 }
-                plan.cut.clone()..dividing.span.end
+                plan.split_key.clone()..dividing.span.end
             }
             _ => return false,
         };
@@ -154,7 +158,7 @@ impl Reshaper {
         let is_changing = context.replica.raft().configuration().is_joint();
         let yields = activity.has_long_work && now < *split.yields_until.get_or_insert(now + YIELD_TIMEOUTS * timeout);
         // Without its own index sections, the child would answer searches slowly. They are not built while the disks are nearly full.
-        let lacks_sections = split.cut().is_some_and(|cut| !proposals.indexer.is_divided_at(cut))
+        let lacks_sections = split.split_key().is_some_and(|split_key| !proposals.indexer.is_divided_at(split_key))
             && context.executor.settings().state.growth.is_none();
         if now < split.rests_until || yields || is_changing || lacks_sections {
             split.drains_until = None;
@@ -178,8 +182,8 @@ impl Reshaper {
         proposals: &mut Proposals,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<(), NodeError> {
-        let cut = split.cut().filter(|_| !planted!(context.replica, KeepWholeSections));
-        for op in cut.map(|cut| proposals.indexer.clip(cut)).unwrap_or_default() {
+        let split_key = split.split_key().filter(|_| !planted!(context.replica, KeepWholeSections));
+        for op in split_key.map(|split_key| proposals.indexer.clip(split_key)).unwrap_or_default() {
             mark!(SectionDivided);
             proposals.put(context.now, op, context.replica);
             proposals.make_room_for_cleanup(context.replica);

@@ -6,13 +6,13 @@ use bytes::Bytes;
 
 use super::row::{Row, Slot};
 use crate::budget::Budget;
+use crate::documents::fields::Fields;
 use crate::documents::{Content, Document};
 use crate::error::Error;
+use crate::execute::Match;
 use crate::expression::Value;
-use crate::fields::Fields;
-use crate::matches::Match;
+use crate::schema::values::{Loaded, sort_value};
 use crate::schema::{Field, Kind, Locator};
-use crate::values::{Loaded, sort_value};
 
 /// The most terms that `matched_terms` returns, as in Redis.
 const MATCHED_TERMS_MAX: usize = 100;

@@ -33,8 +33,8 @@ pub(crate) use request::{Request, check_count};
 use crate::budget::Scope;
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::index::Index;
-use crate::matches::for_each_match;
+use crate::execute::for_each_match;
+use crate::index::IndexDefinition;
 use crate::query::Query;
 
 /// FT.AGGREGATE. After WITHCURSOR the reply is one page with all rows, and the cursor 0. The caller may cut it into pages by
@@ -43,7 +43,7 @@ use crate::query::Query;
 /// # Errors
 /// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
 pub fn aggregate(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -61,13 +61,17 @@ pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
 }
 
 /// The query of an aggregation, and whether it needs scores.
-pub(crate) fn query_of(index: &Index, args: &[Bytes], documents: &dyn Documents) -> Result<(Query, bool), Error> {
+pub(crate) fn query_of(
+    index: &IndexDefinition,
+    args: &[Bytes],
+    documents: &dyn Documents,
+) -> Result<(Query, bool), Error> {
     let request = Request::parse(args)?;
     Ok((Query::parse(index, request.query, &request.options, documents)?, request.adds_scores))
 }
 
 fn run(
-    index: &Index,
+    index: &IndexDefinition,
     request: &Request<'_>,
     protocol: ProtocolVersion,
     documents: &dyn Documents,

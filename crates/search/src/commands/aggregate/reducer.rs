@@ -8,8 +8,8 @@ use super::request::{Reduce, bare, unknown_argument};
 use super::row::{Row, Slot};
 use super::sort::{Direction, SortKey};
 use crate::arguments::{Arguments, Bad, keyword};
-use crate::best::rank_of;
 use crate::budget::Budget;
+use crate::collector::top_k::rank_of;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use super::row::{Row, Slot};
 use crate::arguments::{Arguments, keyword};
-use crate::best::Best;
 use crate::budget::Budget;
+use crate::collector::top_k::TopK;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 
@@ -95,13 +95,13 @@ impl SortKey {
 pub(super) struct Sorter<'p> {
     order: &'p [(Slot, Direction)],
     offset: usize,
-    best: Best<(Vec<SortKey>, i64), Row>,
+    best: TopK<(Vec<SortKey>, i64), Row>,
     tie_breaker: i64,
 }
 
 impl<'p> Sorter<'p> {
     pub(super) fn new(order: &'p [(Slot, Direction)], window: Window) -> Sorter<'p> {
-        Sorter { order, offset: window.offset, best: Best::new(window.end()), tie_breaker: 0 }
+        Sorter { order, offset: window.offset, best: TopK::new(window.end()), tie_breaker: 0 }
     }
 
     pub(super) fn keys_of(&self, row: &Row) -> Vec<SortKey> {

@@ -26,7 +26,7 @@ fn shown(reply: &Reply) -> String {
 }
 
 struct Shop {
-    index: Index,
+    index: IndexDefinition,
     documents: MemoryDocuments,
 }
 
@@ -38,7 +38,8 @@ impl Shop {
             documents.set_hash(format!("{number:04}").as_bytes(), pairs);
         }
         Shop {
-            index: Index::create(b"shop", &words("SCHEMA name TEXT SORTABLE kind TAG price NUMERIC")).unwrap(),
+            index: IndexDefinition::create(b"shop", &words("SCHEMA name TEXT SORTABLE kind TAG price NUMERIC"))
+                .unwrap(),
             documents,
         }
     }

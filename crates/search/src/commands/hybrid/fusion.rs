@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::halves::Ranking;
 use super::request::{Settings, YIELD};
-use crate::aggregate::Ranked;
 use crate::arguments::Arguments;
-use crate::best::rank_of;
 use crate::budget::Budget;
+use crate::collector::top_k::rank_of;
+use crate::commands::aggregate::Ranked;
 use crate::error::{Error, refuse};
 
 // Redis's defaults.

@@ -4,12 +4,12 @@ use bytes::Bytes;
 use dstore_vectors::Metric;
 
 use super::request::Request;
-use crate::best::{Best, rank_of};
 use crate::budget::Budget;
+use crate::collector::top_k::{TopK, rank_of};
 use crate::documents::Documents;
 use crate::error::{Error, refuse};
-use crate::index::Index;
-use crate::matches::{MatchedKey, Wanted, for_each_key};
+use crate::execute::{MatchedKey, Wanted, for_each_key};
+use crate::index::IndexDefinition;
 use crate::query::{Condition, Node, Probe, Query};
 
 /// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
@@ -24,7 +24,7 @@ pub(super) struct Halves {
 }
 
 impl Halves {
-    pub(super) fn new(index: &Index, request: &Request<'_>, budget: &dyn Budget) -> Result<Halves, Error> {
+    pub(super) fn new(index: &IndexDefinition, request: &Request<'_>, budget: &dyn Budget) -> Result<Halves, Error> {
         let (options, window) = (&request.steps.options, request.fusion.window);
         let parse = |text: &Bytes, clause| {
             let query = Query::parse(index, text, options, budget)?;
@@ -44,9 +44,9 @@ impl Halves {
     }
 
     /// The rankings of SEARCH and of VSIM.
-    pub(super) fn rank(&self, index: &Index, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
+    pub(super) fn rank(&self, index: &IndexDefinition, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
         let lowest = |query, wanted, cost_of: fn(&MatchedKey<'_>) -> f64| {
-            let mut best = Best::<((u64, usize), Bytes), f64>::new(self.window);
+            let mut best = TopK::<((u64, usize), Bytes), f64>::new(self.window);
             for_each_key(index, query, wanted, documents, &mut |matched| {
                 let (cost, key) = (cost_of(&matched), matched.key);
                 let rank = (rank_of(cost), key.len());

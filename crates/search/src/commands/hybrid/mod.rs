@@ -20,14 +20,14 @@ use dstore_resp::{ProtocolVersion, Reply};
 
 use self::halves::Halves;
 use self::request::Request;
-use crate::aggregate::{self, CursorOptions, RankedPlan};
+use crate::collector::partial_result::PartialResult;
+use crate::commands::aggregate::{self, CursorOptions, RankedPlan};
 use crate::documents::Documents;
 use crate::error::Error;
-use crate::findings::Findings;
-use crate::index::Index;
-use crate::matcher::Detail;
-use crate::matches::count_terms;
-use crate::score;
+use crate::execute::count_terms;
+use crate::execute::matcher::Detail;
+use crate::execute::score;
+use crate::index::IndexDefinition;
 
 /// The constant reported as `execution_time`. This crate has no clock, but clients expect a positive time.
 const EXECUTION_MS: f64 = 0.001;
@@ -38,7 +38,7 @@ const EXECUTION_MS: f64 = 0.001;
 /// # Errors
 /// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
 pub fn hybrid(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -72,21 +72,25 @@ pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
 
 /// One range's partial result for FT.HYBRID: the keys that may be in either ranking of the whole index.
 pub(crate) fn shortlist(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     has_sums: bool,
     documents: &dyn Documents,
-) -> Result<Findings, Error> {
+) -> Result<PartialResult, Error> {
     let (_, halves) = parse(index, args, documents)?;
     if !has_sums && score::detail(&halves.text) > Detail::Verdict {
         count_terms(index, &halves.text, documents)?;
-        return Ok(Findings { needs_sums: true, ..Findings::default() });
+        return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
     let keys = halves.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
-    Ok(Findings::of(BTreeSet::from_iter(keys)))
+    Ok(PartialResult::of(BTreeSet::from_iter(keys)))
 }
 
-fn parse<'a>(index: &Index, args: &'a [Bytes], documents: &dyn Documents) -> Result<(Request<'a>, Halves), Error> {
+fn parse<'a>(
+    index: &IndexDefinition,
+    args: &'a [Bytes],
+    documents: &dyn Documents,
+) -> Result<(Request<'a>, Halves), Error> {
     documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
     let request = Request::parse(args)?;
     let halves = Halves::new(index, &request, documents)?;

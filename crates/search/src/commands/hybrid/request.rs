@@ -4,11 +4,11 @@ use bytes::Bytes;
 
 use super::fusion::Fusion;
 use super::vector::VectorHalf;
-use crate::aggregate::{self, ScoreNames};
 use crate::arguments::{Arguments, Bad, keyword};
+use crate::commands::aggregate::{self, ScoreNames};
+use crate::commands::search::RESULTS_MAX;
 use crate::error::{Error, excerpt, refuse};
 use crate::query::QueryOptions;
-use crate::search::RESULTS_MAX;
 
 pub(super) const YIELD: &str = "YIELD_SCORE_AS";
 

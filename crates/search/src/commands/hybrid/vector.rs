@@ -7,7 +7,7 @@ use super::request::{Settings, YIELD};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::numbers::parse_integer;
 use crate::query::{Condition, Proximity, Query, QueryOptions};
 use crate::schema::Kind;
@@ -52,7 +52,7 @@ impl<'a> VectorHalf<'a> {
         self.settings.get(YIELD)
     }
 
-    pub(super) fn metric(&self, index: &Index) -> Result<Metric, Error> {
+    pub(super) fn metric(&self, index: &IndexDefinition) -> Result<Metric, Error> {
         match index.schema.field(self.field).map(|field| &field.kind) {
             Some(Kind::Vector(options)) => Ok(options.metric),
             Some(_) => refuse(format!("Expected a VECTOR field `{}`", excerpt(self.field))),
@@ -63,7 +63,7 @@ impl<'a> VectorHalf<'a> {
     /// Builds the vector query, which yields exactly one named distance. `filter` must yield none.
     pub(super) fn query(
         &self,
-        index: &Index,
+        index: &IndexDefinition,
         filter: Option<Query>,
         window: usize,
         options: &QueryOptions,

@@ -9,15 +9,15 @@ use dstore_resp::Reply;
 use super::highlight::Highlighter;
 use super::request::{Request, Returned};
 use crate::budget::Budget;
+use crate::documents::fields::Fields;
 use crate::documents::{Content, Document, Selected};
 use crate::error::Error;
-use crate::fields::Fields;
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::covered_fields;
 use crate::numbers::{parse_float, shown};
 use crate::query::Query;
+use crate::schema::values::{load, show_json};
 use crate::schema::{Field, Kind, Locator, Source};
-use crate::summary::covered_fields;
-use crate::values::{load, show_json};
 
 /// Where a value comes from.
 enum Column<'a> {
@@ -29,7 +29,7 @@ enum Column<'a> {
 }
 
 pub(super) struct Projection<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     dialect: u8,
     budget: &'a dyn Budget,
     columns: Vec<(Bytes, Column<'a>)>,
@@ -40,7 +40,7 @@ pub(super) struct Projection<'a> {
 
 impl<'a> Projection<'a> {
     pub(super) fn new(
-        index: &'a Index,
+        index: &'a IndexDefinition,
         request: &'a Request<'a>,
         query: &'a Query,
         budget: &'a dyn Budget,

@@ -10,12 +10,12 @@ use crate::arguments::{Arguments, Bad};
 use crate::budget::{Budget, Scope};
 use crate::documents::Document;
 use crate::error::{Error, excerpt, refuse};
-use crate::index::Index;
-use crate::matcher::{Detail, Matcher, TermId};
+use crate::execute::matcher::{Detail, Matcher, TermId};
+use crate::index::IndexDefinition;
+use crate::index::field_values::{Admission, FieldValues};
 use crate::query::Query;
 use crate::schema::{Field, Kind, TextOptions};
-use crate::summary::{Admission, Summary};
-use crate::text::{Language, is_separator, words};
+use crate::tokenizer::{Language, is_separator, words};
 
 /// LEN counts words of this length, as in Redis.
 const WORD_BYTES: usize = 6;
@@ -95,7 +95,7 @@ struct Occurrence {
 }
 
 pub(super) struct Highlighter<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     markup: &'a Markup<'a>,
     budget: &'a dyn Budget,
     matcher: Matcher<'a>,
@@ -107,7 +107,7 @@ pub(super) struct Highlighter<'a> {
 impl<'a> Highlighter<'a> {
     /// Returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` are the names of RETURN.
     pub(super) fn new(
-        index: &'a Index,
+        index: &'a IndexDefinition,
         markup: &'a Markup<'a>,
         returned: &BTreeSet<&Bytes>,
         query: &'a Query,
@@ -140,10 +140,10 @@ impl<'a> Highlighter<'a> {
     pub(super) fn read(&mut self, document: Document<'_>) -> Result<(), Error> {
         self.matched.clear();
         let scope = Scope::new(self.budget);
-        let Admission::Indexed(summary) = Summary::of(self.index, document, &scope)? else { return Ok(()) };
-        self.language = summary.language;
-        self.matcher.read(&summary)?;
-        if let Some((hit, _)) = self.matcher.test(&summary, &scope)? {
+        let Admission::Indexed(field_values) = FieldValues::of(self.index, document, &scope)? else { return Ok(()) };
+        self.language = field_values.language;
+        self.matcher.read(&field_values)?;
+        if let Some((hit, _)) = self.matcher.test(&field_values, &scope)? {
             hit.for_each_term(&mut |term| _ = self.matched.insert(term));
         }
         Ok(())

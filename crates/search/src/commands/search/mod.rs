@@ -14,20 +14,20 @@ use content::Projection;
 pub use request::RESULTS_MAX;
 pub(crate) use request::Request;
 
-use crate::best::{Best, rank_of};
+use crate::collector::partial_result::PartialResult;
+use crate::collector::top_k::{TopK, rank_of};
+use crate::documents::fields::Fields;
 use crate::documents::{Document, Documents};
 use crate::error::{Error, excerpt, refuse};
-use crate::fields::Fields;
-use crate::findings::Findings;
-use crate::index::Index;
-use crate::matcher::{Detail, Distances};
-use crate::matches::{Wanted, count_matches, count_terms, for_each_key, list_matches};
+use crate::execute::matcher::{Detail, Distances};
+use crate::execute::score;
+use crate::execute::{Wanted, count_matches, count_terms, for_each_key, list_matches};
+use crate::index::IndexDefinition;
 use crate::numbers::general;
 use crate::query::{Query, Scorer};
 use crate::schema::Field;
-use crate::score;
+use crate::schema::values::{Loaded, sort_value};
 use crate::segment::format::SortValue;
-use crate::values::{Loaded, sort_value};
 
 /// FT.SEARCH.
 ///
@@ -35,7 +35,7 @@ use crate::values::{Loaded, sort_value};
 ///
 /// If the query or an option is invalid, or if the budget ends.
 pub fn search(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
@@ -77,11 +77,11 @@ pub fn search(
 
 /// One range's partial result for FT.SEARCH: the keys that may be among the first `offset + count` matches of the whole index.
 pub(crate) fn shortlist(
-    index: &Index,
+    index: &IndexDefinition,
     args: &[Bytes],
     has_sums: bool,
     documents: &dyn Documents,
-) -> Result<Findings, Error> {
+) -> Result<PartialResult, Error> {
     let (request, query) = Request::parse(index, args, documents)?;
     let order = Order::new(index, &request, &query)?;
     let is_by_score = matches!(order, Order::Score);
@@ -94,7 +94,7 @@ pub(crate) fn shortlist(
     let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
     if !has_sums && ((needs_counts && is_by_score) || needs_highest) {
         count_terms(index, &query, documents)?;
-        return Ok(Findings { needs_sums: true, ..Findings::default() });
+        return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
     let request = Request { offset: 0, count: request.offset + request.count, ..request };
     let (total, mut rows) = rank(index, &request, &query, order, documents)?;
@@ -102,7 +102,7 @@ pub(crate) fn shortlist(
         rows.extend(rank(index, &Request { count: 1, ..Request::default() }, &query, Order::Score, documents)?.1);
     }
     let keys = BTreeSet::from_iter(rows.into_iter().map(|row| row.key));
-    Ok(Findings { unlisted: total as u64 - keys.len() as u64, ..Findings::of(keys) })
+    Ok(PartialResult { unlisted: total as u64 - keys.len() as u64, ..PartialResult::of(keys) })
 }
 
 #[derive(Clone, Copy)]
@@ -114,7 +114,7 @@ enum Order<'a> {
 }
 
 impl<'a> Order<'a> {
-    fn new(index: &'a Index, request: &Request<'_>, query: &Query) -> Result<Order<'a>, Error> {
+    fn new(index: &'a IndexDefinition, request: &Request<'_>, query: &Query) -> Result<Order<'a>, Error> {
         let Some(name) = request.sort_by else { return Ok(Order::Score) };
         match (index.schema.position(name), query.distance_names().iter().position(|distance| distance == name)) {
             (Some(at), _) => Ok(Order::Field(at, &index.schema.fields[at])),
@@ -169,7 +169,7 @@ impl<T> Rank<T> {
 
 /// Returns the number of matches, and the rows of the page.
 fn rank(
-    index: &Index,
+    index: &IndexDefinition,
     request: &Request<'_>,
     query: &Query,
     order: Order<'_>,
@@ -181,7 +181,7 @@ fn rank(
     let sort_field = if let Order::Field(at, _) = order { Some(at) } else { None };
     let best = matches!(order, Order::Score).then_some(request.offset + request.count);
     let wanted = Wanted { scores: request.with_scores || best.is_some(), in_order: false, sort_field, best };
-    let (mut best, mut total) = (Best::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
+    let (mut best, mut total) = (TopK::<Rank<Vec<u8>>, _>::new(request.offset + request.count), 0);
     let mut sorted_by = Fields::default();
     if let Order::Field(_, field) = order {
         field.locator.add_to(&mut sorted_by);
@@ -227,7 +227,7 @@ fn rank(
 type Part = Option<(&'static str, Reply)>;
 
 fn parts(
-    index: &Index,
+    index: &IndexDefinition,
     request: &Request<'_>,
     projection: &mut Projection<'_>,
     fields: &Fields,

@@ -6,7 +6,7 @@ use super::highlight::Markup;
 use crate::arguments::{Arguments, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
-use crate::index::Index;
+use crate::index::IndexDefinition;
 use crate::query::{Query, QueryOptions};
 
 /// The highest offset, and the highest count, of LIMIT: Redis's MAXSEARCHRESULTS.
@@ -36,7 +36,11 @@ pub(crate) struct Request<'a> {
 
 impl<'a> Request<'a> {
     /// Reads the query and all options.
-    pub(crate) fn parse(index: &Index, words: &'a [Bytes], budget: &dyn Budget) -> Result<(Request<'a>, Query), Error> {
+    pub(crate) fn parse(
+        index: &IndexDefinition,
+        words: &'a [Bytes],
+        budget: &dyn Budget,
+    ) -> Result<(Request<'a>, Query), Error> {
         budget.spend(200 * words.len())?;
         budget.hold(4 * size_of_val(words))?;
         let mut args = Arguments::new(words);

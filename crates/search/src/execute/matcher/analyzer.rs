@@ -7,10 +7,10 @@ use std::ops::Range;
 use super::terms::{Table, TermId, Terms};
 use crate::budget::{Budget, Scope};
 use crate::error::Error;
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::FieldValues;
 use crate::schema::{FieldMask, Kind, TextOptions};
-use crate::summary::Summary;
-use crate::text::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
+use crate::tokenizer::{Language, SOUND_MARK, STEM_MARK, SYNONYM_MARK, marked, normalize, sound, words};
 
 /// The word cache is cleared when it exceeds this size: about 50,000 words.
 const CACHE_BYTES_MAX: usize = 4 << 20;
@@ -32,7 +32,7 @@ pub(super) struct Form {
 }
 
 pub(crate) struct Analyzer<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     /// The fields whose words are needed.
     fields: Vec<(usize, TextOptions)>,
     /// Accounts for the memory of the cache.
@@ -41,12 +41,12 @@ pub(crate) struct Analyzer<'a> {
     cache: Table<Range<usize>>,
     forms: Vec<Form>,
     word: Vec<u8>,
-    /// The current document's `Summary::epoch`, which decides which synonyms apply.
+    /// The current document's `FieldValues::epoch`, which decides which synonyms apply.
     epoch: u64,
 }
 
 impl<'a> Analyzer<'a> {
-    pub(crate) fn new(index: &'a Index, needed: FieldMask, budget: &'a dyn Budget) -> Analyzer<'a> {
+    pub(crate) fn new(index: &'a IndexDefinition, needed: FieldMask, budget: &'a dyn Budget) -> Analyzer<'a> {
         let fields =
             Vec::from_iter(index.schema.fields.iter().enumerate().filter_map(|(position, field)| match field.kind {
                 Kind::Text(options) if field.mask & needed != 0 => Some((position, options)),
@@ -64,14 +64,14 @@ impl<'a> Analyzer<'a> {
     }
 
     /// Tokenizes a document's TEXT fields, and records their postings in `terms`. Returns the word count, weighted by field.
-    pub(crate) fn read(&mut self, summary: &Summary<'_>, terms: &mut Terms<'_>) -> Result<u32, Error> {
-        self.epoch = summary.epoch;
+    pub(crate) fn read(&mut self, field_values: &FieldValues<'_>, terms: &mut Terms<'_>) -> Result<u32, Error> {
+        self.epoch = field_values.epoch;
         let (mut position, mut length) = (0u32, 0u32);
         for needed in 0..self.fields.len() {
             let (at, options) = self.fields[needed];
             let field = &self.index.schema.fields[at];
             let [weight, stem_weight] = [1.0, STEM_WEIGHT].map(|part| ((options.weight.trunc() * part) as u32).max(1));
-            for (value, text) in summary.texts(at).enumerate() {
+            for (value, text) in field_values.texts(at).enumerate() {
                 self.scope.spend(20 + 8 * text.len())?;
                 if value > 0 {
                     position = position.saturating_add(VALUE_DISTANCE - 1);
@@ -79,8 +79,8 @@ impl<'a> Analyzer<'a> {
                 let empty = (text.is_empty() && field.indexes_empty).then_some(0..0);
                 // As in Redis, an empty text takes a position even if it is not indexed.
                 position = position.saturating_add((text.is_empty() && !field.indexes_empty).into());
-                for word in words(text, summary.language).chain(empty) {
-                    let Some(forms) = self.forms(&text[word], summary.language, options, terms)? else { continue };
+                for word in words(text, field_values.language).chain(empty) {
+                    let Some(forms) = self.forms(&text[word], field_values.language, options, terms)? else { continue };
                     position = position.saturating_add(1);
                     length = length.saturating_add(weight);
                     for form in forms {

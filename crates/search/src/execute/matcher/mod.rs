@@ -12,11 +12,11 @@ pub(crate) use terms::{TermId, Terms};
 
 use crate::budget::Budget;
 use crate::error::Error;
-use crate::index::Index;
+use crate::index::IndexDefinition;
+use crate::index::field_values::{FieldValues, Item};
 use crate::query::{Condition, Node, Proximity, Query, VectorClause};
 use crate::schema::{FieldMask, TextOptions};
-use crate::summary::{Item, Summary};
-use crate::text::{Language, PatternKind};
+use crate::tokenizer::{Language, PatternKind};
 
 /// The named distances of a document, in the order of the query's names.
 pub(crate) type Distances = SmallVec<[Option<f64>; 1]>;
@@ -80,7 +80,7 @@ pub(crate) enum Detail {
 }
 
 pub(crate) struct Matcher<'a> {
-    index: &'a Index,
+    index: &'a IndexDefinition,
     query: &'a Query,
     budget: &'a dyn Budget,
     analyzer: Analyzer<'a>,
@@ -91,7 +91,7 @@ pub(crate) struct Matcher<'a> {
 
 impl<'a> Matcher<'a> {
     pub(crate) fn new(
-        index: &'a Index,
+        index: &'a IndexDefinition,
         query: &'a Query,
         mut detail: Detail,
         budget: &'a dyn Budget,
@@ -112,12 +112,12 @@ impl<'a> Matcher<'a> {
     }
 
     /// Makes a document the current one, and finds the query's terms and tags in it. Returns its length: the word count, weighted by field.
-    pub(crate) fn read(&mut self, summary: &Summary<'_>) -> Result<u32, Error> {
+    pub(crate) fn read(&mut self, field_values: &FieldValues<'_>) -> Result<u32, Error> {
         self.terms.clear_postings();
         for &field in &self.tag_fields {
-            summary.for_each_tag(self.index, field, self.budget, |tag| self.terms.post_tag(field, tag))?;
+            field_values.for_each_tag(self.index, field, self.budget, |tag| self.terms.post_tag(field, tag))?;
         }
-        self.analyzer.read(summary, &mut self.terms)
+        self.analyzer.read(field_values, &mut self.terms)
     }
 
     /// The query's terms that a word of a document stands for. None if it is a stop word.
@@ -132,10 +132,14 @@ impl<'a> Matcher<'a> {
     }
 
     /// Tests the current document. With KNN, a match is only a candidate. The hit's memory is charged to `scope`.
-    pub(crate) fn test(&self, summary: &Summary<'_>, scope: &dyn Budget) -> Result<Option<(Hit, Distances)>, Error> {
-        let Some((hit, distances)) = self.test_filter(summary, scope)? else { return Ok(None) };
+    pub(crate) fn test(
+        &self,
+        field_values: &FieldValues<'_>,
+        scope: &dyn Budget,
+    ) -> Result<Option<(Hit, Distances)>, Error> {
+        let Some((hit, distances)) = self.test_filter(field_values, scope)? else { return Ok(None) };
         let Some(nearest) = &self.query.nearest else { return Ok(Some((hit, distances))) };
-        let mut test = Test { query: self.query, terms: &self.terms, summary, budget: scope, distances };
+        let mut test = Test { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
         let hit = if let Hit::Everything = hit { Hit::Unscored } else { hit };
         Ok(test.is_near(&nearest.clause, None)?.then_some((hit, test.distances)))
     }
@@ -143,11 +147,11 @@ impl<'a> Matcher<'a> {
     /// Like `test`, but ignores the KNN clause.
     pub(crate) fn test_filter(
         &self,
-        summary: &Summary<'_>,
+        field_values: &FieldValues<'_>,
         scope: &dyn Budget,
     ) -> Result<Option<(Hit, Distances)>, Error> {
         let distances = smallvec![None; self.query.distance_names().len()];
-        let mut test = Test { query: self.query, terms: &self.terms, summary, budget: scope, distances };
+        let mut test = Test { query: self.query, terms: &self.terms, field_values, budget: scope, distances };
         Ok(test.node(&self.query.root)?.map(|hit| (hit, test.distances)))
     }
 
@@ -167,7 +171,7 @@ pub(crate) fn limit_of(node: &Node, query: &Query) -> Option<Limit> {
 struct Test<'a, 'd> {
     query: &'a Query,
     terms: &'a Terms<'a>,
-    summary: &'a Summary<'d>,
+    field_values: &'a FieldValues<'d>,
     budget: &'a dyn Budget,
     distances: Distances,
 }
@@ -192,10 +196,10 @@ impl Test<'_, '_> {
                 self.any_item(*field, 100, |item| matches!(item, Item::Point(point) if circle.contains(*point)))?
             }
             Condition::Shape { field, clause } => {
-                clause.admits(self.summary.texts(*field), self.budget)?.then_some(Hit::Unscored)
+                clause.admits(self.field_values.texts(*field), self.budget)?.then_some(Hit::Unscored)
             }
             Condition::Near { clause, radius } => self.is_near(clause, Some(*radius))?.then_some(Hit::Unscored),
-            Condition::Missing { field } => self.summary.is_missing(*field).then_some(Hit::Unscored),
+            Condition::Missing { field } => self.field_values.is_missing(*field).then_some(Hit::Unscored),
             Condition::And(children, proximity) => group(GroupKind::Intersection, self.all(children, *proximity)?),
             Condition::Or(children) => group(GroupKind::Union, self.any(children)?),
             Condition::Not(child) => self.node(child)?.is_none().then_some(Hit::Unscored),
@@ -232,14 +236,14 @@ impl Test<'_, '_> {
     }
 
     fn any_item(&self, field: usize, work: usize, test: impl Fn(&Item<'_>) -> bool) -> Result<Option<Hit>, Error> {
-        let items = self.summary.items(field);
+        let items = self.field_values.items(field);
         self.budget.spend(work * items.len())?;
         Ok(items.iter().any(test).then_some(Hit::Value))
     }
 
     /// Whether the field has a vector within the radius. Records the nearest one's distance if the clause names it.
     fn is_near(&mut self, clause: &VectorClause, radius: Option<f64>) -> Result<bool, Error> {
-        let items = self.summary.items(clause.field);
+        let items = self.field_values.items(clause.field);
         self.budget.spend(clause.origin.work() * items.len())?;
         let vectors =
             items.iter().filter_map(|item| if let Item::Vector(vector) = item { Some(*vector) } else { None });

@@ -6,12 +6,12 @@ use smallvec::SmallVec;
 
 use super::{Detail, Hit};
 use crate::budget::{Budget, Scope};
+use crate::collector::partial_result::TermCount;
 use crate::error::Error;
-use crate::findings::TermCount;
 use crate::query::Probe;
 use crate::schema::FieldMask;
 use crate::segment::format::Details;
-use crate::text::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
+use crate::tokenizer::{Pattern, PatternKind, SOUND_MARK, STEM_MARK, SYNONYM_MARK};
 
 /// A hash map with a random seed, since clients choose the keys. No result depends on its iteration order, so the crate stays deterministic.
 pub(super) type Table<V> = hashbrown::HashMap<Vec<u8>, V, foldhash::fast::RandomState>;

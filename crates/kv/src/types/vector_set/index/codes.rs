@@ -28,9 +28,9 @@ pub(super) fn code_of(elements: &Elements<'_>, id: u32) -> Result<Vec<u8>, Stop>
     Ok(code)
 }
 
-/// The centre of at least one code.
+/// The centroid of at least one code.
 pub(super) fn mean(codes: &[&[u8]]) -> Vec<u8> {
-    cluster(codes, codes.len()).swap_remove(0).centre
+    cluster(codes, codes.len()).swap_remove(0).centroid
 }
 
 /// Divides codes into two or more parts, each with at least `len_min` of them.
@@ -44,5 +44,5 @@ pub(super) fn halve(codes: &[&[u8]], len_min: usize) -> Vec<Cluster> {
         return parts;
     }
     let runs = [0..half, half..codes.len()];
-    runs.map(|run| Cluster { centre: mean(&codes[run.clone()]), members: run.map(|at| at as u32).collect() }).into()
+    runs.map(|run| Cluster { centroid: mean(&codes[run.clone()]), members: run.map(|at| at as u32).collect() }).into()
 }

@@ -1,10 +1,10 @@
 //! [`divide`]: makes new lists of a long one, and corrects their borders with the lists around them.
 //!
-//! New centres change which centre is nearest, for the members of the old list and for those of its neighbours. Without moving them, recall
+//! New centroids change which centroid is nearest, for the members of the old list and for those of its neighbours. Without moving them, recall
 //! would fall with each division. See Xu et al., "SPFresh", SOSP 2023.
 
 use bytes::Bytes;
-use dstore_vectors::{Goal, Scan, decode, nearest_centre};
+use dstore_vectors::{Goal, Scan, decode, nearest_centroid};
 
 use super::codes::{METRIC, code_of, halve, mean};
 use super::list::{LEN_MAX, LEN_MIN, List};
@@ -22,15 +22,15 @@ const TESTED: usize = 128;
 /// No move leaves a list shorter, so that the next VREM does not dissolve it.
 const KEPT_MIN: usize = LEN_MIN + 8;
 
-/// A list with its centre.
+/// A list with its centroid.
 struct Cell {
-    centre: Bytes,
+    centroid: Bytes,
     list: List,
 }
 
 impl Cell {
     fn read(elements: &Elements<'_>, child: Child) -> Result<Cell, Stop> {
-        Ok(Cell { list: List::read(elements, child.id)?, centre: child.centre })
+        Ok(Cell { list: List::read(elements, child.id)?, centroid: child.centroid })
     }
 }
 
@@ -45,13 +45,13 @@ pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u3
     let mut homes = Vec::new();
     for part in halve(&codes, KEPT_MIN) {
         homes.extend(part.members.iter().map(|&at| (at as usize, cells.len())));
-        let child = tree.attach(elements, part.centre.into())?;
+        let child = tree.attach(elements, part.centroid.into())?;
         cells.push(Cell::read(elements, child)?);
     }
     reassign(&cells, &codes, &mut homes);
     for (at, home) in homes {
-        let Cell { centre, list } = &mut cells[home];
-        list.push(elements, centre, members[at], codes[at]);
+        let Cell { centroid, list } = &mut cells[home];
+        list.push(elements, centroid, members[at], codes[at]);
     }
     let (neighbours, new) = cells.split_at_mut(first_new);
     for cell in new {
@@ -63,24 +63,27 @@ pub(super) fn divide(tree: &mut Tree, elements: &mut Elements<'_>, members: &[u3
     Ok(())
 }
 
-fn neighbours(tree: &Tree, elements: &Elements<'_>, centre: &[u8]) -> Result<Vec<Cell>, Stop> {
-    let mut walk = tree.walk(&decode(centre));
+fn neighbours(tree: &Tree, elements: &Elements<'_>, centroid: &[u8]) -> Result<Vec<Cell>, Stop> {
+    let mut walk = tree.walk(&decode(centroid));
     let mut lists = Vec::from_iter(walk.next_leaves(elements, NEIGHBOUR_CANDIDATES)?.iter().flat_map(Node::children));
-    lists.sort_by_cached_key(|list| walk.rank(&list.centre));
+    lists.sort_by_cached_key(|list| walk.rank(&list.centroid));
     lists.truncate(NEIGHBOURS.min(NEIGHBOUR_DIMS_MAX / elements.settings.dim));
     lists.into_iter().map(|list| Cell::read(elements, list)).collect()
 }
 
 /// `homes` has the place of each code, with that of its list. Changes the list to the nearest one, where the lengths allow it.
 fn reassign(cells: &[Cell], codes: &[&[u8]], homes: &mut [(usize, usize)]) {
-    let centres = Vec::from_iter(cells.iter().map(|cell| &cell.centre[..]));
+    let centroids = Vec::from_iter(cells.iter().map(|cell| &cell.centroid[..]));
     let mut lens = Vec::from_iter(cells.iter().map(|cell| cell.list.len()));
     for &(_, home) in homes.iter() {
         lens[home] += 1;
     }
     for (at, home) in homes {
-        let nearest = nearest_centre(codes[*at], &centres);
-        if lens[*home] > KEPT_MIN && lens[nearest] < LEN_MAX && prefers(codes[*at], centres[nearest], centres[*home]) {
+        let nearest = nearest_centroid(codes[*at], &centroids);
+        if lens[*home] > KEPT_MIN
+            && lens[nearest] < LEN_MAX
+            && prefers(codes[*at], centroids[nearest], centroids[*home])
+        {
             lens[*home] -= 1;
             lens[nearest] += 1;
             *home = nearest;
@@ -89,15 +92,15 @@ fn reassign(cells: &[Cell], codes: &[&[u8]], homes: &mut [(usize, usize)]) {
 }
 
 /// False for a tie, so that equal vectors stay where they are.
-fn prefers(code: &[u8], other_centre: &[u8], own_centre: &[u8]) -> bool {
-    nearest_centre(code, &[own_centre, other_centre]) == 1
+fn prefers(code: &[u8], other_centroid: &[u8], own_centroid: &[u8]) -> bool {
+    nearest_centroid(code, &[own_centroid, other_centroid]) == 1
 }
 
 /// Moves elements from the neighbours to a new list. Their 1-bit codes tell which are worth reading.
 fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell]) -> Result<(), Stop> {
-    let mut scan = Scan::new(&decode(&new.centre), METRIC, Goal::Nearest { count: TESTED, effort: NEIGHBOURS });
+    let mut scan = Scan::new(&decode(&new.centroid), METRIC, Goal::Nearest { count: TESTED, effort: NEIGHBOURS });
     for (source, neighbour) in (0..).zip(neighbours.iter()) {
-        scan.add_centres(source, &neighbour.centre);
+        scan.add_centroids(source, &neighbour.centroid);
     }
     while let Some(next) = scan.next_list() {
         scan.read(neighbours[next.source as usize].list.blocks(), &mut |_| true);
@@ -111,9 +114,9 @@ fn attract(elements: &mut Elements<'_>, new: &mut Cell, neighbours: &mut [Cell])
         }
         let code = code_of(elements, candidate.id)
             .inspect_err(|_| elements.look_ahead(candidates.by_ref().map(|next| next.id)))?;
-        if prefers(&code, &new.centre, &old.centre) {
+        if prefers(&code, &new.centroid, &old.centroid) {
             old.list.remove(elements, candidate.id)?;
-            new.list.push(elements, &new.centre, candidate.id, &code);
+            new.list.push(elements, &new.centroid, candidate.id, &code);
         }
     }
     Ok(())

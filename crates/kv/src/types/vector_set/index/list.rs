@@ -1,4 +1,4 @@
-//! [`List`]: the 1-bit codes of the elements around one centre.
+//! [`List`]: the 1-bit codes of the elements around one centroid.
 //!
 //! ```text
 //! table Lists     list (u32) | page (u8)     blocks of `dstore_vectors`; every page but the last is full
@@ -73,8 +73,8 @@ impl List {
     }
 
     /// Adds an element, and notes its place.
-    pub(super) fn push(&mut self, elements: &mut Elements<'_>, centre: &[u8], element: u32, code: &[u8]) {
-        self.writer.get_or_insert_with(|| ListWriter::new(centre, METRIC)).push(element, code, &mut self.blocks);
+    pub(super) fn push(&mut self, elements: &mut Elements<'_>, centroid: &[u8], element: u32, code: &[u8]) {
+        self.writer.get_or_insert_with(|| ListWriter::new(centroid, METRIC)).push(element, code, &mut self.blocks);
         self.len += 1;
         elements.put(Table::Places, element, &[&self.id.to_be_bytes()]);
     }

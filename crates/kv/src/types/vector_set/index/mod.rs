@@ -1,6 +1,6 @@
 //! [`Index`]: finds the elements that may be near a vector, without reading the others.
 //!
-//! A small set has no index. Otherwise each element is in exactly one [`list`], usually that of the nearest centre, and the centres are in
+//! A small set has no index. Otherwise each element is in exactly one [`list`], usually that of the nearest centroid, and the centroids are in
 //! a [`tree`]. A command leaves every list with [`LEN_MIN`] to [`LEN_MAX`] elements.
 
 mod codes;
@@ -10,7 +10,7 @@ mod tree;
 
 use std::ops::ControlFlow;
 
-use dstore_vectors::{Candidate, Goal, Scan, decode, nearest_centre};
+use dstore_vectors::{Candidate, Goal, Scan, decode, nearest_centroid};
 
 use self::codes::{METRIC, code_of, point};
 use self::division::divide;
@@ -21,9 +21,9 @@ use super::elements::Elements;
 use crate::eval::stop::Stop;
 use crate::types::collection::records::Table;
 
-/// An insertion compares the centres of so many lists. A search begins with twice as many.
+/// An insertion compares the centroids of so many lists. A search begins with twice as many.
 const COMPARED_LISTS: usize = 256;
-/// A search compares so many more centres for each list that it reads. A centre takes about a fiftieth of a list's time.
+/// A search compares so many more centroids for each list that it reads. A centroid takes about a fiftieth of a list's time.
 const COMPARED_EACH: usize = 16;
 /// A search fails if a list is absent, but first [looks ahead](Elements::look_ahead) until so many are.
 const ABSENT_LISTS_MAX: usize = 64;
@@ -48,7 +48,7 @@ impl Index {
         Tree::decode(fields).map(|tree| Index { tree })
     }
 
-    /// The levels of centres; 0 if the set has no index.
+    /// The levels of centroids; 0 if the set has no index.
     pub(super) fn height(&self) -> u8 {
         self.tree.height()
     }
@@ -65,10 +65,10 @@ impl Index {
         }
         let code = code_of(elements, id)?;
         let leaves = self.tree.walk(&decode(&code)).next_leaves(elements, COMPARED_LISTS)?;
-        let (lists, centres): (Vec<_>, Vec<_>) = leaves.iter().flat_map(Node::entries).unzip();
-        let nearest = nearest_centre(&code, &centres);
+        let (lists, centroids): (Vec<_>, Vec<_>) = leaves.iter().flat_map(Node::entries).unzip();
+        let nearest = nearest_centroid(&code, &centroids);
         let mut list = List::read(elements, lists[nearest])?;
-        list.push(elements, centres[nearest], id, &code);
+        list.push(elements, centroids[nearest], id, &code);
         if list.len() <= LEN_MAX {
             list.store(elements);
             return Ok(());
@@ -109,12 +109,12 @@ impl Index {
         let point = point(origin, elements.settings);
         let (mut scan, mut walk) = (Scan::new(&point, METRIC, goal), self.tree.walk(&point));
         scan.widen(EXTRA_DEVIATIONS);
-        // The source of a leaf's centres is the place of its first list here.
+        // The source of a leaf's centroids is the place of its first list here.
         let (mut lists, mut wanted, mut absent) = (Vec::new(), 2 * COMPARED_LISTS, 0);
         let mut verdict = Ok(ControlFlow::Continue(true));
         while absent < ABSENT_LISTS_MAX && matches!(verdict, Ok(ControlFlow::Continue(_))) {
             for leaf in walk.next_leaves(elements, wanted.saturating_sub(lists.len()))? {
-                scan.add_centres(lists.len() as u32, &leaf.centres);
+                scan.add_centroids(lists.len() as u32, &leaf.centroids);
                 lists.extend(leaf.entries().map(|(id, _)| id));
             }
             wanted += COMPARED_EACH;

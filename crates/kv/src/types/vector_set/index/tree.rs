@@ -1,12 +1,12 @@
-//! [`Tree`]: the centres of all lists, grouped by similarity. Like a B-tree, it grows at its root.
+//! [`Tree`]: the centroids of all lists, grouped by similarity. Like a B-tree, it grows at its root.
 //!
 //! ```text
 //! in the head      height (u8) | root (u32) | last id (u32)
-//! table Centres    node (u32)            the id of each child (u32) | the centre of each child
+//! table Centroids    node (u32)            the id of each child (u32) | the centroid of each child
 //! table Parents    list or node (u32)    node (u32)
 //! ```
 //!
-//! The children of a *leaf* are lists. The centre of a list never changes. That of a node is the mean of its children's centres.
+//! The children of a *leaf* are lists. The centroid of a list never changes. That of a node is the mean of its children's centroids.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -22,9 +22,9 @@ use crate::types::vector_set::elements::Elements;
 const ID_BYTES: usize = 4;
 /// The record cache takes no larger node.
 const NODE_BYTES: usize = 64 << 10;
-/// Above the leaves, a walk has compared so many centres of a level before it takes one, and so many more for each that it took.
-const UPPER_CENTRES_MIN: usize = 256;
-const UPPER_CENTRES_EACH: usize = 8;
+/// Above the leaves, a walk has compared so many centroids of a level before it takes one, and so many more for each that it took.
+const UPPER_CENTROIDS_MIN: usize = 256;
+const UPPER_CENTROIDS_EACH: usize = 8;
 
 /// A node with more children is divided.
 fn children_max(dim: usize) -> usize {
@@ -35,26 +35,26 @@ fn children_max(dim: usize) -> usize {
 #[derive(Clone)]
 pub(super) struct Child {
     pub(super) id: u32,
-    pub(super) centre: Bytes,
+    pub(super) centroid: Bytes,
 }
 
 /// A stored node. It has at least one child.
 pub(super) struct Node {
     id: u32,
     ids: Bytes,
-    pub(super) centres: Bytes,
+    pub(super) centroids: Bytes,
 }
 
 impl Node {
-    /// Reads a node, and counts the work of comparing its centres.
+    /// Reads a node, and counts the work of comparing its centroids.
     fn read(elements: &Elements<'_>, id: u32) -> Result<Node, Stop> {
         let child_bytes = ID_BYTES + code_bytes(elements.settings.dim);
-        let mut record = elements.records.get_unread(Table::Centres, &id.to_be_bytes())?.unwrap_or_default();
+        let mut record = elements.records.get_unread(Table::Centroids, &id.to_be_bytes())?.unwrap_or_default();
         if record.is_empty() || !record.len().is_multiple_of(child_bytes) {
             return Err(elements.corrupt());
         }
         elements.spend(Scan::work(record.len()))?;
-        Ok(Node { id, ids: record.split_to(record.len() / child_bytes * ID_BYTES), centres: record })
+        Ok(Node { id, ids: record.split_to(record.len() / child_bytes * ID_BYTES), centroids: record })
     }
 
     fn len(&self) -> usize {
@@ -65,20 +65,20 @@ impl Node {
         u32::from_be_bytes(self.ids.as_chunks().0[at])
     }
 
-    /// The id and centre of each child.
+    /// The id and centroid of each child.
     pub(super) fn entries(&self) -> impl Iterator<Item = (u32, &[u8])> {
-        (0..self.len()).map(|at| self.child_id(at)).zip(self.centres.chunks_exact(self.centres.len() / self.len()))
+        (0..self.len()).map(|at| self.child_id(at)).zip(self.centroids.chunks_exact(self.centroids.len() / self.len()))
     }
 
     pub(super) fn children(&self) -> Vec<Child> {
-        self.entries().map(|(id, centre)| Child { id, centre: self.centres.slice_ref(centre) }).collect()
+        self.entries().map(|(id, centroid)| Child { id, centroid: self.centroids.slice_ref(centroid) }).collect()
     }
 }
 
 fn put_node(elements: &mut Elements<'_>, id: u32, children: &[Child]) {
     let ids = Vec::from_iter(children.iter().flat_map(|child| child.id.to_be_bytes()));
-    let parts = std::iter::once(&ids[..]).chain(children.iter().map(|child| &child.centre[..]));
-    elements.put(Table::Centres, id, &Vec::from_iter(parts));
+    let parts = std::iter::once(&ids[..]).chain(children.iter().map(|child| &child.centroid[..]));
+    elements.put(Table::Centroids, id, &Vec::from_iter(parts));
 }
 
 fn put_parent(elements: &mut Elements<'_>, child: u32, parent: u32) {
@@ -131,20 +131,20 @@ impl Tree {
         }
     }
 
-    /// Adds the centre of a new list to the nearest leaf.
-    pub(super) fn attach(&mut self, elements: &mut Elements<'_>, centre: Bytes) -> Result<Child, Stop> {
-        let (leaf, mut children) = match self.walk(&decode(&centre)).next_leaf(elements)? {
+    /// Adds the centroid of a new list to the nearest leaf.
+    pub(super) fn attach(&mut self, elements: &mut Elements<'_>, centroid: Bytes) -> Result<Child, Stop> {
+        let (leaf, mut children) = match self.walk(&decode(&centroid)).next_leaf(elements)? {
             Some(leaf) => (leaf.id, leaf.children()),
             None => (self.add_root(elements)?, Vec::new()),
         };
-        let child = Child { id: self.unused_id(elements)?, centre };
+        let child = Child { id: self.unused_id(elements)?, centroid };
         put_parent(elements, child.id, leaf);
         children.push(child.clone());
         self.store(elements, leaf, children)?;
         Ok(child)
     }
 
-    /// Removes the centre of a list.
+    /// Removes the centroid of a list.
     pub(super) fn detach(&mut self, elements: &mut Elements<'_>, list: u32) -> Result<(), Stop> {
         let (leaf, children) = siblings(elements, list)?;
         elements.remove(Table::Parents, list);
@@ -165,15 +165,15 @@ impl Tree {
             true => (self.add_root(elements)?, Vec::new()),
             false => siblings(elements, id)?,
         };
-        let centres = Vec::from_iter(children.iter().map(|child| &child.centre[..]));
+        let centroids = Vec::from_iter(children.iter().map(|child| &child.centroid[..]));
         if fits && !children.is_empty() {
             put_node(elements, id, &children);
-            siblings.push(Child { id, centre: mean(&centres).into() });
+            siblings.push(Child { id, centroid: mean(&centroids).into() });
             return self.store(elements, parent, siblings);
         }
-        elements.remove(Table::Centres, id);
+        elements.remove(Table::Centroids, id);
         elements.remove(Table::Parents, id);
-        for part in if fits { Vec::new() } else { halve(&centres, centres.len() / 6) } {
+        for part in if fits { Vec::new() } else { halve(&centroids, centroids.len() / 6) } {
             let node = self.unused_id(elements)?;
             let members = Vec::from_iter(part.members.iter().map(|&at| children[at as usize].clone()));
             for member in &members {
@@ -181,7 +181,7 @@ impl Tree {
             }
             put_node(elements, node, &members);
             put_parent(elements, node, parent);
-            siblings.push(Child { id: node, centre: part.centre.into() });
+            siblings.push(Child { id: node, centroid: part.centroid.into() });
         }
         self.store(elements, parent, siblings)
     }
@@ -189,14 +189,14 @@ impl Tree {
     /// A root with a single node below it gives way to that node.
     fn store_root(&mut self, elements: &mut Elements<'_>, mut children: Vec<Child>) -> Result<(), Stop> {
         while self.height > 1 && children.len() == 1 {
-            elements.remove(Table::Centres, self.root);
+            elements.remove(Table::Centroids, self.root);
             self.root = children[0].id;
             self.height -= 1;
             elements.remove(Table::Parents, self.root);
             children = Node::read(elements, self.root)?.children();
         }
         if children.is_empty() {
-            elements.remove(Table::Centres, self.root);
+            elements.remove(Table::Centroids, self.root);
             self.height = 0;
         } else {
             put_node(elements, self.root, &children);
@@ -223,16 +223,16 @@ pub(super) struct Walk {
 
 #[derive(Default)]
 struct Level {
-    /// The nodes whose centres were compared: their ranks and ids.
+    /// The nodes whose centroids were compared: their ranks and ids.
     waiting: BinaryHeap<Reverse<(u64, u32)>>,
     taken: usize,
 }
 
 impl Walk {
-    /// A number that grows with the distance of a centre.
-    pub(super) fn rank(&self, centre: &[u8]) -> u64 {
+    /// A number that grows with the distance of a centroid.
+    pub(super) fn rank(&self, centroid: &[u8]) -> u64 {
         // Floats without a sign sort as their bits do.
-        self.estimator.bounds(centre).map_or(u64::MAX, |bounds| (bounds.low + bounds.high).abs().to_bits())
+        self.estimator.bounds(centroid).map_or(u64::MAX, |bounds| (bounds.low + bounds.high).abs().to_bits())
     }
 
     fn next_leaf(&mut self, elements: &Elements<'_>) -> Result<Option<Node>, Stop> {
@@ -253,11 +253,11 @@ impl Walk {
 
     fn next_node(&mut self, elements: &Elements<'_>, level: usize) -> Result<Option<Node>, Stop> {
         let Some(&Level { taken, .. }) = self.levels.get(level) else { return Ok(None) };
-        while self.levels[level].waiting.len() < UPPER_CENTRES_MIN + UPPER_CENTRES_EACH * taken
+        while self.levels[level].waiting.len() < UPPER_CENTROIDS_MIN + UPPER_CENTROIDS_EACH * taken
             && let Some(parent) = self.next_node(elements, level + 1)?
         {
-            for (id, centre) in parent.entries() {
-                let rank = self.rank(centre);
+            for (id, centroid) in parent.entries() {
+                let rank = self.rank(centroid);
                 self.levels[level].waiting.push(Reverse((rank, id)));
             }
         }
@@ -305,9 +305,9 @@ mod tests {
             if lists.len() == 100 {
                 tree.last_id = u32::MAX;
             }
-            let mut centre = Vec::new();
-            dstore_vectors::encode(&[lists.len() as f64, 1.0], METRIC, &mut centre);
-            lists.push(tree.attach(elements, centre.into()).ok().unwrap().id);
+            let mut centroid = Vec::new();
+            dstore_vectors::encode(&[lists.len() as f64, 1.0], METRIC, &mut centroid);
+            lists.push(tree.attach(elements, centroid.into()).ok().unwrap().id);
         }
         while !lists.is_empty() {
             let leaves = tree.walk(&[0.0, 1.0]).next_leaves(elements, usize::MAX).ok().unwrap();
@@ -321,7 +321,7 @@ mod tests {
             }
         }
         assert_eq!(tree.height, 0);
-        for table in [Table::Centres, Table::Parents] {
+        for table in [Table::Centroids, Table::Parents] {
             let all = (Bound::Unbounded, Bound::Unbounded);
             elements
                 .records
