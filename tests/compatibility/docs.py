@@ -42,7 +42,7 @@ class Names:
         rules = re.findall(r"(?m)^([\w -]+):(?!=)", (root / "Makefile").read_text())
         self.targets = {target for rule in rules for target in rule.split()}
         # Pages on internals also name items of the code, and flags of the test programs.
-        patterns = ("crates/**/*.rs", "benches/**/*.rs", "tests/**/*.rs", "scripts/*", "Makefile")
+        patterns = ("crates/**/*.rs", "tools/**/*.rs", "benches/**/*.rs", "tests/**/*.rs", "scripts/*", "Makefile")
         sources = " ".join(path.read_text() for pattern in patterns for path in root.glob(pattern) if path.is_file())
         self.in_sources = set(re.findall(r"--[\w-]+|\w+", sources))
 

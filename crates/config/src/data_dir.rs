@@ -4,7 +4,7 @@
 //! DIR/IDENTITY      which node of which cluster this is, and the feature level that it needs; see crate::identity
 //! DIR/KEY           the node's private key, in hexadecimal digits
 //! DIR/INCARNATION   the number of the last process that used the directory, in decimal; see next_incarnation
-//! DIR/STARTS        the latest starts; see crate::history
+//! DIR/STARTS        the latest starts; see the server's history.rs
 //! DIR/WITNESSED     how far the logs of its peers were seen
 //! DIR/OUTDATED      only if the directory went back in time or was declared lost, until its node has joined again
 //! DIR/outdated-ID/  the data directory of that former node, after it has joined again
@@ -33,12 +33,12 @@ use crate::{clock, random};
 
 const IDENTITY: &str = "IDENTITY";
 const INCARNATION: &str = "INCARNATION";
-/// See the [module](self).
+/// The name of the file with the node's private key.
 pub const KEY: &str = "KEY";
 const LOCK: &str = "LOCK";
 /// See the [module](self).
-pub const SECRET: &str = "SECRET";
-/// See the [module](self).
+pub(crate) const SECRET: &str = "SECRET";
+/// The name of the file with the node's zone.
 pub const ZONE: &str = "ZONE";
 
 /// Files that an interrupted first start may leave, and that file systems create in their root.
@@ -513,7 +513,7 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 }
 
 /// Makes the name of a file or directory durable.
-pub(crate) fn sync_parent(path: &Path) -> io::Result<()> {
+pub fn sync_parent(path: &Path) -> io::Result<()> {
     match path.parent() {
         Some(parent) if parent.as_os_str().is_empty() => sync_dir(Path::new(".")),
         Some(parent) => sync_dir(parent),

@@ -17,17 +17,30 @@
 //! For a node that joined, `contacts` replaces `founders`: the members at that time, including itself. The cluster's own
 //! records have the current members; here only the node's own address is kept up to date. A removed node has neither.
 //!
-//! [`crate::founding`] describes the transitions between standings.
+//! The server's `bootstrap` module describes the transitions between standings.
 
 pub use dstore_driver::node_text;
 use dstore_node::{AUTOMATIC_MAX, LEVEL};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
+use crate::random;
+
 /// The format of a data directory that needs this feature level. Programs up to level 14 read only format 2, so they refuse a
 /// directory with a higher level before they open its data.
 pub fn format_for(level: u32) -> u32 {
     if level > AUTOMATIC_MAX { 3 } else { 2 }
+}
+
+/// Creates the ids of a new node and a new cluster with only this founder.
+///
+/// # Errors
+///
+/// The system provides no random numbers.
+pub fn plan_alone(address: &str) -> anyhow::Result<(NodeId, Plan)> {
+    let node = NodeId(random::nonzero_u64()?);
+    let cluster = ClusterId(random::nonzero_u128()?);
+    Ok((node, Plan::alone(cluster, node, address)))
 }
 
 /// A node and its place in a cluster.

@@ -14,16 +14,17 @@ const SHARE_OF_UNKNOWN: u64 = 512 << 20;
 /// Memory that a node needs besides `memory_bytes_max`: the program, the newest log entries, messages for peers.
 const BESIDES_BYTES: u64 = 128 << 20;
 
-/// See the [module](self).
-pub(crate) struct Available {
-    pub(crate) bytes: u64,
+/// The memory that this process may use.
+pub struct Available {
+    /// The size of the machine's memory, or the limit of the control group.
+    pub bytes: u64,
     /// A control group has less than the machine.
-    pub(crate) is_limited: bool,
+    pub is_limited: bool,
 }
 
 impl Available {
     /// What to do, if a node with this `memory_bytes_max` may run out of memory.
-    pub(crate) fn advice_on(&self, budget: u64) -> Option<String> {
+    pub fn advice_on(&self, budget: u64) -> Option<String> {
         if budget + budget / 4 + BESIDES_BYTES <= self.bytes {
             return None;
         }
@@ -36,13 +37,13 @@ impl Available {
 }
 
 /// The memory that this process has now.
-pub(crate) fn resident_bytes() -> Option<u64> {
+pub fn resident_bytes() -> Option<u64> {
     let pages: u64 = read("/proc/self/statm")?.split(' ').nth(1)?.parse().ok()?;
     Some(pages * rustix::param::page_size() as u64)
 }
 
 /// The memory of the machine, or of this process's control group if that is less.
-pub(crate) fn available() -> Option<Available> {
+pub fn available() -> Option<Available> {
     let total = meminfo("MemTotal")?;
     let limit = read("/proc/self/cgroup")
         .and_then(|groups| cgroup_limit(&groups, Path::new("/sys/fs/cgroup"), &|path| read(path)));
@@ -68,12 +69,12 @@ fn share_of(available: u64) -> u64 {
 }
 
 /// The text of a small file of the kernel.
-pub(crate) fn read(path: impl AsRef<Path>) -> Option<String> {
+pub fn read(path: impl AsRef<Path>) -> Option<String> {
     Some(fs::read_to_string(path).ok()?.trim().to_owned())
 }
 
 /// A line of `/proc/meminfo`, in bytes.
-pub(crate) fn meminfo(name: &str) -> Option<u64> {
+pub fn meminfo(name: &str) -> Option<u64> {
     line(&read("/proc/meminfo")?, name)
 }
 

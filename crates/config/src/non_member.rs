@@ -16,8 +16,8 @@ use dstore_rpc::{
 };
 
 use crate::config::PeerAddress;
-use crate::ports::Told;
-use crate::{ports, random};
+use crate::ports::{self, Told};
+use crate::random;
 
 /// Time for one request, besides connecting.
 const TIMEOUT: Duration = Duration::from_secs(5);

@@ -25,7 +25,7 @@ pub fn meant(address: &str, answer: &str) -> Option<String> {
 
 /// The answer of a client port to a connection with the protocol for nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub(crate) enum Told {
     /// The node's address for peers.
     At(PeerAddress),
     /// The node has no port for peers.
@@ -33,7 +33,7 @@ pub enum Told {
 }
 
 /// Asks the node at `address` for its peer address. `None` if there is no such answer.
-pub fn ask_for_peers(address: &PeerAddress) -> Option<Told> {
+pub(crate) fn ask_for_peers(address: &PeerAddress) -> Option<Told> {
     let socket = address.address_to_dial().ok()?;
     let mut stream = TcpStream::connect_timeout(&socket, ANSWER_WITHIN).ok()?;
     stream.set_read_timeout(Some(ANSWER_WITHIN)).ok()?;

@@ -41,6 +41,18 @@ pub fn read_secret(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
     }
 }
 
+/// Reads a password file that may have changed.
+///
+/// # Errors
+///
+/// The file is unreadable, is no regular file, or is empty. An empty file is being written, and must never mean that no password is needed.
+pub fn reread_password(path: &Path) -> anyhow::Result<Vec<u8>> {
+    anyhow::ensure!(path.is_file(), "{} is no file", path.display());
+    let password = read_secret(path, "password")?;
+    anyhow::ensure!(!password.is_empty(), "{} is empty", path.display());
+    Ok(password)
+}
+
 /// Reads a private key in the PEM format, which ignores text around the key.
 ///
 /// # Errors
@@ -74,7 +86,7 @@ pub fn read_private(path: &Path, what: &str) -> anyhow::Result<Vec<u8>> {
 /// # Errors
 ///
 /// Others can; the message explains how to fix it.
-pub fn check_private(file: &File, path: &Path, what: &str) -> anyhow::Result<()> {
+pub(crate) fn check_private(file: &File, path: &Path, what: &str) -> anyhow::Result<()> {
     let metadata = file.metadata().with_context(|| format!("cannot look at the {what} {}", path.display()))?;
     let mode = metadata.permissions().mode() & 0o777;
     // Files of a service often belong to root and are readable for the service's group.

@@ -19,7 +19,7 @@ const PRIORITY: libc::c_int = 1;
 ///
 /// That is not allowed, or not safe. The thread runs as before.
 #[allow(unsafe_code)] // none of our libraries has a safe form
-pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
+pub fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
     // While it copies a large value, no client would be served.
     if std::thread::available_parallelism()?.get() == 1 {
         return Err(io::Error::other("there is only one processor"));
@@ -55,7 +55,7 @@ pub(crate) fn promote(thread: &JoinHandle<()>) -> io::Result<()> {
 /// # Errors
 ///
 /// As for [`promote`].
-pub(crate) fn probe() -> io::Result<()> {
+pub fn probe() -> io::Result<()> {
     let (_ends_it, ended) = mpsc::channel::<()>();
     promote(&std::thread::Builder::new().spawn(move || _ = ended.recv())?)
 }

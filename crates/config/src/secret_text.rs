@@ -1,12 +1,12 @@
 //! Which lines of a file with secrets or a password count. Comments, rulers, blank lines and a byte order mark do not.
 
 /// Removes the byte order mark of UTF-8.
-pub fn without_bom(bytes: &[u8]) -> &[u8] {
+pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }
 
 /// A line that counts.
-pub struct Line {
+pub(crate) struct Line {
     /// Its number in the file, from 1.
     pub number: usize,
     /// Its text, without surrounding white space.
@@ -15,14 +15,14 @@ pub struct Line {
 
 impl Line {
     /// The text before a comment at the end of the line: a `#` with white space before it.
-    pub fn before_comment(&self) -> &str {
+    pub(crate) fn before_comment(&self) -> &str {
         let mut before = self.text.match_indices('#').map(|(at, _)| &self.text[..at]);
         before.find(|before| before.ends_with(char::is_whitespace)).map_or(&self.text, str::trim_end)
     }
 }
 
 /// The lines that count. None if the file is no text, but random bytes.
-pub fn lines(bytes: &[u8]) -> Option<Vec<Line>> {
+pub(crate) fn lines(bytes: &[u8]) -> Option<Vec<Line>> {
     let text = from_utf16(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
     let trimmed = text.split('\n').map(|line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}'));
     let mut lines: Vec<(&str, usize)> = trimmed.zip(1..).filter(|(line, _)| !line.is_empty()).collect();
@@ -48,7 +48,7 @@ fn is_comment(line: &str) -> bool {
 }
 
 /// Decodes what Windows PowerShell writes. Random bytes may begin with the same mark, but are not mostly ASCII.
-pub fn from_utf16(bytes: &[u8]) -> Option<String> {
+pub(crate) fn from_utf16(bytes: &[u8]) -> Option<String> {
     // A lone zero is what is left of a line feed that was trimmed.
     let (units, [] | [0]) = bytes.as_chunks::<2>() else { return None };
     let unit = match units.first()? {

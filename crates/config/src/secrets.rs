@@ -21,7 +21,7 @@ const READ_AGAIN: Duration = Duration::from_secs(2);
 const SECRETS_MAX: usize = 8;
 
 /// Ends every message about a missing or invalid secret.
-pub const HOW_TO_MAKE_A_SECRET: &str =
+pub(crate) const HOW_TO_MAKE_A_SECRET: &str =
     "make one with: (umask 077; head -c 32 /dev/urandom | base64 > FILE), and copy it to all nodes";
 
 /// A new random secret.

@@ -5,16 +5,16 @@ use std::fmt::Write;
 use bytes::Bytes;
 
 /// Maximum size of a request's head: browsers with their cookies stay below it.
-pub const HEAD_BYTES_MAX: usize = 8192;
+pub(crate) const HEAD_BYTES_MAX: usize = 8192;
 
 /// Maximum size of a request's body: a name and a password.
-pub const BODY_BYTES_MAX: usize = 4096;
+pub(crate) const BODY_BYTES_MAX: usize = 4096;
 
 /// The same for a request about data. It holds the longest key, with five characters for each byte.
-pub const DATA_BODY_BYTES_MAX: usize = 384 << 10;
+pub(crate) const DATA_BODY_BYTES_MAX: usize = 384 << 10;
 
 /// The paths of the requests about data.
-pub const DATA_PREFIX: &str = "/console/data/";
+pub(crate) const DATA_PREFIX: &str = "/console/data/";
 
 /// Where a `POST` may go.
 const POST_PREFIX: &str = "/console/";
@@ -52,7 +52,7 @@ pub struct Request {
 
 /// Why a request is refused. The connection is closed afterwards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub(crate) enum Refusal {
     /// It is not HTTP/1, or has a body that it should not have.
     Malformed,
     /// It is neither a `GET` nor a `POST` for the console.
@@ -63,7 +63,7 @@ pub enum Refusal {
 
 impl Refusal {
     /// The error response.
-    pub fn response(self) -> Response {
+    pub(crate) fn response(self) -> Response {
         match self {
             Refusal::Malformed => Response::text(400, "this is no HTTP/1 request that is understood here\n"),
             Refusal::Method => Response::text(405, "only GET\n"),
@@ -77,7 +77,7 @@ impl Refusal {
 /// # Errors
 ///
 /// See [`Refusal`].
-pub fn decode(input: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
+pub(crate) fn decode(input: &[u8]) -> Result<Option<(Request, usize)>, Refusal> {
     let Some(end) = input.windows(4).position(|window| window == b"\r\n\r\n") else {
         return if input.len() >= HEAD_BYTES_MAX { Err(Refusal::TooLarge) } else { Ok(None) };
     };
@@ -163,7 +163,7 @@ impl Response {
     }
 
     /// The response head, which is sent before the body.
-    pub fn head(&self, keep_alive: bool) -> Vec<u8> {
+    pub(crate) fn head(&self, keep_alive: bool) -> Vec<u8> {
         let reason = match self.status {
             200 => "OK",
             400 => "Bad Request",

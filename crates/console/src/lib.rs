@@ -6,16 +6,16 @@
 //! | `/readyz` | 200 when clients can be sent here; 503 with the reason otherwise |
 //! | `/metrics` | all metrics, for Prometheus |
 //! | `/status` | the status of the node, as JSON |
-//! | `/` | the web console, see [`console`] |
+//! | `/` | the web console, see the module `pages` |
 //!
 //! The port has its own thread, which starts before the node opens its data. Once the node serves, the thread asks its loop for a
 //! [`Snapshot`], at most once per second however many requests there are. So every answer also proves that the loop works, at almost
 //! no cost to clients. These paths change nothing and tell no secrets, so they need no password. The
 //! console shows keys and values, so it does.
 
-mod console;
 mod http;
 mod metrics;
+mod pages;
 mod snapshot;
 
 use std::collections::BTreeMap;
@@ -32,11 +32,12 @@ use dstore_net::{
 };
 use dstore_node::{Attempt, LogIn, Viewer};
 
-pub use self::console::Audience;
-use self::console::{Console, Data, Step};
 use self::http::{DATA_BODY_BYTES_MAX, HEAD_BYTES_MAX, Refusal, Request, Response};
+pub use self::pages::Audience;
+use self::pages::{Console, Data, Step};
 pub use self::snapshot::Snapshot;
-#[cfg(test)]
+// For the server's tests, which read `/status`.
+#[doc(hidden)]
 pub use self::snapshot::sample;
 
 /// Maximum number of monitoring connections. Beyond it the oldest is closed; its client can reconnect.

@@ -17,10 +17,10 @@ use prometheus_client::registry::{Registry, Unit};
 use super::snapshot::{RangeSnapshot, Snapshot};
 
 /// The content type of the metrics.
-pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// Encodes all metrics of a snapshot. Each name begins with `dstore_`.
-pub fn encode(snapshot: &Snapshot) -> String {
+pub(crate) fn encode(snapshot: &Snapshot) -> String {
     let mut registry = Registry::with_prefix("dstore");
     registry.register_collector(Box::new(Metrics(snapshot.clone())));
     let mut page = String::new();
@@ -384,7 +384,7 @@ mod tests {
     #[test]
     fn every_metric_has_a_help_text_and_the_prefix_and_is_documented() {
         let page = encode(&sample());
-        let documentation = include_str!("../../../../docs/reference/metrics.md");
+        let documentation = include_str!("../../../docs/reference/metrics.md");
         for line in page.lines().filter(|line| *line != "# EOF") {
             let words: Vec<&str> = line.splitn(4, ' ').collect();
             if line.starts_with('#') {

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use dstore_client::placement::Placement;
+use dstore_config::identity::node_text;
 use dstore_driver::DriverStatus;
 use dstore_node::{
     CertificateExpiry, Databases, IndexOverview, MemberStatus, NodeStatus, RangeStatus, SYSTEM_RANGE,
@@ -11,9 +13,6 @@ use dstore_resp::Kind;
 use dstore_rpc::NodeId;
 use dstore_storage::PowerHistogram;
 use serde::Serialize;
-
-use crate::cluster::placement::Placement;
-use crate::identity::node_text;
 
 /// A node that is at most this many entries behind is ready for clients: it catches up within a heartbeat.
 const BEHIND_MAX: u64 = 1000;
@@ -195,13 +194,13 @@ pub struct MemberSnapshot {
 }
 
 impl Snapshot {
-    /// The snapshot for a node's status.
-    pub fn of(driver: &DriverStatus) -> Snapshot {
+    /// The snapshot for a node's status. `version` is the version of the program.
+    pub fn of(driver: &DriverStatus, version: &'static str) -> Snapshot {
         // It is served without a password.
         let mut placement = driver.placement.as_ref().map(Placement::of);
         placement.iter_mut().for_each(|placement| placement.crossings.hide_keys(|_, _| false));
         let own = Snapshot {
-            version: env!("CARGO_PKG_VERSION"),
+            version,
             cluster: driver.identity.cluster.to_string(),
             node: node_text(driver.identity.node),
             incarnation: dstore_node::start_count(driver.identity.incarnation.0),
@@ -226,7 +225,7 @@ impl Snapshot {
     /// # Errors
     ///
     /// The reason if it does not.
-    pub fn health(&self) -> Result<(), String> {
+    pub(crate) fn health(&self) -> Result<(), String> {
         match &self.fatal {
             Some(why) => Err(format!("stopping: {why}")),
             None => Ok(()),
@@ -239,7 +238,7 @@ impl Snapshot {
     /// # Errors
     ///
     /// The reason if they may not.
-    pub fn readiness(&self) -> Result<(), String> {
+    pub(crate) fn readiness(&self) -> Result<(), String> {
         self.health()?;
         if self.leaving {
             return Err("this node is being removed from its cluster".to_owned());
@@ -266,12 +265,12 @@ impl Snapshot {
 
 impl Snapshot {
     /// The ranges with user data.
-    pub fn user_ranges(&self) -> impl Iterator<Item = &RangeSnapshot> {
+    pub(crate) fn user_ranges(&self) -> impl Iterator<Item = &RangeSnapshot> {
         self.ranges.iter().filter(|range| range.is_user)
     }
 
     /// Warnings about a node that is ready.
-    pub fn remarks(&self) -> Vec<String> {
+    pub(crate) fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         if self.disk_stalled {
             remarks.push("the disk does not respond".to_owned());
@@ -378,7 +377,6 @@ fn range(range: &RangeStatus) -> RangeSnapshot {
     }
 }
 
-#[cfg(test)]
 fn sample_databases() -> Databases {
     let quota = |bytes, bytes_max, policy: &str| dstore_node::QuotaOverview {
         bytes: Some(bytes),
@@ -404,7 +402,6 @@ fn sample_databases() -> Databases {
 }
 
 /// A healthy node.
-#[cfg(test)]
 pub fn sample() -> Snapshot {
     let range = |range, is_user| RangeSnapshot {
         range,

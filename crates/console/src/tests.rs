@@ -22,8 +22,8 @@ impl Application for Node {
         self.looks += 1;
         let news = match question {
             Question::Snapshot => News::Snapshot(Box::new(snapshot::sample())),
-            Question::Overview(..) => News::Overview(Box::new(console::tests::cluster())),
-            Question::LogIn(id, attempt) => News::LogIn(id, console::tests::log_in(&attempt)),
+            Question::Overview(..) => News::Overview(Box::new(pages::tests::cluster())),
+            Question::LogIn(id, attempt) => News::LogIn(id, pages::tests::log_in(&attempt)),
             Question::Visit(_) => return,
         };
         desk.post(news).unwrap();

@@ -6,7 +6,7 @@
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
 
-use crate::memory::resident_bytes;
+use dstore_config::memory::resident_bytes;
 
 /// 4096 is jemalloc's `MALLCTL_ARENAS_ALL`.
 const PURGE_ALL: &CStr = c"arena.4096.purge";

@@ -7,20 +7,13 @@ use std::process::ExitCode;
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use dstore_config::terminal::say;
+use dstore_config::tls::issue::issue;
+use dstore_config::{ByteSize, RedisConf, Settings, private};
+use dstore_ctl::{Bench, ClusterCommand, Doctor, Import, demo};
+use dstore_restore::{Backup, DebugCommand, Export, Restore, Undo};
 
-use crate::backup::Backup;
-use crate::bench::Bench;
-use crate::cluster::command::ClusterCommand;
-use crate::config::{ByteSize, RedisConf, Settings};
-use crate::console::say;
-use crate::debug::DebugCommand;
-use crate::doctor::Doctor;
-use crate::export::Export;
-use crate::import::Import;
-use crate::restore::Restore;
-use crate::tls::issue::issue;
-use crate::undo::Undo;
-use crate::{audit, demo, journal, private, run};
+use crate::{VERSION, audit, logging, run};
 
 /// A strongly consistent key-value store that speaks the Redis protocol.
 #[derive(Parser)]
@@ -262,7 +255,7 @@ pub fn main() -> anyhow::Result<ExitCode> {
         Command::Start(start) => start.run().map(|()| ExitCode::SUCCESS),
         Command::Demo(demo) => demo.run().map(|()| ExitCode::SUCCESS),
         Command::Import(import) => import.run(),
-        Command::Doctor(doctor) => doctor.run(),
+        Command::Doctor(doctor) => doctor.run(VERSION),
         Command::Bench(bench) => bench.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
@@ -315,7 +308,7 @@ impl Start {
         let file = self.config.map(|path| Settings::read(&path)).transpose()?;
         let config = self.settings.or(file.unwrap_or_default()).resolve()?;
         let audit = config.audit_log.as_deref().map(audit::open).transpose()?;
-        journal::begin(config.log_level, audit);
+        logging::format::begin(config.log_level, audit);
         if let Err(error) = hidden {
             tracing::warn!(
                 "every user of this machine can read the password of --requirepass: use --requirepass-file ({error})"

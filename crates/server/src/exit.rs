@@ -1,10 +1,10 @@
 //! How the program ends: its exit codes, and its last line on standard error.
 
+use dstore_config::data_dir::DataDirError;
+use dstore_config::terminal::printable;
 use dstore_driver::Fatal;
 
-use crate::console::printable;
-use crate::data_dir::DataDirError;
-use crate::founding::CannotRejoin;
+use crate::bootstrap::CannotRejoin;
 
 /// Exit code of a node that could not start or was configured wrongly.
 pub const EXIT_REFUSED: u8 = 1;
@@ -61,9 +61,4 @@ pub fn exit_code(cause: &(dyn std::error::Error + 'static)) -> Option<u8> {
     let directory = cause.downcast_ref::<DataDirError>().is_some_and(DataDirError::is_of_disk);
     // A core that does not start has found damaged data.
     (log || engine || directory || cause.is::<dstore_node::NodeError>()).then_some(EXIT_FATAL)
-}
-
-#[allow(clippy::print_stderr)]
-pub fn complain(line: &str) {
-    eprintln!("dstore: {line}");
 }

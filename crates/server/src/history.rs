@@ -17,14 +17,13 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::thread::{self, Thread};
 
 use anyhow::Context;
+use dstore_config::data_dir::{DataDir, DataDirError, write_beside};
+use dstore_config::identity::node_text;
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::{DiskPoint, History, Witnessed};
 use dstore_rpc::Identity;
 use dstore_storage::{Log, LogError};
-
-use crate::data_dir::{DataDir, DataDirError, write_beside};
-use crate::identity::node_text;
 
 const STARTS: &str = "STARTS";
 const WITNESSED: &str = "WITNESSED";

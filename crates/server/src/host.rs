@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_config::data_dir::DataDir;
+use dstore_config::tls::Certificates;
+use dstore_config::{memory, secrets};
 use dstore_node::{CertificateExpiry, Host, LogUse, Scratch, Usage};
 use dstore_rpc::Secrets;
 use dstore_storage::Log;
 
-use crate::data_dir::DataDir;
 use crate::scratch::DiskScratch;
-use crate::tls::Certificates;
-use crate::{memory, secrets};
 
 /// This process.
 pub struct Process {

@@ -3,9 +3,8 @@
 //! The allocator asks the kernel for huge pages. Some of them are always mostly empty, which costs about 15 MiB. Only a much larger node
 //! gains from them. So the process refuses them until it has grown. The thread that watches the disk looks at its size once a second.
 
+use dstore_config::memory::resident_bytes;
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
-
-use crate::memory::resident_bytes;
 
 /// From this size on, the process takes huge pages.
 const RESIDENT_BYTES_MIN: u64 = 64 << 20;

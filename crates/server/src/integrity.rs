@@ -1,12 +1,11 @@
 //! Checks at a start that data, log and key belong together, before anything of the data is changed or deleted.
 
 use anyhow::{Context, ensure};
+use dstore_config::data_dir::{DataDir, KEY};
 use dstore_node::offline::{check_log, is_known_by_another_key};
 use dstore_rpc::NodeId;
 use dstore_storage::{Log, MemoryEngine, MemoryLog, Reader, SegmentLog};
 use dstore_storage_rocksdb::Checked;
-
-use crate::data_dir::{DataDir, KEY};
 
 /// Opens the log with `open`, and refuses it unless it continues the data.
 ///

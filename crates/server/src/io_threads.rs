@@ -4,11 +4,11 @@ use std::io;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use dstore_config::clock;
 use dstore_driver::{IoParts, IoThread, Mail, Orders};
 use dstore_net::sys::os::OsPoller;
 use dstore_net::{EventLoop, LoopError, Mailbox};
 
-use crate::clock;
 use crate::workers::SharedEngine;
 
 /// How often a thread that is ahead of the loop looks again.

@@ -1,13 +1,12 @@
 //! [`Machine`]: the platform of a node's driver in production: the machine's clocks, RocksDB, and threads.
 
+use dstore_config::{PeerAddress, clock};
 use dstore_driver::{Job, Mail, Platform};
 use dstore_net::{Mailbox, Target};
 use dstore_node::{Now, Witnessed};
 use dstore_rpc::service::{Incoming, Origin, Outcome};
 
-use crate::clock;
-use crate::config::PeerAddress;
-use crate::founding::Founders;
+use crate::bootstrap::Founders;
 use crate::history::WitnessFile;
 use crate::workers::{SharedEngine, Workers};
 

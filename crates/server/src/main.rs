@@ -1,67 +1,43 @@
-//! The `dstore` binary: its command line, its configuration, and the threads of a node.
+//! The `dstore` binary: its command line, and the bootstrap and threads of a node.
 //!
-//! The only place that selects real sockets, disks, clocks and random seeds. `cli` parses the command line, `founding`
+//! It gives a node its real sockets, disks, clocks and random seeds. `cli` parses the command line, `bootstrap`
 //! makes the node a member of a cluster, `run` assembles and stops it, `machine` is the platform for its driver
 //! (`dstore-driver`), and `workers` are the threads that block on the disk.
 
 // A binary has no public API: `pub` here only affects its own modules.
 #![allow(unreachable_pub)]
 
-mod admin;
 mod allocator;
 mod audit;
-mod backup;
-mod bench;
+mod bootstrap;
 mod cli;
-mod clock;
-mod cluster;
-mod config;
-mod console;
-mod data_dir;
-mod debug;
-mod demo;
-mod descriptors;
-mod doctor;
 mod exit;
-mod export;
-mod founding;
 mod history;
 mod host;
 mod huge_pages;
-mod identity;
-mod import;
 mod integrity;
 mod io_threads;
-mod journal;
 mod kubernetes;
+mod logging;
 mod machine;
-mod memory;
-mod non_member;
 mod password_file;
-mod ports;
-mod private;
-mod progress;
-mod quotas;
-mod random;
-mod realtime;
 mod reclaim;
 mod removed;
 mod restart;
-mod restore;
 mod run;
 mod scratch;
-mod secret_text;
-mod secrets;
-mod socket_file;
-mod space;
-mod tls;
-mod token;
-mod undo;
 mod workers;
 
 use std::process::ExitCode;
 
-use crate::exit::{EXIT_REFUSED, complain, end, exit_code, one_line};
+use dstore_config::private;
+use dstore_config::terminal::complain;
+
+use crate::exit::{EXIT_REFUSED, end, exit_code, one_line};
+use crate::logging::output::flush_lines;
+
+/// The version of the program. The other crates have the workspace's version, so they get this one as an argument.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// With the system's allocator, a fifth of the processor time of pipelined SETs was spent in it. RocksDB uses this one too.
 #[global_allocator]
@@ -80,12 +56,12 @@ pub static MALLOC_CONF: &[u8; 102] =
 fn main() -> ExitCode {
     match cli::main() {
         Ok(code) => {
-            console::flush_lines();
+            flush_lines();
             if code == ExitCode::SUCCESS { end(0) } else { code }
         }
         Err(error) => {
             let code = error.chain().find_map(exit_code).unwrap_or(EXIT_REFUSED);
-            console::flush_lines();
+            flush_lines();
             // Other threads may still log, and this line must be the last.
             let _stderr = std::io::stderr().lock();
             complain(&private::without_logins(&one_line(&error)));

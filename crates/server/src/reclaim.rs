@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use dstore_config::space::measure;
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::{NodeError, Space};
@@ -16,7 +17,6 @@ use dstore_storage::Engine;
 use dstore_storage_rocksdb::{Limits, Reclaimed, RocksEngine};
 
 use crate::removed::RemovedSpans;
-use crate::space::measure;
 use crate::workers::SharedEngine;
 
 /// Minimum time between attempts: each flush creates a file, which should be worth it.

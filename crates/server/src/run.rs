@@ -9,6 +9,16 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
+use dstore_config::clock::{self, random_u64};
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::node_text;
+use dstore_config::space::{self, Watch, Watcher};
+use dstore_config::terminal::{complain, say};
+use dstore_config::tls::Certificates;
+use dstore_config::{
+    AuthClients, ByteSize, Config, Reads, TlsFiles, descriptors, memory, random, realtime, secrets, socket_file,
+};
+use dstore_console::{Ask, Audience, News, Question, Snapshot, WATCHERS_MAX};
 use dstore_driver::{
     ClientLimits, Driver, Fatal, KEEPALIVE, Mail, OverviewRequest, PLACES_BESIDE_CLIENTS, Parts, PeerAdmission, Replay,
     SnapshotLimits, listen_for_clients, listen_for_peers, loop_config, start_io_threads,
@@ -22,35 +32,19 @@ use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::admin::{self, News, Question, WATCHERS_MAX};
-use crate::audit;
-use crate::clock::{self, random_u64};
-use crate::config::{AuthClients, ByteSize, Config, Reads, TlsFiles};
-use crate::console::{detach_lines, flush_lines, say};
-use crate::data_dir::DataDir;
-use crate::descriptors;
-use crate::exit::{EXIT_FATAL, complain, end, exit_code};
-use crate::founding::{self, Founded};
+use crate::bootstrap::{self, Founded};
+use crate::exit::{EXIT_FATAL, end, exit_code};
 use crate::history::{self, WitnessFile};
 use crate::host::Process;
 use crate::huge_pages::HugePages;
-use crate::identity::node_text;
-use crate::integrity;
-use crate::io_threads;
 use crate::kubernetes::{self, Pod};
+use crate::logging::output::{detach_lines, flush_lines};
 use crate::machine::Machine;
-use crate::memory;
-use crate::password_file;
-use crate::random;
-use crate::realtime;
 use crate::reclaim::Reclaimer;
 use crate::restart::Phases;
 use crate::scratch::DiskScratch;
-use crate::secrets;
-use crate::socket_file;
-use crate::space::{self, Watch, Watcher};
-use crate::tls::Certificates;
 use crate::workers::{SharedEngine, Workers};
+use crate::{VERSION, audit, integrity, io_threads, password_file};
 
 /// After a disk failure, wait this long for threads that are blocked on it.
 const LAST_WAIT: Duration = Duration::from_secs(5);
@@ -108,7 +102,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         EventLoop::with_poller(loop_config(config.clients_max), driver, Box::new(open_poller(config)?));
     if let Some(first) = founded.peer_listen {
         let listen = |address| listen_for_peers(&mut event_loop, &Address::Tcp(address));
-        founding::listen_at_name(&founded.peer_address, first, listen)?;
+        bootstrap::listen_at_name(&founded.peer_address, first, listen)?;
     }
     let open = open_client_ports(&mut event_loop, config, certificates.as_ref())?;
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
@@ -128,7 +122,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let (fatal, machine) = event_loop.run().map_err(Fatal::Loop)?.into_end();
     drop(watcher);
     if let Some(Fatal::RolledBack(finding)) = &fatal {
-        founding::note_rollback(&dir, founded.identity, finding)?;
+        bootstrap::note_rollback(&dir, founded.identity, finding)?;
         return Err(start_again());
     }
     stop(fatal, machine, &engine, &mut dir)
@@ -149,9 +143,9 @@ fn start_again() -> anyhow::Error {
 fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut DataDir) -> anyhow::Result<()> {
     engine.stop_waiting();
     if let Some(Fatal::Removed { cluster }) = fatal {
-        founding::note_removed(dir, cluster)?;
+        bootstrap::note_removed(dir, cluster)?;
     } else if let Some(Fatal::Lost { cluster }) = fatal {
-        founding::note_lost(dir, cluster)?;
+        bootstrap::note_lost(dir, cluster)?;
     }
     match &fatal {
         Some(fatal) => end_soon(fatal),
@@ -173,7 +167,7 @@ fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut
 fn become_member(dir: DataDir, config: &mut Config) -> anyhow::Result<(Option<Pod>, (DataDir, Founded))> {
     match Pod::open(config)? {
         Some(pod) => pod.found(dir, config).map(|member| (Some(pod), member)),
-        None => Ok((None, founding::found(dir, &config.cluster)?)),
+        None => Ok((None, bootstrap::found(dir, &config.cluster)?)),
     }
 }
 
@@ -222,13 +216,13 @@ fn client_limits(config: &Config) -> ClientLimits {
 }
 
 /// The function by which the admin thread asks the node's loop.
-fn ways_to_ask(node: Mailbox<Mail>) -> admin::Ask {
+fn ways_to_ask(node: Mailbox<Mail>) -> Ask {
     Box::new(move |question, desk| {
         // Fails only if the admin thread has ended: then there are no requests.
         let tell = move |news| drop(desk.post(news));
         let mail = match question {
             Question::Snapshot => {
-                Mail::Status(Box::new(move |status| tell(News::Snapshot(Box::new(admin::Snapshot::of(&status))))))
+                Mail::Status(Box::new(move |status| tell(News::Snapshot(Box::new(Snapshot::of(&status, VERSION))))))
             }
             Question::Overview(after_s, users) => {
                 let done = Box::new(move |cluster| tell(News::Overview(Box::new(cluster))));
@@ -248,7 +242,7 @@ fn open_admin(config: &Config, certificates: Option<&Certificates>) -> anyhow::R
     let Some(address) = config.admin_listen else { return Ok(None) };
     let has_tls = config.tls.as_ref().is_some_and(|tls| tls.admin);
     let tls = certificates.filter(|_| has_tls).map(Certificates::server);
-    let (watchers, _) = admin::open(address, tls, admin::Audience::of(config))
+    let (watchers, _) = dstore_console::open(address, tls, Audience::of(config))
         .with_context(|| format!("cannot listen for metrics on {address}"))?;
     Ok(Some(watchers))
 }
@@ -500,7 +494,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         pid: std::process::id(),
         port: config.client_address().map_or(0, |address| address.port()),
         listeners: listeners(config),
-        version: env!("CARGO_PKG_VERSION"),
+        version: VERSION,
         settings: vec![
             ("appendfsync", "always".to_owned()),
             ("appendonly", "yes".to_owned()),
@@ -531,7 +525,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         client_address: String::new(),
         tls_beside_plain: None,
         is_behind_proxy: config.behind_proxy,
-        system_memory_bytes: crate::memory::available().map_or(0, |available| available.bytes),
+        system_memory_bytes: dstore_config::memory::available().map_or(0, |available| available.bytes),
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
         protected_mode: config.protected_mode,
         config_set: config.config_set.clone(),
@@ -629,7 +623,7 @@ fn greet(config: &Config, dir: &DataDir, founded: &Founded, open: &[(&str, Socke
     say(&format!(
         "dstore {version} listens on {addresses}\n  data  {dir} (node {node})\n  pid   {pid}\n  \
          try   redis-cli{way} set greeting hello\n",
-        version = env!("CARGO_PKG_VERSION"),
+        version = VERSION,
         addresses =
             open.iter().map(shown).chain(socket.map(|path| format!("unix:{path}"))).collect::<Vec<_>>().join(" and "),
         dir = dir.path().display(),

@@ -5,9 +5,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
+use dstore_config::space;
 use dstore_node::{Scratch, ScratchFile};
-
-use crate::space;
 
 /// The free space is measured again after so many bytes.
 const MEASURE_AFTER_BYTES: usize = 1 << 20;

@@ -9,6 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use dstore_config::YIELDING;
 use dstore_driver::{Job, Mail, STEP_BYTES, SnapshotJob, Step};
 use dstore_net::Mailbox;
 use dstore_node::JobPurpose;
@@ -38,9 +39,6 @@ const BACKUPS_MAX: usize = 2;
 
 /// One checksum per range.
 const SUMS_MAX: usize = 2;
-
-/// By how much threads for searches, browsing, snapshots, backups and checksums lower their priority. They still get a quarter of a busy processor.
-pub const YIELDING: i32 = 5;
 
 /// The number of concurrent reads. They mostly wait for the disk, so a core serves several. Each may hold a few MiB.
 fn readers(cores: usize, memory_bytes_max: usize) -> usize {

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use dstore_config::private::{hide_password, read_secret};
 use dstore_import::{Client, Dial, Endpoint, Login, Target, dial, socket_path};
 
-use super::info::unless_unconfirmed;
 use crate::password_file::PasswordFile;
-use crate::private::{hide_password, read_secret};
-use crate::tls::client::{TlsArgs, TlsClient};
+use crate::tls::{TlsArgs, TlsClient};
 
 /// The address of a node with default settings.
 const LOCAL_NODE: &str = "127.0.0.1:6379";
@@ -68,7 +67,7 @@ impl ConnectArgs {
     }
 
     /// The same for `dstore cluster`, which stays connected to a node that cannot confirm its users yet, and asks it again.
-    pub(super) fn patient_target(&self) -> anyhow::Result<Target> {
+    pub fn patient_target(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.resolve()?;
         let dial = credentials.dialer_with(unless_unconfirmed);
         Ok(Target { addresses: or_local(addresses), login: Login::default(), dial })
@@ -208,6 +207,11 @@ impl Credentials {
             None => client.log_in(&self.login),
         }
     }
+}
+
+/// Passes on the error of a login, unless the node only lacks a quorum to confirm its users. Such a node still tells its status.
+pub(crate) fn unless_unconfirmed(error: anyhow::Error) -> anyhow::Result<()> {
+    if error.to_string().starts_with("LOADING") { Ok(()) } else { Err(error) }
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! [`Crossings`]: the share of a cluster's commands that need several ranges, the keys that cause it, and what to do.
 
 use bytes::Bytes;
+use dstore_config::terminal::aligned;
 use dstore_node::{CommandTraffic, Crossing};
 use dstore_resp::Reply;
 use dstore_storage::layout::key;
 use indicatif::HumanCount;
 use serde::Serialize;
-
-use crate::console::aligned;
 
 /// So many causes are shown.
 const CAUSES_MAX: usize = 5;
@@ -16,7 +15,7 @@ const CAUSES_MAX: usize = 5;
 const NOTABLE_PERCENT: u64 = 20;
 const NOTABLE_COMMANDS: u64 = 100;
 
-/// See the [module](self).
+/// The share of a cluster's commands that need several ranges, and the keys that cause it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Crossings {
     /// The commands that need several ranges.
@@ -133,7 +132,7 @@ fn quoted(prefix: &str) -> String {
 }
 
 /// Reads the reply to `KV.SHARDING CROSSINGS`. Rows that make no sense are left out.
-pub fn parse(reply: &Reply) -> Vec<Crossing> {
+pub(crate) fn parse(reply: &Reply) -> Vec<Crossing> {
     let Reply::Array(rows) = reply else { return Vec::new() };
     let number = |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };
     let data_key = |db: &Reply, name: &Reply| match name {

@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use dstore_node::{PlacementOverview, UpgradeState, UpgradeStatus, parse_placement};
 use serde::Serialize;
 
-use super::access::Credentials;
-use super::gaps::ArchiveGaps;
+use crate::access::{Credentials, unless_unconfirmed};
+use crate::gaps::ArchiveGaps;
 
 /// The parsed answer of one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -98,7 +98,7 @@ impl RangeInfo {
 pub const VOTER: &str = "voter";
 
 /// INFO's word for a member that receives the log but does not vote.
-pub const LEARNER: &str = "learner";
+pub(crate) const LEARNER: &str = "learner";
 
 /// A node of the cluster, as another node knows it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -115,11 +115,6 @@ pub struct Member {
     pub snapshot: bool,
     /// Whether it was removed but still belongs to a range.
     pub leaving: bool,
-}
-
-/// Passes on the error of a login, unless the node only lacks a quorum to confirm its users. Such a node still tells its status.
-pub(super) fn unless_unconfirmed(error: anyhow::Error) -> anyhow::Result<()> {
-    if error.to_string().starts_with("LOADING") { Ok(()) } else { Err(error) }
 }
 
 impl NodeInfo {
@@ -142,7 +137,7 @@ impl NodeInfo {
                 // INFO names no key. This user may lack the right to see them, too.
                 if let Some(traffic) = info.placement.as_mut().map(|it| &mut it.traffic).filter(|it| it.crossing > 0) {
                     let reply = client.call(&["KV.SHARDING", "CROSSINGS"]);
-                    traffic.crossings = reply.map(|reply| super::crossings::parse(&reply)).unwrap_or_default();
+                    traffic.crossings = reply.map(|reply| crate::crossings::parse(&reply)).unwrap_or_default();
                 }
                 Ok(info)
             }
@@ -248,11 +243,11 @@ pub struct Asked {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use super::*;
 
     /// The INFO text of node `node` in a cluster of three.
-    pub fn text(node: u64, role: &str, leader: Option<u64>, applied: u64) -> String {
+    pub(crate) fn text(node: u64, role: &str, leader: Option<u64>, applied: u64) -> String {
         let leader = leader.map(|id| format!("{id:016x}")).unwrap_or_default();
         let mut text = format!(
             "# Server\r\nredis_version:7.4.0\r\ndstore_version:0.1.0\r\ndstore_node_id:{node:016x}\r\n\r\n# Raft\r\n\

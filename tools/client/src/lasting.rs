@@ -21,7 +21,7 @@ struct Streak {
     gaps: u32,
 }
 
-/// See the [module](self). A problem is known by a name, which must not contain figures that change while it lasts.
+/// Tracks how long each problem has existed, to tell lasting problems from passing ones. A problem is known by a name, which must not contain figures that change while it lasts.
 #[derive(Default)]
 pub struct Lasting {
     looked_at: Option<Instant>,

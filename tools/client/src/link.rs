@@ -7,12 +7,13 @@ use anyhow::{Context, anyhow, bail};
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 
-use super::info::{NodeInfo, unless_unconfirmed};
+use crate::access::unless_unconfirmed;
+use crate::info::NodeInfo;
 
 /// Time for a node to accept a connection, and for each answer. No request waits for a change.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// How long nodes may be silent or without a leader, once one has answered. An election takes a second.
-pub(super) const SILENCE_MAX: Duration = Duration::from_secs(15);
+pub const SILENCE_MAX: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A connection to one node of a cluster. If that fails, the next node is used.
@@ -106,7 +107,7 @@ impl Link {
     }
 
     /// From now on, also tries the nodes that were not named.
-    pub(super) fn learn_members(&mut self) {
+    pub fn learn_members(&mut self) {
         for address in self.addresses().into_values() {
             if !self.target.addresses.contains(&address) {
                 self.target.addresses.push(address);
@@ -115,12 +116,12 @@ impl Link {
     }
 
     /// Whether the last request was answered.
-    pub(super) fn is_open(&self) -> bool {
+    pub fn is_open(&self) -> bool {
         self.client.is_some()
     }
 
     /// Whether a node answers. An error such as NOPERM is an answer too.
-    pub(super) fn is_up(&self, address: &str) -> bool {
+    pub fn is_up(&self, address: &str) -> bool {
         (self.target.dial)(address, ANSWER_WITHIN).is_ok_and(|mut client| {
             client.put(&["PING"]);
             client.reply().is_ok()

@@ -1,62 +1,17 @@
-//! Files with a password, which are read again: by a node every few seconds, and by a tool for each connection.
+//! A tool's password file, which is read again for each connection.
 //!
 //! A pipe can be read only once, so its password stays.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
-use bytes::Bytes;
-use dstore_driver::Mail;
+use anyhow::anyhow;
+use dstore_config::private::{read_private, reread_password};
 use dstore_import::{Client, Login};
-use dstore_net::Mailbox;
 
-use crate::private::{read_private, read_secret};
-
-/// Interval at which a node reads the file again.
-const READ_AGAIN: Duration = Duration::from_secs(2);
 /// A tool's pause after its password was refused. A node delays all logins from an address that sends many wrong passwords.
 const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
-
-/// Starts to read a node's password file again every few seconds. `current` is the password that the node has started with.
-///
-/// # Errors
-///
-/// No thread could be started.
-pub fn follow(path: PathBuf, current: &str, node: Mailbox<Mail>) -> anyhow::Result<()> {
-    if !path.is_file() {
-        return Ok(());
-    }
-    let mut seen = Ok(current.as_bytes().to_vec());
-    let mut in_use = current.as_bytes().to_vec();
-    let work = move || {
-        loop {
-            std::thread::sleep(READ_AGAIN);
-            let now = read_again(&path).map_err(|error| format!("{error:#}"));
-            match &now {
-                Ok(password) if *password != in_use => {
-                    in_use.clone_from(password);
-                    // Mail is refused only by a loop that has ended.
-                    let _ = node.post(Mail::Password(Bytes::from(password.clone())));
-                }
-                Err(why) if now != seen => tracing::warn!("the password stays as it is: {why}"),
-                _ => {}
-            }
-            seen = now;
-        }
-    };
-    let thread = std::thread::Builder::new().name("password".to_owned()).spawn(work);
-    thread.map(drop).context("cannot start the thread that follows the password")
-}
-
-/// An empty file is an error: it is being written, and must never mean that no password is needed.
-fn read_again(path: &Path) -> anyhow::Result<Vec<u8>> {
-    ensure!(path.is_file(), "{} is no file", path.display());
-    let password = read_secret(path, "password")?;
-    ensure!(!password.is_empty(), "{} is empty", path.display());
-    Ok(password)
-}
 
 /// The password file of a tool.
 pub struct PasswordFile {
@@ -100,12 +55,12 @@ impl PasswordFile {
             return Err(refusal);
         }
         std::thread::sleep(PAUSE_AFTER_REFUSAL);
-        let unusable = read_again(&self.path).err().map(|why| format!(" ({why:#})")).unwrap_or_default();
+        let unusable = reread_password(&self.path).err().map(|why| format!(" ({why:#})")).unwrap_or_default();
         Err(anyhow!("the password is no longer accepted: write the new one into {}{unusable}", self.path.display()))
     }
 
     fn candidates(&self, last: Vec<u8>) -> Vec<Vec<u8>> {
-        let current = read_again(&self.path).ok();
+        let current = reread_password(&self.path).ok();
         // Nodes below feature level 5 take the whole file for the password.
         let whole = current.as_ref().and_then(|_| read_private(&self.path, "password").ok());
         let mut all = Vec::new();

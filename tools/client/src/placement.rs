@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dstore_config::identity::node_text;
+use dstore_config::terminal::aligned;
 use dstore_node::{PlacedNode, PlacedRange, PlacementOverview, Reason, reason_name};
 use dstore_rpc::NodeId;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
 use serde::Serialize;
 
-use super::crossings::Crossings;
-use crate::console::aligned;
-use crate::identity::node_text;
+use crate::crossings::Crossings;
 
 /// The text lists so many ranges.
 const LISTED_MAX: usize = 12;
 
-/// See the [module](self).
+/// A cluster's balance, its moves and its missing copies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Placement {
     /// Whether the planner is paused.
@@ -146,7 +146,7 @@ impl Placement {
     }
 
     /// A line for people if the cluster has too few nodes for its policy.
-    pub fn lack_of_nodes(&self) -> Option<String> {
+    pub(crate) fn lack_of_nodes(&self) -> Option<String> {
         let Placement { copies, replicas, .. } = *self;
         (copies < replicas)
             .then(|| format!("\nnote: the data has only {copies} of {replicas} voting copies: let a node join\n"))

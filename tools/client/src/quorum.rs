@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::info::Asked;
+use crate::info::Asked;
 
 /// Parts of the errors that only a running node causes: it refuses the connection, the certificate or the password.
 const SIGNS_OF_LIFE: [&str; 11] = [
@@ -23,10 +23,10 @@ const SIGNS_OF_LIFE: [&str; 11] = [
 ];
 
 /// A term, and the node that leads in it.
-pub(super) type Leader = (u64, String);
+pub(crate) type Leader = (u64, String);
 
 /// See the [module](self).
-pub(super) enum Quorum {
+pub(crate) enum Quorum {
     /// The leader and a majority that follows it have answered.
     Seen(Leader),
     /// Those that answer name a leader, and the others may be the rest of its majority. A leader without one steps down within seconds.
@@ -39,7 +39,7 @@ pub(super) enum Quorum {
 
 impl Quorum {
     /// `heard` are the nodes that other nodes hear from.
-    pub(super) fn of(voters: &[&Asked], heard: &BTreeSet<String>) -> Quorum {
+    pub(crate) fn of(voters: &[&Asked], heard: &BTreeSet<String>) -> Quorum {
         let majority = voters.len() / 2 + 1;
         let mut followers: BTreeMap<Leader, usize> = BTreeMap::new();
         for info in voters.iter().flat_map(|asked| &asked.answer) {
@@ -64,7 +64,7 @@ impl Quorum {
         if voters.iter().filter(runs_unreached).count() >= majority { Quorum::Unknown } else { Quorum::Lost }
     }
 
-    pub(super) fn leader(&self) -> Option<&Leader> {
+    pub(crate) fn leader(&self) -> Option<&Leader> {
         match self {
             Quorum::Seen(leader) | Quorum::Reported(leader) => Some(leader),
             Quorum::Unknown | Quorum::Lost => None,
@@ -73,7 +73,7 @@ impl Quorum {
 }
 
 /// The voters that did not answer, in words.
-pub(super) fn unreached(voters: &[&Asked]) -> String {
+pub(crate) fn unreached(voters: &[&Asked]) -> String {
     let silent = voters.iter().filter(|asked| asked.answer.is_err());
     let names = Vec::from_iter(silent.map(|asked| format!("node {} at {}", asked.node, asked.address)));
     format!("cannot reach {}", names.join(", "))

@@ -11,14 +11,14 @@ pub const STUCK: &str = "gets no entries";
 
 /// A replica that has not applied all committed entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Laggard {
-    pub(super) node: String,
+pub(crate) struct Laggard {
+    pub(crate) node: String,
     /// None for the range by which the cluster as a whole is judged.
-    pub(super) range: Option<u64>,
-    pub(super) applied: u64,
+    pub(crate) range: Option<u64>,
+    pub(crate) applied: u64,
 }
 
-/// See the [module](self).
+/// Finds the replicas that get no entries, by comparing successive statuses of a cluster.
 #[derive(Default)]
 pub struct Stalls {
     /// Since when each replica has lagged at the same entry.
@@ -27,7 +27,7 @@ pub struct Stalls {
 
 impl Stalls {
     /// Takes in the replicas that lag now, and returns those that are stuck.
-    pub(super) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<Laggard>) -> BTreeSet<Laggard> {
+    pub(crate) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<Laggard>) -> BTreeSet<Laggard> {
         self.since = laggards.iter().map(|it| (it.clone(), self.since.get(it).copied().unwrap_or(now))).collect();
         let stuck = self.since.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= STUCK_AFTER);
         stuck.map(|(laggard, _)| laggard.clone()).collect()

@@ -6,29 +6,30 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::access::Credentials;
-use super::info::{Asked, Member, NodeInfo};
-use crate::ports;
+use dstore_config::ports;
+
+use crate::access::Credentials;
+use crate::info::{Asked, Member, NodeInfo};
 
 /// Time for a node to answer. Longer than any pause of a healthy node.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The combined answers.
-pub(super) struct Survey {
+pub(crate) struct Survey {
     /// The current and former members.
-    pub(super) nodes: Vec<Asked>,
+    pub(crate) nodes: Vec<Asked>,
     /// Errors of the given addresses that did not answer.
-    pub(super) silent: Vec<String>,
+    pub(crate) silent: Vec<String>,
 }
 
 /// Queries `addresses`, then the nodes that they name, and so on. Each group is queried in parallel, so one that hangs delays no other.
-pub(super) fn gather(addresses: &[String], credentials: &Credentials) -> Survey {
+pub(crate) fn gather(addresses: &[String], credentials: &Credentials) -> Survey {
     let ask = |address: &str| NodeInfo::ask(address, credentials, TIMEOUT).map_err(|error| brief(&error));
     gather_with(addresses, ask)
 }
 
 /// The first of `addresses` that answers.
-pub(super) fn first(addresses: &[String], credentials: &Credentials) -> Option<String> {
+pub(crate) fn first(addresses: &[String], credentials: &Credentials) -> Option<String> {
     addresses.iter().find(|address| NodeInfo::ask(address, credentials, TIMEOUT).is_ok()).cloned()
 }
 
@@ -119,8 +120,8 @@ fn brief(error: &anyhow::Error) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::info::tests::text;
     use super::*;
+    use crate::info::tests::text;
 
     /// The answer of node 1, 2 or 3 at h1:7001 to h3:7001, which knows the nodes in `others`.
     fn knows(node: u64, others: &[u64]) -> NodeInfo {

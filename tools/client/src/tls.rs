@@ -9,13 +9,12 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::Args;
+use dstore_config::private::read_key;
+use dstore_config::tls::files::{certificates, private_key, read, roots};
+use dstore_config::tls::provider::provider;
 use dstore_import::Stream;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
-
-use super::files::{certificates, private_key, read, roots};
-use super::provider::provider;
-use crate::private::read_key;
 
 /// The arguments of a tool that connects to nodes with TLS.
 #[derive(Args, Clone, Debug, Default)]

@@ -6,9 +6,9 @@ use dstore_node::{UpgradeState, UpgradeStatus};
 use indicatif::HumanDuration;
 use serde::{Serialize, Serializer};
 
-use super::info::Asked;
+use crate::info::Asked;
 
-/// See the [module](self).
+/// The progress of a cluster's upgrade to a new feature level.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Upgrade {
     /// How far it is.
@@ -32,7 +32,7 @@ fn by_name<S: Serializer>(state: &UpgradeState, serializer: S) -> Result<S::Ok, 
 
 impl Upgrade {
     /// The upgrade according to the node that is furthest. None if all nodes that answer are too old to report one.
-    pub(super) fn of(nodes: &[&Asked]) -> Option<Upgrade> {
+    pub fn of(nodes: &[&Asked]) -> Option<Upgrade> {
         let reports = nodes.iter().flat_map(|node| &node.answer).filter_map(|info| Some((info.upgrade?, info)));
         let (newest, _) =
             reports.max_by_key(|(it, info)| (it.level_max, it.level, it.state, info.term, info.applied))?;
@@ -50,7 +50,7 @@ impl Upgrade {
     }
 
     /// Whether the cluster is below the level of its newest program.
-    pub fn is_unfinished(&self) -> bool {
+    pub(crate) fn is_unfinished(&self) -> bool {
         self.state != UpgradeState::None
     }
 

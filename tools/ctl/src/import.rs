@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::{Args, ValueEnum};
+use dstore_client::access::{ConnectArgs, Credentials};
+use dstore_client::password_file::PasswordFile;
+use dstore_client::tls::TlsArgs;
+use dstore_config::private::read_secret;
+use dstore_config::terminal::say;
 use dstore_import::{
     Existing, Listing, MARK, Observer, Operator, Options, Progress, Server, Source, Summary, import, restore_deadlines,
 };
 use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
-use crate::cluster::access::{ConnectArgs, Credentials};
-use crate::console::say;
-use crate::password_file::PasswordFile;
-use crate::private::read_secret;
-use crate::tls::client::TlsArgs;
-
 /// Interval of progress lines if there is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
+/// The arguments of `dstore import`.
 #[derive(Args)]
 #[command(mut_arg("connect", |connect| connect.alias("to")))]
 pub struct Import {

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use dstore_config::terminal::say;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
-
-use crate::console::say;
 
 /// Interval of lines if there is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
@@ -12,21 +11,21 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 const DRAW_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Shows progress on standard error if it is a terminal, else as lines on standard output. Clears the line when dropped.
-pub struct Line {
+pub(crate) struct Line {
     bar: ProgressBar,
     began: Instant,
     told: Instant,
 }
 
 impl Line {
-    pub fn new() -> Line {
+    pub(crate) fn new() -> Line {
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}").expect("the template is constant"));
         Line { bar, began: Instant::now(), told: Instant::now() }
     }
 
     /// Shows a text, if it is time to. `text` gets the time since the beginning.
-    pub fn show(&mut self, text: impl FnOnce(Duration) -> String) {
+    pub(crate) fn show(&mut self, text: impl FnOnce(Duration) -> String) {
         let interval = if self.bar.is_hidden() { LINE_INTERVAL } else { DRAW_INTERVAL };
         if self.told.elapsed() < interval {
             return;
@@ -37,7 +36,7 @@ impl Line {
     }
 
     /// Prints a line that stays.
-    pub fn note(&self, text: &str) {
+    pub(crate) fn note(&self, text: &str) {
         self.bar.suspend(|| say(&format!("{text}\n")));
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn is_redis_conf(text: &str) -> bool {
     text.lines().any(is_typical) && !text.lines().any(|line| line.parse::<Table>().is_ok_and(|table| !table.is_empty()))
 }
 
-/// See the [module](self).
+/// A `redis.conf`, translated into a node's settings.
 pub struct RedisConf {
     directives: Directives,
     settings: Vec<String>,

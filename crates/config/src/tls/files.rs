@@ -98,12 +98,13 @@ impl Material {
     }
 }
 
-pub(super) fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
+/// Reads a file of certificates. The error names the file.
+pub fn read(path: &Path) -> anyhow::Result<Vec<u8>> {
     std::fs::read(path).with_context(|| format!("cannot read the certificate {}", path.display()))
 }
 
 /// The certificates in a file, at least one.
-pub(super) fn certificates(pem: &[u8], path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
+pub fn certificates(pem: &[u8], path: &Path) -> anyhow::Result<Vec<CertificateDer<'static>>> {
     let shown = path.display();
     let found = CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>();
     let found = found.with_context(|| format!("{shown} is not valid PEM"))?;
@@ -114,7 +115,7 @@ pub(super) fn certificates(pem: &[u8], path: &Path) -> anyhow::Result<Vec<Certif
 }
 
 /// The key in a file.
-pub(super) fn private_key(pem: &[u8], path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
+pub fn private_key(pem: &[u8], path: &Path) -> anyhow::Result<PrivateKeyDer<'static>> {
     PrivateKeyDer::from_pem_slice(pem).map_err(|_| {
         anyhow::anyhow!(
             "{} has no key that can be used: it must have the PEM format, without a password (openssl pkey removes one)",
@@ -124,7 +125,7 @@ pub(super) fn private_key(pem: &[u8], path: &Path) -> anyhow::Result<PrivateKeyD
 }
 
 /// The authorities in a file.
-pub(super) fn roots(pem: &[u8], path: &Path) -> anyhow::Result<RootCertStore> {
+pub fn roots(pem: &[u8], path: &Path) -> anyhow::Result<RootCertStore> {
     let mut roots = RootCertStore::empty();
     for certificate in certificates(pem, path)? {
         roots

@@ -1,7 +1,6 @@
-//! TLS of this process: the node's certificates, the client of the command line tools, and `dstore cert`.
+//! TLS of this process: the node's certificates, the files that hold them, and `dstore cert`.
 
-pub mod client;
-mod files;
+pub mod files;
 pub mod issue;
 mod names;
 pub mod provider;

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use dstore_client::gaps::ArchiveGaps;
 use dstore_node::{BackupAges, Overview};
 use dstore_storage::date::time;
 use indicatif::HumanDuration;
 use serde::Serialize;
 
 use super::warnings::{Warning, mild, urgent};
-use crate::cluster::gaps::ArchiveGaps;
 
 const DAY_S: u64 = 24 * 3600;
 /// As for the alerts `DstoreArchiveBehind` and `DstoreBackupOld`.

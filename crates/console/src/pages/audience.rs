@@ -3,9 +3,9 @@
 
 use std::net::IpAddr;
 
-use crate::config::Config;
+use dstore_config::Config;
 
-/// See the [module](self). The default admits nobody.
+/// The visitors to whom the web console may show data. The default admits nobody.
 #[derive(Default)]
 pub struct Audience {
     /// The addresses of the ports for clients that ask for no more than the admin port does.

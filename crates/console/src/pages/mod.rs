@@ -32,6 +32,7 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use dstore_config::random;
 use dstore_driver::ClusterOverview;
 use dstore_node::{Attempt, LogIn, Viewer};
 use serde::{Deserialize, Serialize};
@@ -42,7 +43,6 @@ use self::data::Largest;
 use self::page::{Observations, Page, Visit};
 use self::sessions::Sessions;
 use super::http::{DATA_PREFIX, Method, Request, Response};
-use crate::random;
 
 /// How long the answers of the nodes are used. The page asks once a second, and must learn of a dead node within two.
 const SURVEY_LASTS: Duration = Duration::from_millis(500);

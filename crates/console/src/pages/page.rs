@@ -3,6 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use dstore_client::info::{Asked, Member, NodeInfo, RangeInfo};
+use dstore_client::lasting::Lasting;
+use dstore_client::placement::Placement;
+use dstore_client::stalls::Stalls;
+use dstore_client::status::{ClusterStatus, Verdict, judge, newest_placement};
+use dstore_config::identity::node_text;
 use dstore_driver::ClusterOverview;
 use dstore_node::{
     Cut, IndexOverview, KeyFigure, METADATA_RANGE, Overview, PlacedRange, RangeOverview, SYSTEM_RANGE,
@@ -18,12 +24,6 @@ use super::key_names::{HIDDEN, text};
 use super::slow::{Choice, SlowRequests};
 use super::slow_disks::{SlowDisk, slow_disks};
 use super::warnings::{Warning, warnings};
-use crate::cluster::info::{Asked, Member, NodeInfo, RangeInfo};
-use crate::cluster::lasting::Lasting;
-use crate::cluster::placement::Placement;
-use crate::cluster::stalls::Stalls;
-use crate::cluster::status::{ClusterStatus, Verdict, judge, newest_placement};
-use crate::identity::node_text;
 
 /// Rows of the lists of keys.
 const ROWS_MAX: usize = 8;
@@ -183,7 +183,7 @@ impl Page {
             minute_s: number("minute"),
             skipped: number("skip").unwrap_or(0),
         };
-        let ages = Ages::of(&named, crate::clock::now().wall_ms() / 1000);
+        let ages = Ages::of(&named, dstore_config::clock::now().wall_ms() / 1000);
         let slow_disks = slow_disks(cluster, history);
         let mut warnings = warnings(&status, &named, databases, &slow_disks);
         warnings.extend(ages.warnings());
@@ -291,7 +291,7 @@ fn nodes(
     lasting: &Lasting,
     slow_disks: &[SlowDisk<'_>],
 ) -> Vec<Node> {
-    let row = |node: &crate::cluster::status::NodeStatus| {
+    let row = |node: &dstore_client::status::NodeStatus| {
         let overview = cluster.nodes.iter().find(|(id, _)| node_text(**id) == node.node);
         let overview = overview.and_then(|(_, answer)| answer.as_ref().ok());
         let slow_disk = slow_disks.iter().find(|disk| node_text(disk.node) == node.node);

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use dstore_config::identity::node_text;
 use dstore_driver::ClusterOverview;
 use dstore_node::{SlowCommand, Viewer, Wait, WaitCause};
 use dstore_rpc::NodeId;
@@ -11,7 +12,6 @@ use serde::Serialize;
 
 use super::history::History;
 use super::key_names::{HIDDEN, text};
-use crate::identity::node_text;
 
 /// The requests in one answer.
 const ROWS_MAX: usize = 8;

@@ -19,7 +19,7 @@ mod explanations;
 const SOMEBODY: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 9));
 const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
-pub fn user(name: &'static str, rules: &[&'static str]) -> Viewer {
+pub(crate) fn user(name: &'static str, rules: &[&'static str]) -> Viewer {
     let mut user = User::new(Bytes::from_static(name.as_bytes()));
     let rules: Vec<Bytes> = rules.iter().map(|rule| Bytes::from_static(rule.as_bytes())).collect();
     user.apply_all(&rules, false).unwrap();
@@ -27,12 +27,12 @@ pub fn user(name: &'static str, rules: &[&'static str]) -> Viewer {
 }
 
 /// A user who may look, but only see the keys of an application.
-pub fn ann() -> Viewer {
+pub(crate) fn ann() -> Viewer {
     user("ann", &["on", ">secret", "+@read", "+info", "%R~app:*"])
 }
 
 /// Node 3 of three does not answer.
-pub fn cluster() -> ClusterOverview {
+pub(crate) fn cluster() -> ClusterOverview {
     let member = |node: u64| MemberOverview {
         node,
         peer_address: format!("10.0.0.{node}:7379"),
@@ -84,7 +84,7 @@ fn users<const N: usize>(users: [Viewer; N]) -> BTreeMap<Bytes, Option<Viewer>> 
 }
 
 /// Like a node, lets `ann` in with her password, but only after a pause.
-pub fn log_in(attempt: &Attempt) -> LogIn {
+pub(crate) fn log_in(attempt: &Attempt) -> LogIn {
     match (&attempt.name[..], &attempt.password[..]) {
         _ if !attempt.has_waited => LogIn::Wait(Duration::from_millis(8)),
         (b"ann", b"secret") => LogIn::Granted(ann()),

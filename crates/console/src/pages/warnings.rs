@@ -5,16 +5,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use dstore_client::info::VOTER;
+use dstore_client::lasting::{LASTS_AFTER, Lasting};
+use dstore_client::placement::Placement;
+use dstore_client::stalls::STUCK;
+use dstore_client::status::{ClusterStatus, NodeStatus, Verdict};
+use dstore_config::identity::node_text;
 use dstore_node::{DatabaseOverview, Overview, QuotaOverview};
 use serde::Serialize;
 
 use super::slow_disks::SlowDisk;
-use crate::cluster::info::VOTER;
-use crate::cluster::lasting::{LASTS_AFTER, Lasting};
-use crate::cluster::placement::Placement;
-use crate::cluster::stalls::STUCK;
-use crate::cluster::status::{ClusterStatus, NodeStatus, Verdict};
-use crate::identity::node_text;
 
 /// A quota that evicts nothing is nearly full from this percentage on, as for the alert `DstoreQuotaNearlyFull`.
 const NEARLY_FULL_PERCENT: u64 = 90;

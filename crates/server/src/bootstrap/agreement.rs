@@ -1,9 +1,8 @@
 //! The decisions of a founder after each answer from the others: no sockets, no disk, no clock.
 
+use dstore_config::PeerAddress;
+use dstore_config::identity::{Founder, Plan, node_text};
 use dstore_rpc::{ClusterId, NodeId};
-
-use crate::config::PeerAddress;
-use crate::identity::{Founder, Plan, node_text};
 
 /// How far the founders agree on a plan, as one of them sees it.
 #[derive(Debug)]

@@ -3,6 +3,9 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
+use dstore_config::identity::Founder;
+use dstore_config::non_member::Silence;
+use dstore_config::{PeerAddress, random};
 use dstore_net::Mailbox;
 use dstore_rpc::blocking::Client;
 use dstore_rpc::service::Caller;
@@ -10,10 +13,6 @@ use dstore_rpc::{CallOptions, CloseReason, ClusterId, Config};
 
 use super::agreement::Heard;
 use super::wire::{Tell, founders};
-use crate::config::PeerAddress;
-use crate::identity::Founder;
-use crate::non_member::Silence;
-use crate::random;
 
 /// Time for one request, including the connection.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);

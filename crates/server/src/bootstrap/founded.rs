@@ -3,14 +3,14 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::{Founder, Plan};
+use dstore_config::random;
 use dstore_node::Member;
 use dstore_rpc::{KeyPair, NodeId, Secrets};
 
 use super::place::Place;
 use super::wire::Founders;
-use crate::data_dir::DataDir;
-use crate::identity::{Founder, Plan};
-use crate::random;
 
 /// A node that belongs to a cluster.
 #[derive(Debug)]

@@ -23,18 +23,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::{Founder, Identity, Membership, Plan, node_text};
+use dstore_config::non_member::{NonMember, Silence};
+use dstore_config::token::JoinToken;
+use dstore_config::{ClusterConfig, PeerAddress, secrets};
 use dstore_node::{Administer, Administered, Join, Remove};
 use dstore_rpc::{ClusterId, NodeId};
 
 use super::founded::{Founded, members};
 use super::place::{Place, own_address, read_secrets};
 use super::report::Report;
-use crate::config::{ClusterConfig, PeerAddress};
-use crate::data_dir::DataDir;
-use crate::identity::{Founder, Identity, Membership, Plan, node_text};
-use crate::non_member::{NonMember, Silence};
-use crate::secrets;
-use crate::token::JoinToken;
 
 /// Interval between repeated requests.
 const ASK_AGAIN: Duration = Duration::from_millis(200);

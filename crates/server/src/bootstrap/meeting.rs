@@ -8,6 +8,9 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::{self, Membership, Plan};
+use dstore_config::{PeerAddress, random};
 use dstore_net::{Address, Application, EventLoop, LoopConfig, Net, TimerId};
 use dstore_rpc::driver::{self, Host, Rpc, RpcTimer};
 use dstore_rpc::service::{Incoming, Origin, Reply};
@@ -17,10 +20,6 @@ use super::agreement::{Agreement, Heard, Step};
 use super::asker::Asker;
 use super::place::listen_at_name;
 use super::wire::{Tell, founders};
-use crate::config::PeerAddress;
-use crate::data_dir::DataDir;
-use crate::identity::{self, Membership, Plan};
-use crate::random;
 
 /// The cluster id of nodes without a cluster.
 const UNFOUNDED: ClusterId = ClusterId(0);
@@ -245,13 +244,13 @@ mod tests {
     use std::sync::mpsc::Receiver;
     use std::thread::JoinHandle;
 
+    use dstore_config::identity::Founder;
+    use dstore_config::non_member::Silence;
     use dstore_net::Mailbox;
     use dstore_rpc::{KeyPair, Secret};
     use dstore_testkit::ports::free_ports;
 
     use super::*;
-    use crate::identity::Founder;
-    use crate::non_member::Silence;
 
     const SECRET: &[u8] = b"a secret of all founders";
 

@@ -61,6 +61,9 @@ mod wire;
 use std::path::Path;
 
 use anyhow::{Context, bail};
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::{Identity, Membership, Plan, plan_alone};
+use dstore_config::{ClusterConfig, PeerAddress};
 use dstore_driver::Fatal;
 use dstore_rpc::{ClusterId, NodeId};
 
@@ -73,10 +76,6 @@ pub use self::place::listen_at_name;
 use self::place::{Place, own_address, own_place, read_secrets};
 pub use self::report::Report;
 pub use self::wire::Founders;
-use crate::config::{ClusterConfig, PeerAddress};
-use crate::data_dir::DataDir;
-use crate::identity::{Identity, Membership, Plan};
-use crate::random;
 
 /// Makes the node of `dir` a member of the cluster given by `config`, or finds that it already is one. Waits without
 /// limit for the other founders, or for a member that accepts it.
@@ -126,22 +125,6 @@ pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, F
 pub fn note_removed(dir: &mut DataDir, cluster: ClusterId) -> anyhow::Result<()> {
     let node = dir.identity().map(|identity| identity.node).context("a member has an identity")?;
     Ok(dir.set_identity(Identity { node, membership: Membership::Removed(cluster) })?)
-}
-
-/// Creates the ids of a new node and a new cluster with only this founder.
-///
-/// # Errors
-///
-/// The system provides no random numbers.
-pub fn plan_alone(address: &str) -> anyhow::Result<(NodeId, Plan)> {
-    let node = NodeId(random::nonzero_u64()?);
-    let cluster = ClusterId(random::nonzero_u128()?);
-    Ok((node, Plan::alone(cluster, node, address)))
-}
-
-/// The id of a cluster whose nodes are prepared apart. `seed` is what they must agree on, and has a random part.
-pub fn cluster_from(seed: &[u8]) -> ClusterId {
-    ClusterId(dstore_backup::hash(seed).iter().fold(0, |id, byte| id << 8 | u128::from(*byte)).max(1))
 }
 
 /// Founds a single-node cluster. Other nodes can join it if it has an address for them.
@@ -227,11 +210,11 @@ fn rejoin(mut dir: DataDir, plan: Plan, config: &ClusterConfig) -> anyhow::Resul
 
 #[cfg(test)]
 mod tests {
+    use dstore_config::Settings;
+    use dstore_config::identity::Founder;
     use dstore_node::Member;
 
     use super::*;
-    use crate::config::Settings;
-    use crate::identity::Founder;
 
     fn config(text: &str) -> ClusterConfig {
         let settings: Settings = toml::from_str(&format!("data_dir = \"x\"\n{text}")).unwrap();

@@ -14,6 +14,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use dstore_config::data_dir::{DataDir, DataDirError, write_beside};
+use dstore_config::identity::{Identity, Membership, node_text};
+use dstore_config::non_member::NonMember;
+use dstore_config::{ClusterConfig, PeerAddress, random};
 use dstore_driver::Fatal;
 use dstore_node::{Administer, Remove, RolledBack};
 use dstore_rpc::{ClusterId, NodeId};
@@ -23,11 +27,6 @@ use super::founded::Founded;
 use super::joining::{self, Step, Way};
 use super::place::read_secrets;
 use super::report::Report;
-use crate::config::{ClusterConfig, PeerAddress};
-use crate::data_dir::{DataDir, DataDirError, write_beside};
-use crate::identity::{Identity, Membership, node_text};
-use crate::non_member::NonMember;
-use crate::random;
 
 const OUTDATED: &str = "OUTDATED";
 

@@ -4,11 +4,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use dstore_config::{ClusterConfig, PeerAddress, secrets};
 use dstore_rpc::Secrets;
 
 use super::report::Report;
-use crate::config::{ClusterConfig, PeerAddress};
-use crate::secrets;
 
 /// Interval between lookups of a name that the DNS does not have yet.
 const LOOK_UP_AGAIN: Duration = Duration::from_millis(500);

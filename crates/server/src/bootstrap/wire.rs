@@ -1,12 +1,12 @@
 //! The messages between founders, and a member's answer to nodes that try to found a cluster in its place.
 
+use dstore_config::PeerAddress;
+use dstore_config::identity::{Founder, Plan};
 use dstore_rpc::service::{Incoming, Origin, Outcome, Reply};
 use dstore_rpc::{Answer, ClusterId, NodeId};
 use prost::Message;
 
 use super::agreement::Heard;
-use crate::config::PeerAddress;
-use crate::identity::{Founder, Plan};
 
 /// A founder's state, in requests and answers. The handshake identifies the node.
 #[derive(Clone, PartialEq, Message)]

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use dstore_config::tls::provider::provider;
 use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::{Method, Request};
 use ureq::tls::{PemItem, TlsConfig, parse_pem};
 
 use super::record::Record;
-use crate::tls::provider::provider;
 
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 

@@ -149,7 +149,7 @@ mod tests {
 
     #[test]
     fn the_status_of_a_node_is_understood() {
-        let status: Status = serde_json::from_value(serde_json::json!(crate::admin::sample())).unwrap();
+        let status: Status = serde_json::from_value(serde_json::json!(dstore_console::sample())).unwrap();
         assert!(status.knows_a_leader() && !status.leads_system_range());
     }
 }

@@ -13,6 +13,8 @@ mod supervisor;
 
 use std::sync::{Arc, OnceLock};
 
+use dstore_config::data_dir::DataDir;
+use dstore_config::{Config, PodConfig};
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_rpc::Identity;
@@ -20,9 +22,7 @@ use dstore_rpc::Identity;
 use self::api::Api;
 pub use self::network::fit_listeners;
 use self::supervisor::Supervisor;
-use crate::config::{Config, PodConfig};
-use crate::data_dir::DataDir;
-use crate::founding::Founded;
+use crate::bootstrap::Founded;
 
 /// See the [module](self).
 pub struct Pod {

@@ -2,7 +2,7 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 
-use crate::config::{Config, PodConfig};
+use dstore_config::{Config, PodConfig};
 
 /// The Service of the API server. Every Kubernetes cluster has it, and a pod's search path completes the name.
 const ALWAYS_THERE: &str = "kubernetes.default.svc";

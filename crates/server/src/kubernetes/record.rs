@@ -8,10 +8,9 @@
 
 use std::collections::BTreeMap;
 
+use dstore_config::identity::{IdentityError, cluster_of, node_of, node_text};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
-
-use crate::identity::{IdentityError, cluster_of, node_of, node_text};
 
 const CLUSTER: &str = "cluster";
 const STOPPING: &str = "stopping";

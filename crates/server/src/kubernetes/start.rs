@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use dstore_config::data_dir::{DataDir, ZONE, write_beside};
+use dstore_config::identity::{Founder, Identity, Membership, Plan};
+use dstore_config::{ClusterConfig, PodConfig, random};
 use dstore_node::is_label;
 use dstore_rpc::{ClusterId, NodeId};
 
 use super::api::{Api, ApiError};
 use super::record::{Newcomer, Record, Step};
-use crate::config::{ClusterConfig, PodConfig};
-use crate::data_dir::{DataDir, ZONE, write_beside};
-use crate::founding::{self, Founded, Report};
-use crate::identity::{Founder, Identity, Membership, Plan};
-use crate::random;
+use crate::bootstrap::{self, Founded, Report};
 
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -28,18 +27,18 @@ pub(super) fn become_member(
     mut dir: DataDir,
     config: &ClusterConfig,
 ) -> anyhow::Result<(DataDir, Founded)> {
-    founding::set_aside_if_lost(&mut dir)?;
+    bootstrap::set_aside_if_lost(&mut dir)?;
     match dir.identity().map(|identity| identity.membership.clone()) {
         Some(Membership::Member(Plan { cluster, .. }) | Membership::Joined(Plan { cluster, .. })) => {
             match confirm(api, cluster) {
                 Err(error) if error.is::<ApiError>() => tracing::warn!("starting as a member all the same: {error}"),
                 other => other?,
             }
-            return founding::found(dir, config);
+            return bootstrap::found(dir, config);
         }
         Some(Membership::Expected(cluster)) => return join(api, pod, dir, config, cluster),
         Some(Membership::Planned(_) | Membership::Recovering(_) | Membership::Restoring) => {
-            return founding::found(dir, config);
+            return bootstrap::found(dir, config);
         }
         Some(Membership::Removed(cluster)) => {
             tracing::info!("this volume's node has left cluster {cluster}: deleting its data, to join as a new node");
@@ -60,7 +59,7 @@ pub(super) fn become_member(
                 let founder = |(ordinal, node)| Founder { node, address: pod.address(ordinal).to_string() };
                 let plan = Plan { cluster, founders: nodes.into_iter().enumerate().map(founder).collect() };
                 dir.set_identity(Identity { node, membership: Membership::Member(plan) })?;
-                return founding::found(dir, config);
+                return bootstrap::found(dir, config);
             }
             Ok(Step::Join(cluster)) => {
                 // The cluster may have taken in the id of an interrupted start, and removed it since.
@@ -103,7 +102,7 @@ fn join(
     // Pods beyond `replicas` are members until they have drained.
     let count = api.replicas().unwrap_or(0).saturating_add(config.voters_max).clamp(2, CONTACTS_MAX);
     let join = (0..count).filter(|ordinal| *ordinal != pod.ordinal()).map(|ordinal| pod.address(ordinal)).collect();
-    founding::join(dir, &ClusterConfig { join, ..config.clone() }, Some(cluster))
+    bootstrap::join(dir, &ClusterConfig { join, ..config.clone() }, Some(cluster))
 }
 
 /// Checks a member's cluster against the record, and writes it there if the record was lost.

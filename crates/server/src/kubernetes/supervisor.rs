@@ -8,6 +8,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use dstore_config::identity::node_of;
+use dstore_config::non_member::NonMember;
+use dstore_config::{Config, PodConfig, secrets};
 use dstore_driver::Mail;
 use dstore_net::Mailbox;
 use dstore_node::{Administer, Remove};
@@ -19,11 +22,9 @@ use super::api::{Api, ApiError};
 use super::copies::{Member, Status, objection};
 use super::repair::Rollout;
 use super::{Pod, network, start};
-use crate::config::{Config, PodConfig};
-use crate::founding::Report;
-use crate::identity::node_of;
-use crate::non_member::NonMember;
-use crate::{console, exit, secrets};
+use crate::bootstrap::Report;
+use crate::exit;
+use crate::logging::output::flush_lines;
 
 /// A node renews its status no more often.
 const TICK: Duration = Duration::from_secs(1);
@@ -115,7 +116,7 @@ impl Supervisor {
             }
         }
         let Some(mailbox) = self.mailbox.get() else {
-            console::flush_lines();
+            flush_lines();
             exit::end(0)
         };
         // Fails only if the loop has ended.

@@ -1,4 +1,4 @@
-//! The node's log lines: their format. [`crate::quotas`] limits their number.
+//! The node's log lines: their format. [`crate::logging::rate_limit`] limits their number.
 //!
 //! Many values in log lines come from outside: from peers and clients. So every value is made [`printable`] here, where
 //! all lines pass: whatever it contains, a line stays one line.
@@ -7,6 +7,8 @@ use std::fmt::{self, Write as _};
 use std::io::IsTerminal;
 use std::time::Instant;
 
+use dstore_config::LogLevel;
+use dstore_config::terminal::printable;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::field::MakeExt;
@@ -16,9 +18,8 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::audit::{self, Audit};
-use crate::config::LogLevel;
-use crate::console::{Lines, printable, wake_lines};
-use crate::quotas::{Verdict, quotas};
+use crate::logging::output::{Lines, wake_lines};
+use crate::logging::rate_limit::{Verdict, quotas};
 
 /// Longer values in a line are truncated.
 const VALUE_BYTES_MAX: usize = 4096;

@@ -1,66 +1,21 @@
-//! The program's output: text on standard output, and log lines on standard error. [`crate::journal`] formats
-//! the log lines, and [`crate::quotas`] limits their number.
+//! Writes log lines to standard error.
 //!
 //! Standard error may be a file on a stalled disk, or a pipe without a reader. The event loop must not wait for it. So
 //! once the loop runs, lines go through a bounded queue to another thread ([`detach_lines`]). Lines that do not fit are
 //! counted and dropped.
 
-use std::borrow::Cow;
 use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
-use crate::quotas::tell_left_out;
+use crate::logging::rate_limit::tell_left_out;
 
 /// Maximum lines in the queue.
 const LINES_MAX: usize = 1024;
 /// Time for the last lines to be written when the program ends.
 const LAST_WORDS: Duration = Duration::from_secs(2);
-
-/// Prints `text`, which must include its line breaks. Ignores errors: the reader may be gone.
-pub fn say(text: &str) {
-    let lines: String = text
-        .split_inclusive('\n')
-        .flat_map(|line| match line.strip_suffix('\n') {
-            Some(line) => [printable(line), Cow::Borrowed("\n")],
-            None => [printable(line), Cow::Borrowed("")],
-        })
-        .collect();
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(lines.as_bytes()).and_then(|()| out.flush());
-}
-
-/// Escapes everything in a text that could affect a terminal or a line-based file: line breaks, control characters, and
-/// characters that change the writing direction.
-pub fn printable(text: &str) -> Cow<'_, str> {
-    let acts = |c: char| {
-        c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    if !text.contains(acts) {
-        return Cow::Borrowed(text);
-    }
-    let mut escaped = String::with_capacity(text.len() + 16);
-    for c in text.chars() {
-        if acts(c) { escaped.extend(c.escape_default()) } else { escaped.push(c) }
-    }
-    Cow::Owned(escaped)
-}
-
-/// Formats rows with aligned columns.
-pub fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..N).map(width).collect();
-    let mut text = String::new();
-    for row in rows {
-        let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}"));
-        let line = cells.collect::<Vec<_>>().join("  ");
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
-    text
-}
 
 enum Piece {
     Line(Vec<u8>),
@@ -143,17 +98,5 @@ pub fn flush_lines() {
     let (written, wait) = sync_channel(1);
     if queue.try_send(Piece::Flush(written)).is_ok() {
         let _ = wait.recv_timeout(LAST_WORDS);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_text_from_outside_stays_in_its_line_and_does_nothing_to_a_terminal() {
-        let forged = "refused\nERROR stopping\r\u{1b}[2J\u{9b}1m \u{202e}txt \u{2028}";
-        assert_eq!(printable(forged), r"refused\nERROR stopping\r\u{1b}[2J\u{9b}1m \u{202e}txt \u{2028}");
-        assert!(matches!(printable("plain, ünd ✓"), Cow::Borrowed("plain, ünd ✓")));
     }
 }

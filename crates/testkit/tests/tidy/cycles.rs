@@ -11,7 +11,7 @@ use crate::source::{mask, production_code};
 type Uses<'a> = BTreeMap<&'a str, BTreeMap<&'a str, &'a str>>;
 
 /// The imports that are part of a cycle. `files` are a crate's paths below `src/`, with their texts.
-pub(crate) fn cycles(name: &str, files: &[(&str, &str)]) -> Vec<Complaint> {
+pub(crate) fn cycles(directory: &str, files: &[(&str, &str)]) -> Vec<Complaint> {
     let (roots, files): (Vec<_>, Vec<_>) = files
         .iter()
         .filter(|(file, _)| !file.split(['/', '.']).any(|part| part == "tests" || part == "bin"))
@@ -34,7 +34,7 @@ pub(crate) fn cycles(name: &str, files: &[(&str, &str)]) -> Vec<Complaint> {
     let imports = uses.iter().flat_map(|(own, used)| used.iter().map(move |(used, file)| (own, used, file)));
     imports
         .filter(|(own, used, _)| reachable(&uses, used).contains(*own))
-        .map(|(own, used, file)| format!("crates/{name}/src/{file}: uses `{used}`, which depends on `{own}`"))
+        .map(|(own, used, file)| format!("{directory}/src/{file}: uses `{used}`, which depends on `{own}`"))
         .collect()
 }
 
@@ -86,24 +86,24 @@ mod tests {
             ("c/inner.rs", "use super::super::d;"),
             ("d.rs", "fn run(_: crate::A) {}"),
         ];
-        let found = cycles("x", &files);
+        let found = cycles("crates/x", &files);
         assert_eq!((found.len(), &*found[2]), (4, "crates/x/src/c/inner.rs: uses `d`, which depends on `c`"));
         for broken in 0..files.len() {
             let mut files = files;
             files[broken].1 = "// use crate::a::A;";
-            assert_eq!(cycles("x", &files), [""; 0], "without {}", files[broken].0);
+            assert_eq!(cycles("crates/x", &files), [""; 0], "without {}", files[broken].0);
         }
     }
 
     #[test]
     fn the_files_of_one_module_may_use_each_other() {
         let files = [("a/b.rs", "use super::c;"), ("a/c.rs", "use crate::a::b;"), ("c.rs", "use crate::a;")];
-        assert_eq!(cycles("x", &files), [""; 0]);
+        assert_eq!(cycles("crates/x", &files), [""; 0]);
     }
 
     #[test]
     fn tests_may_use_all() {
         let user = "#[cfg(test)]\nmod tests { use crate::{a::A, b::B}; }";
-        assert_eq!(cycles("x", &[("a.rs", user), ("b.rs", user)]), [""; 0]);
+        assert_eq!(cycles("crates/x", &[("a.rs", user), ("b.rs", user)]), [""; 0]);
     }
 }

@@ -71,6 +71,11 @@ fn text_of<'a>(files: &'a [TextFile], path: &str) -> Option<&'a str> {
     files.iter().find(|file| file.path == path).map(|file| file.text.as_str())
 }
 
+/// The name of the crate in `directory`, if the architecture page must list it.
+fn crate_name(directory: &str) -> Option<&str> {
+    directory.strip_prefix("crates/").or_else(|| directory.strip_prefix("tools/"))
+}
+
 fn assert_none(complaints: Vec<Complaint>) {
     assert!(complaints.is_empty(), "\n{}\n", complaints.join("\n"));
 }
@@ -145,18 +150,20 @@ fn top_level_modules_have_no_import_cycles() {
     let files = text_files();
     let mut crates: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
     for (path, text) in rust_files(&files) {
-        if let Some((name, file)) = path.strip_prefix("crates/").and_then(|path| path.split_once("/src/")) {
-            crates.entry(name).or_default().push((file, text));
+        if let Some((directory, file)) = path.split_once("/src/")
+            && crate_name(directory).is_some()
+        {
+            crates.entry(directory).or_default().push((file, text));
         }
     }
-    assert_none(crates.into_iter().flat_map(|(name, files)| cycles::cycles(name, &files)).collect());
+    assert_none(crates.into_iter().flat_map(|(directory, files)| cycles::cycles(directory, &files)).collect());
 }
 
 #[test]
 fn crates_are_listed_in_the_order_of_their_imports() {
     let files = text_files();
     let crates = files.iter().filter_map(|file| {
-        let name = file.path.strip_prefix("crates/")?.strip_suffix("/Cargo.toml")?;
+        let name = crate_name(file.path.strip_suffix("/Cargo.toml")?)?;
         Some((name, file.text.as_str()))
     });
     let architecture = text_of(&files, "docs/internals/ARCHITECTURE.md").unwrap_or("");

@@ -5,21 +5,21 @@ use std::fmt::Write;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
+use dstore_config::identity::node_text;
+use dstore_config::terminal::aligned;
 use dstore_node::{METADATA_RANGE, PlacedRange, PlacementOverview, RangeState, SYSTEM_RANGE, USER_RANGE};
 use dstore_rpc::NodeId;
 use serde::Serialize;
 
-use super::access::Credentials;
-use super::gaps::ArchiveGaps;
-use super::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
-use super::lasting::Lasting;
-use super::placement::Placement;
-use super::quorum::{Quorum, unreached};
-use super::stalls::{Laggard, STUCK, Stalls};
-use super::survey;
-use super::upgrade::Upgrade;
-use crate::console::aligned;
-use crate::identity::node_text;
+use crate::access::Credentials;
+use crate::gaps::ArchiveGaps;
+use crate::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
+use crate::lasting::Lasting;
+use crate::placement::Placement;
+use crate::quorum::{Quorum, unreached};
+use crate::stalls::{Laggard, STUCK, Stalls};
+use crate::survey;
+use crate::upgrade::Upgrade;
 
 /// A healthy node may be this many entries behind.
 const LAG_MAX: u64 = 1000;

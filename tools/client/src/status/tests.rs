@@ -1,7 +1,7 @@
 //! The verdicts on the answers of nodes.
 
-use super::super::info::tests::text;
 use super::*;
+use crate::info::tests::text;
 
 /// A node's answer as (role, leader, applied); None if it does not answer.
 type Says = Option<(&'static str, Option<u64>, u64)>;

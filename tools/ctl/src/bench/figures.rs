@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use dstore_config::terminal::{aligned, say};
 use dstore_load::{Histogram, NOTHING};
 use indicatif::HumanCount;
-
-use crate::console::{aligned, say};
 
 /// Interval of the lines.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +16,7 @@ const ERROR_CHARS_MAX: usize = 120;
 
 /// The result of a load.
 #[derive(Debug, Default)]
-pub struct Figures {
+pub(crate) struct Figures {
     latencies: Histogram,
     during: Duration,
     /// How often each error came.
@@ -52,7 +51,7 @@ fn shown_ms(ms: f64) -> String {
 }
 
 /// The figures of the second that runs, and those of the seconds before.
-pub struct Live {
+pub(crate) struct Live {
     begun: Instant,
     /// When the current second began.
     since: Instant,

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::ValueEnum;
+use dstore_config::random;
 use dstore_load::{Player, Zipf};
 use dstore_resp::encode_request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::figures::{Figures, Live};
-use crate::random;
 
 /// Keys that one command removes.
 const REMOVED_TOGETHER: usize = 100;
@@ -23,7 +23,7 @@ const CHORE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Kind {
+pub(crate) enum Kind {
     /// As a cache is used: 19 reads to one write, small values, few keys often
     Cache,
     /// Writes only, each acknowledged before the next
@@ -83,7 +83,7 @@ impl Kind {
 
 /// The keys of all loads.
 #[derive(Clone, Debug)]
-pub struct Keys {
+pub(crate) struct Keys {
     /// What their names begin with.
     pub(super) prefix: String,
     pub(super) count: usize,
@@ -101,7 +101,7 @@ fn noise(random: &mut ChaCha8Rng, bytes: usize) -> Vec<u8> {
 }
 
 /// One load while it runs.
-pub struct Run {
+pub(crate) struct Run {
     kind: Kind,
     keys: Keys,
     zipf: Zipf,
@@ -182,7 +182,7 @@ impl Player for Run {
 }
 
 /// Writes or removes all keys.
-pub struct Chore {
+pub(crate) struct Chore {
     keys: Keys,
     /// The value to write; none to remove the keys.
     value: Option<Vec<u8>>,

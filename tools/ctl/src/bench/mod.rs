@@ -13,6 +13,9 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
+use dstore_client::access::{ConnectArgs, Credentials, dialer};
+use dstore_config::random;
+use dstore_config::terminal::say;
 use dstore_load::{Target, drive};
 use dstore_resp::encode_request;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -20,10 +23,7 @@ use signal_hook::flag;
 
 use self::figures::{Figures, summary};
 use self::loads::{Chore, Keys, Kind, Run};
-use crate::cluster::access::{ConnectArgs, Credentials, dialer};
 use crate::cluster::command::DEFAULT_NODES;
-use crate::console::say;
-use crate::random;
 
 /// Requests that are sent together while keys are written or removed.
 const CHORE_PIPELINE: usize = 32;
@@ -34,6 +34,7 @@ const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
+/// The arguments of `dstore bench`.
 #[derive(Args)]
 pub struct Bench {
     /// Kind of load [default: all three, one after the other]

@@ -10,6 +10,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use bytes::Bytes;
+use dstore_client::link::Link;
+use dstore_config::non_member::{NonMember, Silence};
+use dstore_config::terminal::{complain, printable};
+use dstore_config::token::JoinToken;
+use dstore_config::{PeerAddress, random, secrets};
 use dstore_node::{
     Administer, Administered, Cancel, Check, Finalize, HandOver, Invite, ListOperations, Move, NOBODY_LEADS, NodeNames,
     Operations, Policy, PolicyChange, Recover, Remove, SYSTEM_RANGE, USER_RANGE,
@@ -17,18 +22,11 @@ use dstore_node::{
 use dstore_rpc::Secrets;
 
 use super::drain::Drain;
-use super::link::Link;
 use super::relay;
-use crate::config::PeerAddress;
-use crate::console::printable;
-use crate::exit::complain;
-use crate::non_member::{NonMember, Silence};
-use crate::token::JoinToken;
-use crate::{random, secrets};
 
 /// A node as given by the user.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeName {
+pub(crate) struct NodeName {
     /// Its full id, or 0.
     id: u64,
     /// If `id` is 0: the start of its id, or its address in all possible forms.
@@ -83,7 +81,7 @@ const HOPS_MAX: usize = 4;
 
 /// The objections that an operator overrules in the removal of a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Consent {
+pub(crate) enum Consent {
     /// None.
     Nothing,
     /// That the data has fewer copies afterwards.
@@ -100,7 +98,7 @@ struct Unanswered {
 }
 
 /// See the [module](self).
-pub struct Operator(Route);
+pub(crate) struct Operator(Route);
 
 enum Route {
     User(Box<Link>),
@@ -125,14 +123,14 @@ impl Operator {
     /// # Errors
     ///
     /// The file contains no secret.
-    pub fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
+    pub(crate) fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
         let (secrets, secret_file) = (secrets::read(secret_file)?, secret_file.to_owned());
         let non_member = NonMember::new(secrets.clone())?;
         Ok(Operator(Route::Secret(Box::new(Peers { non_member, secrets, secret_file, peers, at_work: None }))))
     }
 
     /// Creates an operator with the rights of a user.
-    pub fn of_user(link: Link) -> Operator {
+    pub(crate) fn of_user(link: Link) -> Operator {
         Operator(Route::User(Box::new(link)))
     }
 
@@ -141,7 +139,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the leader refuses.
-    pub fn transfer_leader(&mut self, to: Option<&NodeName>) -> anyhow::Result<String> {
+    pub(crate) fn transfer_leader(&mut self, to: Option<&NodeName>) -> anyhow::Result<String> {
         let hand_over = Some(match to {
             None => HandOver::default(),
             Some(NodeName { id, names }) => HandOver { to: *id, names: names.clone() },
@@ -154,7 +152,12 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn remove(&mut self, node: &NodeName, consent: Consent, mut tell: impl FnMut(&str)) -> anyhow::Result<String> {
+    pub(crate) fn remove(
+        &mut self,
+        node: &NodeName,
+        consent: Consent,
+        mut tell: impl FnMut(&str),
+    ) -> anyhow::Result<String> {
         if let Route::User(link) = &mut self.0 {
             // The node that is asked may be the one that leaves.
             link.learn_members();
@@ -188,7 +191,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn relocate(
+    pub(crate) fn relocate(
         &mut self,
         range: u64,
         from: &NodeName,
@@ -214,7 +217,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the user is refused.
-    pub fn operations(&mut self) -> anyhow::Result<Operations> {
+    pub(crate) fn operations(&mut self) -> anyhow::Result<Operations> {
         let operations = Some(ListOperations { id: random::nonzero_u64()? });
         let answer = self.until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
         done(&answer).map(|_| answer.operations.unwrap_or_default())
@@ -225,7 +228,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, the system range has no leader, or there is nothing to cancel.
-    pub fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
+    pub(crate) fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
         let request = Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() };
         done(&self.until_done(request, |_, _| Ok(()))?)
     }
@@ -235,7 +238,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, the system range has no leader, the node is not being removed, or its removal is final.
-    pub fn cancel_removal(&mut self, node: &NodeName) -> anyhow::Result<String> {
+    pub(crate) fn cancel_removal(&mut self, node: &NodeName) -> anyhow::Result<String> {
         let node = Some(NodeNames { names: node.texts() });
         let cancel = Some(Cancel { node, id: random::nonzero_u64()?, ..Cancel::default() });
         done(&self.until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
@@ -246,7 +249,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn recover(
+    pub(crate) fn recover(
         &mut self,
         lost: &[NodeName],
         give_up: &[u64],
@@ -269,7 +272,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn change_policy(&mut self, change: &PolicyChange, tell: impl FnMut(&str)) -> anyhow::Result<Policy> {
+    pub(crate) fn change_policy(&mut self, change: &PolicyChange, tell: impl FnMut(&str)) -> anyhow::Result<Policy> {
         let answer =
             self.until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
         done(&answer)?.lines().skip(1).for_each(tell);
@@ -282,7 +285,7 @@ impl Operator {
     /// # Errors
     ///
     /// A node is down, runs an older version, or cannot write to its disk.
-    pub fn finalize(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn finalize(&mut self) -> anyhow::Result<String> {
         let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
         done(&self.until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
             if began.elapsed() >= FINALIZATION_MAX {
@@ -297,7 +300,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or no upgrade is open.
-    pub fn finalize_after(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
+    pub(crate) fn finalize_after(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
         let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
         done(&self.until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
     }
@@ -307,7 +310,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn invite(&mut self, valid: Duration) -> anyhow::Result<JoinToken> {
+    pub(crate) fn invite(&mut self, valid: Duration) -> anyhow::Result<JoinToken> {
         let token = JoinToken::draw()?;
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let invite = Invite { token: Bytes::copy_from_slice(token.reveal()), valid_ms };
@@ -320,7 +323,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers.
-    pub fn withdraw_invitations(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn withdraw_invitations(&mut self) -> anyhow::Result<String> {
         let request = Administer { invite: Some(Invite::default()), ..Administer::default() };
         done(&self.until_done(request, |_, _| Ok(()))?)
     }
@@ -330,7 +333,7 @@ impl Operator {
     /// # Errors
     ///
     /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
-    pub fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
+    pub(crate) fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
         let (mut outcomes, mut lacks_some, mut tell) = (Vec::new(), false, without_repeats(tell));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Context;
+use dstore_config::random;
 use dstore_resp::Reply;
 
 use super::administer::{NodeName, Operator};
 use super::ranges::{Cut, Range, Sharding, describe, escape};
-use crate::random;
 
 /// The number of ranges wanders between these.
 const RANGES_MIN: usize = 4;
@@ -21,7 +21,7 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(500);
 const CUT_BYTES_MAX: usize = 256;
 
 /// See the [module](self).
-pub struct Churn(Sharding);
+pub(crate) struct Churn(Sharding);
 
 impl Churn {
     /// Splits until there are enough ranges. `tell` is called with each change.
@@ -29,7 +29,7 @@ impl Churn {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses to split.
-    pub fn begin(sharding: Sharding, tell: impl Fn(&str)) -> anyhow::Result<Churn> {
+    pub(crate) fn begin(sharding: Sharding, tell: impl Fn(&str)) -> anyhow::Result<Churn> {
         let mut churn = Churn(sharding);
         while churn.0.ranges()?.len() < RANGES_MIN {
             tell(&churn.step()?);
@@ -38,7 +38,7 @@ impl Churn {
     }
 
     /// Goes on for ever, also while nodes fail. An `operator` moves replicas. `tell` is called with each change and each failure.
-    pub fn run(mut self, mut operator: Option<Operator>, tell: impl Fn(&str)) -> ! {
+    pub(crate) fn run(mut self, mut operator: Option<Operator>, tell: impl Fn(&str)) -> ! {
         loop {
             let moved = operator.as_mut().and_then(|operator| self.maybe_move(operator).transpose());
             let pause = match moved.unwrap_or_else(|| self.step()) {

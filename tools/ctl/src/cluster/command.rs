@@ -9,22 +9,21 @@ use anyhow::Context;
 use bytes::Bytes;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Args, Subcommand};
+use dstore_client::access::{ConnectArgs, Credentials};
+use dstore_client::link::Link;
+use dstore_client::status::{ClusterStatus, Verdict};
+use dstore_config::Period;
+use dstore_config::terminal::{complain, printable, say};
 use dstore_node::DATABASES;
 
-use super::access::{ConnectArgs, Credentials};
 use super::administer::{Consent, NodeName, Operator};
 use super::churn::Churn;
-use super::link::Link;
 use super::operations;
 use super::policy::{self, PolicyArgs};
 use super::ranges::{self, Cut, Sharding};
-use super::status::{ClusterStatus, Verdict};
-use crate::config::Period;
-use crate::console::{printable, say};
-use crate::exit::complain;
 
 /// The default addresses of a node and of a demo.
-pub const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
+pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
 
 /// Time between two looks at a cluster that is not healthy yet.
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +31,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 /// A learner that has caught up gets its vote within this time, if it ever does. Until then, the next restart could cost the quorum.
 const PROMOTION_WAIT: Duration = Duration::from_secs(5);
 
-/// The subcommands.
+/// The subcommands of `dstore cluster`.
 #[derive(Subcommand)]
 pub enum ClusterCommand {
     /// Show the state of each node, and whether the cluster is available
@@ -212,7 +211,7 @@ pub struct AtKey {
 
 /// Arguments of the commands that also work with the cluster's secret.
 #[derive(Args)]
-pub struct Access {
+pub(crate) struct Access {
     #[command(flatten)]
     connect: ConnectArgs,
 

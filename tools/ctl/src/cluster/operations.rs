@@ -1,10 +1,10 @@
 //! The output of `dstore cluster operations`: unfinished splits, merges, moves and removals, and the transactions in doubt.
 
+use dstore_config::terminal::{aligned, printable};
 use dstore_node::{Cut, Operation, Operations, PartInDoubt};
 use serde_json::{Value, json};
 
 use super::ranges::{describe, escape};
-use crate::console::{aligned, printable};
 
 /// The list for programs.
 pub(super) fn json(all: &Operations) -> Value {

@@ -1,16 +1,15 @@
 //! `dstore cluster placement`: the flags that change a cluster's policy, and the policy as text.
 
 use clap::Args;
+use dstore_config::terminal::{aligned, printable};
+use dstore_config::{ByteSize, Period};
 use dstore_node::{Policy, PolicyChange, Prefixes};
 use serde_json::{Value, json};
-
-use crate::config::{ByteSize, Period};
-use crate::console::{aligned, printable};
 
 /// Changes to the policy.
 #[derive(Args)]
 #[command(next_help_heading = "Changes")]
-pub struct PolicyArgs {
+pub(crate) struct PolicyArgs {
     /// Voting copies of each range
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
@@ -66,7 +65,7 @@ pub struct PolicyArgs {
 
 impl PolicyArgs {
     /// The request to the cluster.
-    pub fn change(self) -> PolicyChange {
+    pub(crate) fn change(self) -> PolicyChange {
         let change = PolicyChange {
             replicas: self.replicas,
             is_paused: (self.pause || self.resume).then_some(self.pause),
@@ -89,7 +88,7 @@ impl PolicyArgs {
 }
 
 /// The policy for people, by the names of the flags.
-pub fn table(policy: &Policy) -> String {
+pub(crate) fn table(policy: &Policy) -> String {
     let label = |label: &str| if label.is_empty() { "-" } else { label }.to_owned();
     let (rate, default) = (policy.move_bytes_per_second, Policy::default());
     let size = |bytes, default, is_set: bool| match ByteSize(bytes) {
@@ -112,7 +111,7 @@ pub fn table(policy: &Policy) -> String {
 }
 
 /// The policy for programs.
-pub fn json(policy: &Policy) -> Value {
+pub(crate) fn json(policy: &Policy) -> Value {
     let label = |label: &str| (!label.is_empty()).then(|| label.to_owned());
     json!({
         "paused": policy.is_paused,

@@ -5,15 +5,14 @@ use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use dstore_client::link::{Link, SILENCE_MAX};
+use dstore_client::placement::short_names;
+use dstore_config::terminal::{aligned, printable};
 use dstore_import::Target;
 use dstore_node::{MERGE_DECLINED, RangeState};
 use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
-
-use super::link::{Link, SILENCE_MAX};
-use super::placement::short_names;
-use crate::console::{aligned, printable};
 
 /// The first and the longest pause between two requests about one change.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -25,7 +24,7 @@ const MERGE_PAUSE: Duration = Duration::from_secs(1);
 
 /// A key in a database, at which a range begins or may begin.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Cut {
+pub(crate) struct Cut {
     /// The database.
     pub db: u8,
     /// The key.
@@ -34,7 +33,7 @@ pub struct Cut {
 
 /// A range with keys of clients.
 #[derive(Debug, Serialize)]
-pub struct Range {
+pub(crate) struct Range {
     id: u64,
     start: String,
     start_db: u8,
@@ -65,7 +64,7 @@ struct Placed {
 }
 
 /// A key as text, from which [`unescape`] makes the key again. Bytes that are no printable UTF-8 become `\xNN`.
-pub fn escape(key: &[u8]) -> String {
+pub(crate) fn escape(key: &[u8]) -> String {
     let mut text = String::new();
     let hex = |text: &mut String, bytes: &[u8]| bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
     for chunk in key.utf8_chunks() {
@@ -85,7 +84,7 @@ pub fn escape(key: &[u8]) -> String {
 /// # Errors
 ///
 /// A `\xNN` is mistyped, and would name another key.
-pub fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
+pub(crate) fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
     let digit = |byte: Option<&u8>| {
         let digit = byte.and_then(|byte| char::from(*byte).to_digit(16));
         digit.map(|digit| digit as u8).ok_or("\\x needs two hexadecimal digits; write \\x5c for a backslash")
@@ -103,7 +102,7 @@ pub fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
 }
 
 /// A key in a table or a sentence.
-pub fn describe(db: u8, escaped: &str) -> String {
+pub(crate) fn describe(db: u8, escaped: &str) -> String {
     if db == 0 { format!("\"{escaped}\"") } else { format!("\"{escaped}\" (db {db})") }
 }
 
@@ -146,29 +145,29 @@ impl Range {
     }
 
     /// Its id.
-    pub fn id(&self) -> u64 {
+    pub(crate) fn id(&self) -> u64 {
         self.id
     }
 
     /// The ids of the nodes with a replica.
-    pub fn replicas(&self) -> &[String] {
+    pub(crate) fn replicas(&self) -> &[String] {
         &self.replicas
     }
 
     /// Whether it can have keys of a database.
-    pub fn reaches(&self, db: u8) -> bool {
+    pub(crate) fn reaches(&self, db: u8) -> bool {
         let end = self.end_db.zip(self.end.as_deref());
         self.start_db <= db && end.is_none_or(|end| end > (db, ""))
     }
 
     /// Its first key.
-    pub fn start(&self) -> Cut {
+    pub(crate) fn start(&self) -> Cut {
         Cut { db: self.start_db, key: unescape(self.start.as_bytes()).expect("`escape` has made the text") }
     }
 }
 
 /// The ranges for people. `addresses` has those of the nodes, by their ids.
-pub fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
+pub(crate) fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
     let head = ["range", "start", "end", "keys", "size", "commands/s", "leader", "address", "replicas", "state"];
     let head = head.map(str::to_owned);
     let row = |range: &Range| {
@@ -191,7 +190,7 @@ pub fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
 }
 
 /// See the [module](self).
-pub struct Sharding {
+pub(crate) struct Sharding {
     link: Link,
 }
 
@@ -201,12 +200,12 @@ impl Sharding {
     /// # Errors
     ///
     /// No node answers, or the user is refused.
-    pub fn connect(target: Target) -> anyhow::Result<Sharding> {
+    pub(crate) fn connect(target: Target) -> anyhow::Result<Sharding> {
         Ok(Sharding { link: Link::connect(target)? })
     }
 
     /// The connection, for other commands.
-    pub fn link(&mut self) -> &mut Link {
+    pub(crate) fn link(&mut self) -> &mut Link {
         &mut self.link
     }
 
@@ -219,7 +218,7 @@ impl Sharding {
     /// # Errors
     ///
     /// No node answers, or the user is refused.
-    pub fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
+    pub(crate) fn ranges(&mut self) -> anyhow::Result<Vec<Range>> {
         let Reply::Array(rows) = self.ask(&[b"RANGES"])? else { bail!("the node's answer is no list of ranges") };
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
     }
@@ -229,7 +228,7 @@ impl Sharding {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn enable(&mut self) -> anyhow::Result<String> {
+    pub(crate) fn enable(&mut self) -> anyhow::Result<String> {
         self.until_done(&[b"ENABLE"])
     }
 
@@ -238,7 +237,7 @@ impl Sharding {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn split(&mut self, cut: &Cut) -> anyhow::Result<String> {
+    pub(crate) fn split(&mut self, cut: &Cut) -> anyhow::Result<String> {
         let done = self.until_done(&[b"SPLIT", cut.db.to_string().as_bytes(), &cut.key])?;
         self.wait_settled(cut).map(|()| done)
     }
@@ -248,7 +247,7 @@ impl Sharding {
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
+    pub(crate) fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
         let existed = self.has_cut(cut)?;
         self.remove_cut(cut, existed)
     }
@@ -258,7 +257,7 @@ impl Sharding {
     /// # Errors
     ///
     /// As of [`Sharding::merge`], with the nodes that do not answer.
-    pub fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
+    pub(crate) fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
         let mut result = self.merge(cut);
         for _ in 0..MERGE_RETRIES {
             if !result.as_ref().is_err_and(|error| format!("{error:#}").contains(MERGE_DECLINED)) {

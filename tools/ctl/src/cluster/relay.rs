@@ -1,11 +1,10 @@
 //! An operator's request with a user's rights: `KV.CLUSTER`, which any node passes on to the responsible one.
 
 use anyhow::{Context, bail};
+use dstore_client::link::Link;
 use dstore_node::{Administer, Administered};
 use dstore_resp::Reply;
 use prost::Message as _;
-
-use super::link::Link;
 
 /// Whether the cluster goes on with a request that is no longer repeated.
 pub(super) fn continues_by_itself(request: &Administer) -> bool {

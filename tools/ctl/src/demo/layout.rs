@@ -7,15 +7,14 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use dstore_client::access::Credentials;
+use dstore_client::tls::TlsArgs;
+use dstore_config::data_dir::DataDir;
+use dstore_config::terminal::say;
+use dstore_config::tls::issue::issue;
+use dstore_config::{ByteSize, random};
 
-use crate::cluster::access::Credentials;
 use crate::cluster::administer::Operator;
-use crate::config::ByteSize;
-use crate::console::say;
-use crate::data_dir::DataDir;
-use crate::random;
-use crate::tls::client::TlsArgs;
-use crate::tls::issue::issue;
 
 /// The offset from the ports for clients to those for peers, and from those to the ports for metrics.
 const PEERS_ABOVE: u16 = 100;
@@ -334,8 +333,9 @@ fn write_secret(path: &Path) -> anyhow::Result<()> {
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 
+    use dstore_config::Settings;
+
     use super::*;
-    use crate::config::Settings;
 
     fn options(dir: &Path) -> Options {
         Options {

@@ -5,7 +5,7 @@
 //! behaves without it.
 //!
 //! Each node has a pipe as its standard input and stops when that closes. So no node outlives this process, even if it
-//! is killed. [`layout`] plans ports and files, [`node`] handles one process.
+//! is killed. `layout` plans ports and files, `node` handles one process.
 
 mod layout;
 mod node;
@@ -15,6 +15,9 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
+use dstore_client::access::{Credentials, dialer};
+use dstore_client::status::{ClusterStatus, Verdict};
+use dstore_config::terminal::{aligned, say};
 use dstore_import::{Login, Target};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -22,11 +25,8 @@ use signal_hook::iterator::Signals;
 use self::layout::Layout;
 pub use self::layout::Options;
 use self::node::NodeProcess;
-use crate::cluster::access::{Credentials, dialer};
 use crate::cluster::churn::Churn;
 use crate::cluster::ranges::Sharding;
-use crate::cluster::status::{ClusterStatus, Verdict};
-use crate::console::{aligned, say};
 
 /// Time for the nodes to become ready: they open empty databases and elect a leader.
 const READY_WITHIN: Duration = Duration::from_secs(60);

@@ -7,12 +7,11 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
+use dstore_config::{Config, space};
 use dstore_load::Histogram;
 use indicatif::{HumanBytes, HumanCount};
 
 use super::Finding;
-use crate::config::Config;
-use crate::space;
 
 /// Time for measuring.
 const MEASURE_FOR: Duration = Duration::from_millis(2000);

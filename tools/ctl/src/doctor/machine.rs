@@ -3,13 +3,12 @@
 use std::io;
 use std::time::{Duration, Instant, SystemTime};
 
+use dstore_config::memory::{self, Available, read};
+use dstore_config::{Config, descriptors, realtime};
 use dstore_net::sys::os::OsPoller;
 use indicatif::HumanBytes;
 
 use super::Finding;
-use crate::config::Config;
-use crate::memory::{self, Available, read};
-use crate::{descriptors, realtime};
 
 /// A clock that moves by more while this command runs was set.
 const STEP_MIN: Duration = Duration::from_millis(50);

@@ -13,9 +13,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
-
-use crate::config::{Config, Settings};
-use crate::console::{aligned, say};
+use dstore_config::terminal::{aligned, say};
+use dstore_config::{Config, Settings};
 
 /// How bad a finding is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,6 +51,7 @@ impl Finding {
     }
 }
 
+/// The arguments of `dstore doctor`.
 #[derive(Args)]
 pub struct Doctor {
     /// Data directory of the node, which need not exist yet [default: the one of the configuration, or this directory]
@@ -64,23 +64,23 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// Looks at everything, and prints it.
+    /// Looks at everything, and prints it. `version` is the program's version, which is compared with that of each peer.
     ///
     /// # Errors
     ///
     /// The configuration is invalid.
-    pub fn run(self) -> anyhow::Result<ExitCode> {
+    pub fn run(self, version: &str) -> anyhow::Result<ExitCode> {
         let file = self.config.map(|path| Settings::read(&path)).transpose()?.unwrap_or_default();
         let mut settings = Settings { data_dir: self.data_dir, ..Settings::default() }.or(file);
         settings.data_dir.get_or_insert_with(|| ".".into());
-        let findings = examine(&settings.resolve()?);
+        let findings = examine(&settings.resolve()?, version);
         say(&report(&findings));
         let is_wrong = findings.iter().any(|finding| finding.verdict == Verdict::Wrong);
         Ok(if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 }
 
-fn examine(config: &Config) -> Vec<Finding> {
+fn examine(config: &Config, version: &str) -> Vec<Finding> {
     let clock = machine::Clock::begin();
     // The disk is measured while the peers are asked.
     let syncs = disk::Measurement::start(&config.data_dir);
@@ -89,7 +89,7 @@ fn examine(config: &Config) -> Vec<Finding> {
     findings.extend(disk::look(config));
     findings.extend(clock.judge());
     findings.extend(machine::look(config));
-    findings.extend(network::look(config, &peers));
+    findings.extend(network::look(config, &peers, version));
     findings
 }
 

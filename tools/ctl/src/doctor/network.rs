@@ -8,16 +8,14 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use dstore_client::access::Credentials;
+use dstore_client::info::NodeInfo;
+use dstore_config::data_dir::DataDir;
+use dstore_config::{Config, PeerAddress, ports, socket_file};
 use dstore_import::Login;
 use dstore_resp::Reply;
 
 use super::Finding;
-use crate::cluster::access::Credentials;
-use crate::cluster::info::NodeInfo;
-use crate::config::{Config, PeerAddress};
-use crate::data_dir::DataDir;
-use crate::ports;
-use crate::socket_file;
 
 /// Time for each question to another node.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -120,7 +118,7 @@ fn own_peer_address(config: &Config) -> Option<PeerAddress> {
 }
 
 /// The node's own addresses, and the other nodes.
-pub(super) fn look(config: &Config, peers: &Peers) -> Vec<Finding> {
+pub(super) fn look(config: &Config, peers: &Peers, version: &str) -> Vec<Finding> {
     let tls = config.tls.as_ref().and_then(|tls| tls.listen);
     let own = own_peer_address(config).and_then(|peer| peer.look_up().ok()?.into_iter().next());
     let runs = DataDir::is_in_use(&config.data_dir);
@@ -129,7 +127,7 @@ pub(super) fn look(config: &Config, peers: &Peers) -> Vec<Finding> {
         addresses.into_iter().flatten().map(|address| judge_address(address, runs)).collect();
     findings.extend(config.socket.as_ref().map(|socket| judge_socket(&socket.path, runs)));
     findings.extend(peers.0.iter().map(judge_peer));
-    findings.extend(judge_versions(&peers.0));
+    findings.extend(judge_versions(&peers.0, version));
     findings
 }
 
@@ -194,8 +192,7 @@ fn judge_peer(Peer { address, state }: &Peer) -> Finding {
 }
 
 /// Versions that differ, among the other nodes and this program.
-fn judge_versions(peers: &[Peer]) -> Option<Finding> {
-    let ours = env!("CARGO_PKG_VERSION");
+fn judge_versions(peers: &[Peer], ours: &str) -> Option<Finding> {
     let told = peers.iter().filter_map(|peer| Some((&*peer.address, peer.state.as_ref().ok()?.version.as_deref()?)));
     let others: Vec<String> = told
         .filter(|(_, version)| *version != ours)
@@ -233,11 +230,11 @@ mod tests {
 
     #[test]
     fn clocks_and_versions_of_others_are_compared() {
-        let ours = env!("CARGO_PKG_VERSION");
+        let ours = "1.2.3";
         let verdicts = [10, 500, 2500].map(|ms| judge_peer(&peer(ours, ms)).verdict);
         assert_eq!(verdicts, [Verdict::Good, Verdict::Fair, Verdict::Wrong]);
-        assert_eq!(judge_versions(&[peer(ours, 0)]), None);
-        assert_eq!(judge_versions(&[peer("9.9", 0)]).unwrap().found, format!("{ours} here, 9.9 at a:1"));
+        assert_eq!(judge_versions(&[peer(ours, 0)], ours), None);
+        assert_eq!(judge_versions(&[peer("9.9", 0)], ours).unwrap().found, format!("{ours} here, 9.9 at a:1"));
     }
 
     #[test]

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dstore_backup::{Gap, Gaps, Manifest, Point, Store, StoreError};
+use dstore_config::terminal::{complain, say};
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount};
 
-use crate::console::say;
-use crate::exit::complain;
 use crate::progress::Line;
 
 /// A running archive may be behind a new backup. It counts as stopped when its end is older than this.

@@ -16,6 +16,10 @@ use dstore_backup::{
     Cluster, Followed, Gaps, Look, Manifest, Place, Progress, Reporter, Resumption, Spool, Store, StoreError, Taken,
     Use, follow, take,
 };
+use dstore_client::access::ConnectArgs;
+use dstore_client::info::{NodeInfo, VOTER};
+use dstore_config::terminal::{complain, say};
+use dstore_config::{ByteSize, clock};
 use dstore_import::Target;
 use dstore_storage::date::time;
 use indicatif::{HumanBytes, HumanCount, HumanDuration};
@@ -25,12 +29,6 @@ use signal_hook::flag;
 use self::inspect::{lag, list, verify};
 use self::retention::Retention;
 use self::timeline::{ListEvents, ListHistory};
-use crate::clock;
-use crate::cluster::access::ConnectArgs;
-use crate::cluster::info::{NodeInfo, VOTER};
-use crate::config::ByteSize;
-use crate::console::say;
-use crate::exit::complain;
 use crate::progress::Line;
 
 /// By how much the program lowers its priority.
@@ -42,6 +40,7 @@ const SPOOL_BYTES_MAX: u64 = 16 << 30;
 
 const ARCHIVING: &str = "archiving what is written from now on, until this program is stopped";
 
+/// The arguments of `dstore backup`.
 #[derive(Args)]
 pub struct Backup {
     #[command(subcommand)]
@@ -279,7 +278,7 @@ fn may_pass(error: &anyhow::Error, place: &Place, is_first: bool) -> bool {
 }
 
 /// The cluster to read from. Lowers this program's priority: on a machine with a node, its clients come first.
-pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
+pub(crate) fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
     let _ = rustix::process::nice(NICENESS);
     Cluster { target, look: &look, bytes_per_second: rate.0, seen: Default::default(), spool: Spool::default() }
 }
@@ -289,7 +288,7 @@ pub fn in_background(target: Target, rate: ByteSize) -> Cluster<'static> {
 /// # Errors
 ///
 /// The place cannot be written, or the cluster refuses or does not answer.
-pub fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
+pub(crate) fn back_up(place: &Place, cluster: &Cluster<'_>) -> anyhow::Result<(String, Taken)> {
     complete_or_back_up(place, cluster, false, &mut None)
 }
 

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::Args;
 use dstore_backup::{Place, Store, StoreError, Use};
-
-use crate::config::Period;
-use crate::console::say;
+use dstore_config::Period;
+use dstore_config::terminal::say;
 
 /// `--follow --keep` counts one of its own backups in such a time. Without other backups, it would otherwise never remove any.
 const DAY_MS: u64 = 24 * 3_600_000;

@@ -6,13 +6,13 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use anyhow::ensure;
 use clap::Args;
 use dstore_backup::{Burst, Cause, Event, EventFilter, KeyChange, KeyHistory, KeyState, Period, Place, Store, Use};
+use dstore_config::terminal::{printable, say};
 use dstore_node::DATABASES;
 use dstore_storage::date::time;
 use dstore_storage::layout::Stamp;
 use dstore_storage::layout::head::Kind;
 use indicatif::HumanCount;
 
-use crate::console::{printable, say};
 use crate::debug::describe::quoted;
 use crate::progress::Line;
 use crate::restore::Moment;

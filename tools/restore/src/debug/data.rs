@@ -5,6 +5,8 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Args;
+use dstore_config::data_dir::Look;
+use dstore_config::identity::{Membership, format_for, node_text};
 use dstore_node::offline::{NodeInfo, RangeState, dropped_ranges};
 use dstore_node::{DATABASES, USER_RANGE, ranges_in, spans_of};
 use dstore_storage::layout::{Generation, key, local};
@@ -14,8 +16,6 @@ use dstore_storage_rocksdb::{RocksOptions, RocksView};
 
 use super::page::Page;
 use super::{Directory, describe};
-use crate::data_dir::Look;
-use crate::identity::{Membership, format_for, node_text};
 
 /// Memory for the inspection; a scan needs little.
 const MEMORY_BYTES: usize = 64 << 20;
@@ -51,7 +51,7 @@ pub struct DataOptions {
 /// # Errors
 ///
 /// It cannot be opened.
-pub fn open(look: &Look) -> anyhow::Result<RocksView> {
+pub(crate) fn open(look: &Look) -> anyhow::Result<RocksView> {
     let options = RocksOptions { memory_bytes: MEMORY_BYTES, ..RocksOptions::default() };
     Ok(RocksView::open(&look.engine_dir(), &options)?)
 }

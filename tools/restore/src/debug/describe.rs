@@ -11,13 +11,13 @@ use dstore_storage::layout::{Generation, Stamp, chunk, collection, index, key, l
 use dstore_storage::{Bytes, RangeId, WriteOp};
 
 /// Bytes shown of a value unless the whole is requested.
-pub const SHORT_BYTES: usize = 48;
+pub(crate) const SHORT_BYTES: usize = 48;
 
 /// Operations listed per entry unless all are requested.
 const OPS_SHORT: usize = 3;
 
 /// A range with its purpose.
-pub fn range(range: RangeId) -> String {
+pub(crate) fn range(range: RangeId) -> String {
     match range {
         SYSTEM_RANGE => format!("range {range} (system)"),
         METADATA_RANGE => format!("range {range} (library)"),
@@ -26,7 +26,7 @@ pub fn range(range: RangeId) -> String {
 }
 
 /// A range's keys, and how far its split or merge is.
-pub fn shape(shape: &Shape) -> String {
+pub(crate) fn shape(shape: &Shape) -> String {
     let phase = match &shape.phase {
         None => String::new(),
         Some(Phase::Dividing(child)) => format!(", copies records for range {child}"),
@@ -40,12 +40,12 @@ pub fn shape(shape: &Shape) -> String {
 }
 
 /// A node's id in the form that commands accept.
-pub fn node(node: u64) -> String {
+pub(crate) fn node(node: u64) -> String {
     format!("{node:016x}")
 }
 
 /// Members by role, with their ids.
-pub fn members(members: &Configuration) -> String {
+pub(crate) fn members(members: &Configuration) -> String {
     let list = |ids: &[dstore_raft::NodeId]| ids.iter().map(|id| node(id.0)).collect::<Vec<_>>().join(" ");
     let mut text = format!("voters {}", list(members.voters()));
     let sets = [("outgoing", members.outgoing()), ("learners", members.learners())];
@@ -58,7 +58,7 @@ pub fn members(members: &Configuration) -> String {
 }
 
 /// Bytes in quotes, at most `bytes_max`.
-pub fn quoted(bytes: &[u8], bytes_max: usize) -> String {
+pub(crate) fn quoted(bytes: &[u8], bytes_max: usize) -> String {
     match bytes.get(..bytes_max).filter(|_| bytes.len() > bytes_max) {
         Some(start) => format!("\"{}\"... ({} bytes)", start.escape_ascii(), bytes.len()),
         None => format!("\"{}\"", bytes.escape_ascii()),
@@ -66,13 +66,13 @@ pub fn quoted(bytes: &[u8], bytes_max: usize) -> String {
 }
 
 /// A stamp: its time, and its counter within the millisecond.
-pub fn stamp(stamp: Stamp) -> String {
+pub(crate) fn stamp(stamp: Stamp) -> String {
     let count = stamp.as_u64() & ((1 << Stamp::LOGICAL_BITS) - 1);
     format!("{} +{count}", time(stamp.ms()))
 }
 
 /// Describes what a key stores.
-pub fn key(bytes: &[u8]) -> String {
+pub(crate) fn key(bytes: &[u8]) -> String {
     if let Some(node) = system::decode_node(bytes) {
         return format!("node {node:016x}");
     }
@@ -182,7 +182,7 @@ fn range_local(bytes: &[u8]) -> Option<String> {
 }
 
 /// Describes the value of a key; at most `bytes_max` bytes of user values.
-pub fn value(of: &[u8], bytes: &Bytes, bytes_max: usize) -> String {
+pub(crate) fn value(of: &[u8], bytes: &Bytes, bytes_max: usize) -> String {
     if key::is_head(of) == Ok(true) {
         return match Head::decode(bytes) {
             Ok(head) => head_and_value(&head, bytes, bytes_max),
@@ -223,7 +223,7 @@ fn head_and_value(head: &Head, record: &Bytes, bytes_max: usize) -> String {
 }
 
 /// A node's record in the system range.
-pub fn node_info(info: &NodeInfo) -> String {
+pub(crate) fn node_info(info: &NodeInfo) -> String {
     let address = |address: &String| if address.is_empty() { "-".to_owned() } else { address.clone() };
     let (peers, clients) = (address(&info.peer_address), address(&info.client_address));
     let removed = info.removed_at_ms.map_or(String::new(), |at| format!("  REMOVED {}", time(at)));
@@ -235,7 +235,7 @@ pub fn node_info(info: &NodeInfo) -> String {
 }
 
 /// An operation, with at most `bytes_max` bytes of its value.
-pub fn op(op: &WriteOp, bytes_max: usize) -> String {
+pub(crate) fn op(op: &WriteOp, bytes_max: usize) -> String {
     match op {
         WriteOp::Put { key: at, value: bytes } => format!("put {} = {}", key(at), value(at, bytes, bytes_max)),
         WriteOp::Delete { key: at } => format!("delete {}", key(at)),
@@ -246,7 +246,7 @@ pub fn op(op: &WriteOp, bytes_max: usize) -> String {
 }
 
 /// The content of an entry on one line.
-pub fn content(content: &Content) -> String {
+pub(crate) fn content(content: &Content) -> String {
     let name = |op: &WriteOp| match op {
         WriteOp::Put { key: at, .. } => format!("put {}", key(at)),
         other => self::op(other, SHORT_BYTES),

@@ -6,9 +6,8 @@
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::config::PeerAddress;
-use crate::non_member::{NonMember, Silence};
-use crate::secrets;
+use dstore_config::non_member::{NonMember, Silence};
+use dstore_config::{PeerAddress, secrets};
 
 /// Time to establish a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -19,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// # Errors
 ///
 /// The system provides no random numbers.
-pub fn living(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
+pub(crate) fn living(addresses: &[PeerAddress]) -> anyhow::Result<Vec<PeerAddress>> {
     let non_member = &NonMember::new(secrets::draw()?)?;
     let answers: Vec<bool> = std::thread::scope(|scope| {
         let ask = |address| scope.spawn(move || answers(non_member, address));

@@ -5,23 +5,22 @@
 //! can start in the meantime.
 
 mod data;
-pub mod describe;
+pub(crate) mod describe;
 mod living;
 mod log;
 mod page;
-pub mod recover;
+pub(crate) mod recover;
 mod survivors;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-
-use crate::data_dir::{DataDir, DataDirError, Look};
+use dstore_config::data_dir::{DataDir, DataDirError, Look};
 
 /// The argument of all subcommands.
 #[derive(Args)]
-pub struct Directory {
+pub(crate) struct Directory {
     /// Data directory of a stopped node
     #[arg(value_name = "DIR")]
     dir: PathBuf,
@@ -34,7 +33,7 @@ impl Directory {
     }
 }
 
-/// The subcommands.
+/// The subcommands of `dstore debug`.
 #[derive(Subcommand)]
 pub enum DebugCommand {
     /// Print the log of a stopped node, including damage

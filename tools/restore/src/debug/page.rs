@@ -4,14 +4,14 @@ use std::io::{self, BufWriter, ErrorKind, StdoutLock, Write};
 use std::process::ExitCode;
 
 /// Buffered standard output.
-pub type Page = BufWriter<StdoutLock<'static>>;
+pub(crate) type Page = BufWriter<StdoutLock<'static>>;
 
 /// Prints what `text` writes. A closed pipe (`| head`) is not an error.
 ///
 /// # Errors
 ///
 /// The errors of `text`.
-pub fn print(text: impl FnOnce(&mut Page) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
+pub(crate) fn print(text: impl FnOnce(&mut Page) -> anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
     let mut page = BufWriter::with_capacity(1 << 16, io::stdout().lock());
     let result = text(&mut page).and_then(|code| Ok(page.flush().map(|()| code)?));
     match result {

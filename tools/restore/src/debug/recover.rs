@@ -14,6 +14,11 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use dstore_config::clock::random_u64;
+use dstore_config::data_dir::{DataDir, Look};
+use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
+use dstore_config::terminal::say;
+use dstore_config::{PeerAddress, random};
 use dstore_node::offline::{Inventory, JointRecovery, RangeRecovery, Recovery, RecoveryError, WriteBatch};
 use dstore_rpc::NodeId;
 use dstore_storage::log::inspect::{Inspection, inspect};
@@ -22,12 +27,6 @@ use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 
 use super::living::living;
 use super::{Directory, data, describe, survivors};
-use crate::clock::random_u64;
-use crate::config::PeerAddress;
-use crate::console::say;
-use crate::data_dir::{DataDir, Look};
-use crate::identity::{Identity, Membership, Plan, node_text};
-use crate::{founding, random};
 
 /// Delay before a batch that a busy engine refused is written again.
 const BUSY_RETRY: Duration = Duration::from_millis(5);
@@ -116,7 +115,7 @@ impl RecoverOptions {
         if !self.may_begin(&survivor, recovery.nodes.iter().map(|info| (info.node, &*info.peer_address)).collect())? {
             return Ok(ExitCode::FAILURE);
         }
-        let (node, plan) = founding::plan_alone(survivor.address())?;
+        let (node, plan) = plan_alone(survivor.address())?;
         let (cluster, membership) = (plan.cluster, Membership::Member(plan));
         survivor.turn_into(Identity { node, membership }, |data, log, write| {
             recovery.carry_out(node.0, data, log, write)
@@ -291,7 +290,7 @@ impl Survivor {
 /// # Errors
 ///
 /// The engine has failed.
-pub fn write(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), EngineError> {
+pub(crate) fn write(engine: &RocksEngine, batch: &[WriteOp]) -> Result<(), EngineError> {
     loop {
         match engine.write(batch) {
             Err(EngineError::Busy(_)) => std::thread::sleep(BUSY_RETRY),

@@ -16,7 +16,7 @@ use dstore_rpc::ClusterId;
 use prost::Message as _;
 
 use super::describe;
-use crate::founding::cluster_from;
+use crate::cluster_id::cluster_from;
 
 const MAGIC: &[u8] = b"dstore inventory 1\n";
 

@@ -14,17 +14,17 @@ use std::process::ExitCode;
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use dstore_backup::Place;
+use dstore_client::access::ConnectArgs;
+use dstore_client::link::Link;
+use dstore_config::ByteSize;
+use dstore_config::data_dir::sync_parent;
+use dstore_config::terminal::say;
 use dstore_storage::date::time;
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::HumanCount;
 
 use self::write::{Format, Written, write};
 use crate::backup::{back_up, in_background};
-use crate::cluster::access::ConnectArgs;
-use crate::cluster::link::Link;
-use crate::config::ByteSize;
-use crate::console::say;
-use crate::data_dir::sync_parent;
 use crate::progress::Line;
 use crate::restore::{Restored, Source};
 
@@ -34,6 +34,7 @@ use crate::restore::{Restored, Source};
     mut_arg("at", |at| at.requires("file")),
     mut_arg("to", |to| to.requires("file"))
 )]
+/// The arguments of `dstore export`.
 pub struct Export {
     /// The file to write from the running cluster; or a directory or s3://BUCKET/PREFIX with backups
     #[arg(value_name = "FILE.rdb|PLACE")]

@@ -7,11 +7,11 @@ use dstore_storage::{RangeId, Reader};
 use dstore_storage_rocksdb::RocksEngine;
 
 /// The restored records, for evaluation.
-pub struct Data<'a>(pub &'a RocksEngine);
+pub(crate) struct Data<'a>(pub &'a RocksEngine);
 
 impl Data<'_> {
     /// Calls `read` with the context for a read of any size at this time.
-    pub fn read<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
+    pub(crate) fn read<T>(&self, db: u8, at: Stamp, read: impl FnOnce(&dyn View, Context<'_>) -> T) -> T {
         thread_local! {
             /// It has a cache and the users, which need not be made for each key.
             static STATE: RangeState = RangeState::default();

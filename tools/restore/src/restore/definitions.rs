@@ -10,7 +10,7 @@ use dstore_storage::layout::library::catalog::{ALIAS, DICTIONARY_SPAN, INDEX, SP
 use dstore_storage::{Direction, Reader};
 
 /// See the [module](self).
-pub struct Definitions {
+pub(crate) struct Definitions {
     /// Each index with its aliases.
     pub indexes: Vec<(IndexDefinition, Vec<Bytes>)>,
     /// Each dictionary behind its name.
@@ -23,7 +23,7 @@ impl Definitions {
     /// # Errors
     ///
     /// The engine has failed, or a definition is damaged.
-    pub fn read(data: &dyn Reader) -> anyhow::Result<Definitions> {
+    pub(crate) fn read(data: &dyn Reader) -> anyhow::Result<Definitions> {
         let (mut indexes, mut aliases) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for (name, record) in records(data, SPAN)? {
             if record.starts_with(&[ALIAS]) {

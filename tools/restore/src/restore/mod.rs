@@ -11,7 +11,7 @@ mod definitions;
 mod merge;
 mod moment;
 mod part;
-pub mod partial;
+pub(crate) mod partial;
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -24,6 +24,9 @@ use clap::Args;
 use dstore_backup::{
     Manifest, Place, Point, Prefixes, RangeBackup, Route, Settlement, Store, StoreError, Use, in_parallel,
 };
+use dstore_config::data_dir::DataDir;
+use dstore_config::identity::{Identity, Membership, Plan, node_text, plan_alone};
+use dstore_config::terminal::{complain, say};
 use dstore_node::offline::{NewRange, begin_restored, begin_system};
 use dstore_node::{Entry, EntryError, LEVEL, USER_RANGE, decode_level, ranges_in};
 use dstore_storage::date::time;
@@ -33,19 +36,15 @@ use dstore_storage::{Engine, EngineError, RangeId, Reader, WriteOp};
 use dstore_storage_rocksdb::{RocksEngine, RocksOptions};
 use indicatif::{HumanBytes, HumanCount};
 
-pub use self::data::Data;
-pub use self::definitions::Definitions;
+pub(crate) use self::data::Data;
+pub(crate) use self::definitions::Definitions;
 use self::merge::{Merged, key_count};
-pub use self::moment::Moment;
+pub(crate) use self::moment::Moment;
 use self::part::Part;
-use crate::console::say;
-use crate::data_dir::DataDir;
 use crate::debug::recover::write;
-use crate::exit::complain;
-use crate::founding::plan_alone;
-use crate::identity::{Identity, Membership, Plan, node_text};
 use crate::progress::Line;
 
+/// The arguments of `dstore restore`.
 #[derive(Args)]
 pub struct Restore {
     /// Directory or s3://BUCKET/PREFIX with backups
@@ -70,7 +69,7 @@ pub struct Restore {
 
 /// Which state of the backups to restore.
 #[derive(Args)]
-pub struct Source {
+pub(crate) struct Source {
     /// Restore exactly this backup: its name, or the beginning of it, for the newest of these [default: everything that is archived]
     #[arg(long, value_name = "BACKUP", conflicts_with = "to")]
     at: Option<String>,
@@ -86,7 +85,7 @@ pub struct Source {
 
 /// Why records could not be restored.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
+pub(crate) enum Failure {
     #[error(transparent)]
     Backup(#[from] StoreError),
     #[error(transparent)]
@@ -102,7 +101,7 @@ pub enum Failure {
 }
 
 /// What is restored.
-pub struct Choice {
+pub(crate) struct Choice {
     /// The name of the backup.
     pub name: String,
     /// The backup.
@@ -121,7 +120,7 @@ enum Replay {
 }
 
 /// What was restored.
-pub struct Restored {
+pub(crate) struct Restored {
     /// The last stamp in the data.
     pub last: Stamp,
     /// The time of the state, in milliseconds since the Unix epoch.
@@ -162,7 +161,7 @@ impl Choice {
     /// # Errors
     ///
     /// The backup is damaged, or the engine has failed.
-    pub fn restore(&self, store: &Store, engine: &RocksEngine, line: &mut Line) -> anyhow::Result<Restored> {
+    pub(crate) fn restore(&self, store: &Store, engine: &RocksEngine, line: &mut Line) -> anyhow::Result<Restored> {
         let manifest = &self.manifest;
         if !manifest.has_points() {
             let [range] = &manifest.ranges[..] else { bail!("the backup is damaged: it does not have one range") };
@@ -229,7 +228,7 @@ fn show_written(line: &mut Line, all: u64) -> impl FnMut(u64) {
 }
 
 /// Shows how far a replay has come.
-pub fn show_replayed(line: &mut Line, at: Stamp) {
+pub(crate) fn show_replayed(line: &mut Line, at: Stamp) {
     line.show(|_| format!("replaying the log: {} UTC", time(at.ms())));
 }
 
@@ -384,7 +383,7 @@ impl Source {
     /// # Errors
     ///
     /// There is none, its manifest is damaged, or the state has torn transactions that the user has not accepted.
-    pub fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
+    pub(crate) fn open(&self, place: &Place) -> anyhow::Result<(Store, Choice)> {
         let store = Store::open(place, Use::Reads)?;
         let choice = self.choose(&store)?;
         if let Some(settlement) = choice.shortfall() {
@@ -407,7 +406,7 @@ impl Source {
 /// # Errors
 ///
 /// There is none, or its archive does not reach the time.
-pub fn backup_before(
+pub(crate) fn backup_before(
     store: &Store,
     until_ms: u64,
     fits: impl Fn(&Manifest) -> bool,
@@ -431,7 +430,7 @@ pub fn backup_before(
 /// # Errors
 ///
 /// There is none, or its manifest is damaged.
-pub fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
+pub(crate) fn backup_named(store: &Store, beginning: &str) -> anyhow::Result<(String, Manifest)> {
     // Names have other separators than dates.
     let (beginning, shown) = (beginning.replace(' ', "T").replace(':', "-"), store.place());
     let name = store.names()?.into_iter().rfind(|name| name.starts_with(&beginning));

@@ -10,19 +10,19 @@ const NO_TIME: &str = "this is no time such as 2026-12-23 16:29:04, or 2026-12-2
 
 /// A place between two stamps. A time stands for the end of its millisecond. `TIME#N` is within it: just before the stamp with the counter N.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Moment {
+pub(crate) struct Moment {
     /// The first stamp that is later.
     pub end: Stamp,
 }
 
 impl Moment {
     /// The moment just before a stamp.
-    pub fn before(end: Stamp) -> Moment {
+    pub(crate) fn before(end: Stamp) -> Moment {
         Moment { end }
     }
 
     /// The millisecond of the last stamp before it.
-    pub fn ms(self) -> u64 {
+    pub(crate) fn ms(self) -> u64 {
         Stamp::from_u64(self.end.as_u64().saturating_sub(1)).ms()
     }
 }

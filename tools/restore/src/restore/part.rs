@@ -9,13 +9,13 @@ use std::str::FromStr;
 
 use anyhow::ensure;
 use dstore_backup::{Manifest, Point};
+use dstore_config::random;
 use dstore_node::offline::NewRange;
 use dstore_node::{METADATA_RANGE, Shape};
 use dstore_rpc::{ClusterId, NodeId};
 use dstore_storage::RangeId;
 
-use crate::founding::cluster_from;
-use crate::random;
+use crate::cluster_id::cluster_from;
 
 /// See the [module](self). As text: `NUMBER/COUNT/BACKUP/POINT/NONCE`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_config::terminal::say;
 use dstore_import::Target;
 use dstore_import::undo::{Fate, OldKey, Rules, Writer};
 use dstore_storage::layout::library::catalog;
@@ -16,7 +17,6 @@ use indicatif::HumanCount;
 use super::old_state::OldState;
 use super::scope::Scope;
 use super::tally::Tally;
-use crate::console::say;
 use crate::debug::describe::quoted;
 use crate::restore::Definitions;
 

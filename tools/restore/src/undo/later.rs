@@ -6,10 +6,10 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use dstore_backup::{Store, Tail};
+use dstore_config::terminal::say;
 use dstore_storage::date::time;
 
 use super::old_state::OldState;
-use crate::console::say;
 
 /// The pause between two reads. It is longer after a slow read, by this factor.
 const PAUSE_MIN: Duration = Duration::from_millis(250);

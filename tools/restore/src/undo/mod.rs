@@ -25,6 +25,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use dstore_backup::{Manifest, Place, Store, Tail, Use, hash};
+use dstore_client::access::ConnectArgs;
+use dstore_client::link::Link;
+use dstore_config::terminal::say;
 use dstore_import::Target;
 use dstore_import::undo::{Rules, evicts, identify};
 use dstore_node::DATABASES;
@@ -40,11 +43,9 @@ use self::old_state::OldState;
 use self::scope::Scope;
 use self::tally::Tally;
 use self::work_dir::WorkDir;
-use crate::cluster::access::ConnectArgs;
-use crate::cluster::link::Link;
-use crate::console::say;
 use crate::restore::{Moment, backup_before, backup_named, partial};
 
+/// The arguments of `dstore undo`.
 #[derive(Args)]
 pub struct Undo {
     /// Directory or s3://BUCKET/PREFIX with backups

@@ -1,10 +1,10 @@
 //! [`Tally`]: counts what has become of the keys, and prints it.
 
+use dstore_config::terminal::say;
 use dstore_import::Listing;
 use dstore_import::undo::Fate;
 use indicatif::HumanCount;
 
-use crate::console::say;
 use crate::debug::describe::quoted;
 use crate::progress::Line;
 

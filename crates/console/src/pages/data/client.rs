@@ -10,7 +10,7 @@ use dstore_resp::Reply;
 use super::excerpt::{Excerpt, Limits};
 
 /// Passes a visit to the node's loop, or drops it if the node does not serve.
-pub type SendVisit = Arc<dyn Fn(Visit) + Send + Sync>;
+pub(crate) type SendVisit = Arc<dyn Fn(Visit) + Send + Sync>;
 
 /// The failure if no thread is free.
 pub(super) const BUSY: &str = "This console is busy with other requests.";
@@ -33,7 +33,7 @@ pub(super) fn checked(reply: Excerpt) -> Result<Excerpt, Failure> {
         Some("NOQUORUM" | "UNCERTAIN" | "LOADING" | "TRYAGAIN") => 503,
         _ => 400,
     };
-    Err(Failure(status, crate::console::printable(&text).into_owned()))
+    Err(Failure(status, dstore_config::terminal::printable(&text).into_owned()))
 }
 
 /// A request with these words.

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::client::Failure;
 use super::listing::Listed;
 use super::tally::Sum;
-use crate::admin::console::text::Text;
+use crate::pages::text::Text;
 
 /// Users whose figures are kept. Beyond it, the oldest figures are dropped.
 pub(super) const USERS_MAX: usize = 16;
@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// Fields of `/console/state`.
 #[derive(Clone, Default, Serialize)]
-pub struct Largest {
+pub(crate) struct Largest {
     large_keys: Vec<LargeKey>,
     large_prefixes: Vec<LargePrefix>,
     large_count: Progress,
@@ -125,7 +125,7 @@ impl LargestByUser {
 
 impl Largest {
     /// No figures, for a reason that the page shows.
-    pub fn refused(why: &'static str) -> Largest {
+    pub(crate) fn refused(why: &'static str) -> Largest {
         Largest { large_count: Progress { refusal: Some(why), ..Progress::default() }, ..Largest::default() }
     }
 

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, Failure};
 use super::tally::{Sum, Tally, prefixes};
 use super::walk::{Key, Walk};
-use crate::admin::console::text::Text;
+use crate::pages::text::Text;
 
 /// A page ends after so many rows, or so many bytes of their names.
 const ROWS_MAX: usize = 100;

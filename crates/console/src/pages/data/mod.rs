@@ -35,16 +35,16 @@ use dstore_resp::DATABASES;
 use serde::Deserialize;
 use serde_json::json;
 
-pub use self::client::SendVisit;
+pub(crate) use self::client::SendVisit;
 use self::client::{BUSY, Client, Failure};
-pub use self::largest::Largest;
+pub(crate) use self::largest::Largest;
 use self::largest::{LargestByUser, USERS_MAX};
 use self::listing::Scope;
 use self::listings::Listings;
 use self::threads::{Threads, lock};
 use super::text::Text;
 use super::{JSON, error};
-use crate::admin::http::{DATA_PREFIX, Request, Response};
+use crate::http::{DATA_PREFIX, Request, Response};
 
 /// Requests that run at a time. Further ones of the same users are refused, and the page repeats them.
 const REQUESTS_MAX: usize = 8;
@@ -55,7 +55,7 @@ const MAY_NOT_LIST: &str = "You may not list these keys. That needs the right to
                             which is part of @read.";
 
 /// The type and the content of the page's file at a path.
-pub fn file(path: &str) -> Option<(&'static str, &'static str)> {
+pub(crate) fn file(path: &str) -> Option<(&'static str, &'static str)> {
     const SCRIPT: &str = "text/javascript; charset=utf-8";
     Some(match path {
         "/data" => ("text/html; charset=utf-8", include_str!("../web/data/data.html")),
@@ -72,7 +72,7 @@ pub fn file(path: &str) -> Option<(&'static str, &'static str)> {
 }
 
 /// See the [module](self).
-pub struct Data {
+pub(crate) struct Data {
     send: SendVisit,
     listings: Arc<Listings>,
     largest: Arc<Mutex<LargestByUser>>,
@@ -82,13 +82,13 @@ pub struct Data {
 
 impl Data {
     /// A view that reaches the node through `send`.
-    pub fn new(send: SendVisit) -> Data {
+    pub(crate) fn new(send: SendVisit) -> Data {
         let (requests, background) = (Threads::default(), Threads::default());
         Data { send, listings: Arc::default(), largest: Arc::default(), requests, background }
     }
 
     /// Begins to answer a request, and calls `done` from another thread. If it cannot, it returns the response instead.
-    pub fn begin(
+    pub(crate) fn begin(
         &self,
         (request, from): (Request, IpAddr),
         viewer: Option<Viewer>,
@@ -106,7 +106,7 @@ impl Data {
     }
 
     /// The largest keys and prefixes of a user, as far as they are known. The count goes on for as long as this is called.
-    pub fn largest(&self, viewer: &Viewer, from: IpAddr) -> Largest {
+    pub(crate) fn largest(&self, viewer: &Viewer, from: IpAddr) -> Largest {
         if !(0..DATABASES).any(|db| may_list(viewer, db)) {
             return Largest::refused(MAY_NOT_LIST);
         }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{Client, Failure};
 use super::excerpt::{FIELDS_MAX, Limits};
 use super::table::{Table, cells, next_offset, offset};
-use crate::admin::console::text::Text;
+use crate::pages::text::Text;
 
 /// Documents on a page.
 const DOCUMENTS_MAX: u64 = 20;

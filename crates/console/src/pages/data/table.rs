@@ -3,7 +3,7 @@
 use serde::Serialize;
 
 use super::excerpt::Excerpt;
-use crate::admin::console::text::{Text, whole_characters};
+use crate::pages::text::{Text, whole_characters};
 
 /// See the [module](self).
 #[derive(Default, Serialize)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::walk::Key;
-use crate::admin::console::text::Text;
+use crate::pages::text::Text;
 
 /// The length of the lists of largest keys and prefixes.
 const LARGEST_MAX: usize = 10;

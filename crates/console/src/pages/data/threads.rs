@@ -4,8 +4,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-
-use crate::workers::YIELDING;
+use dstore_config::YIELDING;
 
 /// Work that takes longer loses its turn. It probably waits for a range that is unavailable.
 const TURN_MAX: Duration = Duration::from_millis(250);

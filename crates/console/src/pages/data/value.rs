@@ -10,7 +10,7 @@ use super::excerpt::{Excerpt, Limits, TEXT_BYTES_MAX};
 use super::indent::indent_from;
 use super::table::{Cell, Table, cells, next_offset, offset};
 use super::walk::kind_of;
-use crate::admin::console::text::{Text, whole_characters};
+use crate::pages::text::{Text, whole_characters};
 
 /// Members on a page.
 const MEMBERS_MAX: u64 = 50;

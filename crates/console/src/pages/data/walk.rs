@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use super::client::{Client, Failure};
 use super::excerpt::{Excerpt, Limits};
-use crate::admin::console::text::Text;
+use crate::pages::text::Text;
 
 /// A key that a walk has found.
 #[derive(Clone, Debug, Serialize)]

@@ -2,6 +2,7 @@
 
 use std::sync::mpsc;
 
+use dstore_config::Settings;
 use dstore_driver::{Visit, Visited};
 use dstore_node::KeyLocation;
 use dstore_resp::Reply;
@@ -10,7 +11,6 @@ use dstore_testkit::process::{PATIENCE, until};
 use serde_json::json;
 
 use super::*;
-use crate::config::Settings;
 
 fn audience(settings: &str) -> Audience {
     let text = format!("data_dir='d' protected_mode=false {settings}").replace(' ', "\n");

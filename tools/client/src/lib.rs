@@ -1,0 +1,20 @@
+//! Connects the operators' tools to a cluster, and judges the cluster's health.
+//!
+//! [`access`] reads addresses and credentials from the command line, and [`link`] sends commands. [`info`] parses one node's
+//! answer to INFO, and [`status`] combines the answers of all nodes. The web console uses [`status`] too, so it judges by the
+//! same rules as `dstore cluster status`.
+
+pub mod access;
+pub mod crossings;
+pub mod gaps;
+pub mod info;
+pub mod lasting;
+pub mod link;
+pub mod password_file;
+pub mod placement;
+mod quorum;
+pub mod stalls;
+pub mod status;
+mod survey;
+pub mod tls;
+mod upgrade;
