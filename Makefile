@@ -90,12 +90,12 @@ test-install:
 
 test-helm:
 	@scripts/need python3 iproute2 openssl
-	python3 tests/kubernetes/main.py chart
+	python3 tests/ecosystem/kubernetes/main.py chart
 
 test-kubernetes: $(if $(PROGRAM),,packages)
 	@scripts/need python3 iproute2 openssl
 	$(if $(PROGRAM),,cargo build --locked -p dstore-server)
-	python3 tests/kubernetes/main.py pods $(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/debug/dstore)) $(PARTS)
+	python3 tests/ecosystem/kubernetes/main.py pods $(abspath $(or $(PROGRAM),$(CARGO_TARGET_DIR)/debug/dstore)) $(PARTS)
 
 test-workflows:
 	scripts/tool actionlint -shellcheck "scripts/tool shellcheck"
@@ -129,7 +129,7 @@ part: packages
 golden: packages
 	@scripts/some-tests golden
 
-# TEST is the name of a test in `tests/`, or a part of it. ARGS are flags of the test program, such as --nocapture.
+# TEST is the name of a test in `tests/e2e/`, or a part of it. ARGS are flags of the test program, such as --nocapture.
 e2e: check-packages
 	@scripts/count-skipped scripts/some-tests e2e "$(TEST)" $(ARGS)
 
@@ -175,14 +175,14 @@ sim-placement: packages
 .PHONY: sim-porcupine
 sim-porcupine:
 	$(MAKE) sim ARGS="$(ARGS) --registers $(CARGO_TARGET_DIR)/registers.txt"
-	cargo test --locked --quiet --manifest-path porcupine/Cargo.toml
-	cargo run --locked --quiet --manifest-path porcupine/Cargo.toml -- $(CARGO_TARGET_DIR)/registers.txt
+	cargo test --locked --quiet --manifest-path testing/porcupine/Cargo.toml
+	cargo run --locked --quiet --manifest-path testing/porcupine/Cargo.toml -- $(CARGO_TARGET_DIR)/registers.txt
 
-# SEARCHES names rows of `models/searches.txt`; all by default.
+# SEARCHES names rows of `testing/models/searches.txt`; all by default.
 .PHONY: model
 model:
 	@scripts/need spin gcc libc6-dev
-	@models/check $(SEARCHES)
+	@testing/models/check $(SEARCHES)
 
 # Real processes in network namespaces, real packets dropped, power cut, disks filled; closes with "chaos M min: operations N
 # checked, violations V, acknowledged writes lost L, faults: ...". A seed repeats the faults. CHAOS_FLAGS: see --help.
@@ -225,15 +225,15 @@ DSTORE := $(or $(PROGRAM),$(CARGO_TARGET_DIR)/release/dstore)
 .PHONY: test-oracle
 test-oracle: $(if $(PROGRAM),,build)
 	@scripts/need python3 python3-venv
-	python3 tests/oracle/compare.py --dstore $(DSTORE) $(ARGS)
-	$(if $(ARGS),,python3 tests/oracle/transfer.py --dstore $(DSTORE))
+	python3 tests/ecosystem/oracle/compare.py --dstore $(DSTORE) $(ARGS)
+	$(if $(ARGS),,python3 tests/ecosystem/oracle/transfer.py --dstore $(DSTORE))
 
 # The suites of redis-py, fakeredis and LangGraph for JSON and search, and examples of RedisVL, LangChain and others. ARGS: see --help.
 .PHONY: test-frameworks
 test-frameworks: $(if $(PROGRAM),,build)
 	@scripts/need python3 python3-venv
 	@command -v npm >/dev/null || scripts/need nodejs npm
-	python3 tests/frameworks/run.py --dstore $(DSTORE) --cache $(CARGO_TARGET_DIR)/frameworks $(if $(filter 1,$(CHURN)),--churn) $(ARGS)
+	python3 tests/ecosystem/frameworks/run.py --dstore $(DSTORE) --cache $(CARGO_TARGET_DIR)/frameworks $(if $(filter 1,$(CHURN)),--churn) $(ARGS)
 
 # UNITS names some of its units, such as "type/list sort".
 SUITE_SOURCE := $(CARGO_TARGET_DIR)/redis-source
@@ -246,22 +246,22 @@ test-redis-suite: test-packages build
 test-applications: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
-	python3 tests/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
+	python3 tests/ecosystem/applications/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(CHURN)),--churn) $(APPLICATIONS)
 
 # The same job queues and sessions, while the cluster grows to six nodes and spreads its data.
 .PHONY: test-growth
 test-growth: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-sidekiq
-	python3 -u tests/applications/growth.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(KEEP)),--keep)
+	python3 -u tests/ecosystem/applications/growth.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/applications $(if $(filter 1,$(KEEP)),--keep)
 
 test-libraries: test-packages build
 	@command -v npm >/dev/null || scripts/need nodejs npm
 	@scripts/need ruby ruby-redis php-cli php-redis php-predis
 	python3 -m venv $(CARGO_TARGET_DIR)/libraries
-	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/libraries/requirements.txt
-	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
-	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/libraries/planned_work.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
+	$(CARGO_TARGET_DIR)/libraries/bin/pip install --quiet --disable-pip-version-check -r tests/ecosystem/libraries/requirements.txt
+	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/run.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
+	$(CARGO_TARGET_DIR)/libraries/bin/python3 tests/ecosystem/libraries/planned_work.py --dstore $(CARGO_TARGET_DIR)/release/dstore --cache $(CARGO_TARGET_DIR)/libraries
 
 test-replies: test-packages build
 	for mib in 128 1024; do REPLIES_MEMORY_MIB=$$mib REPLIES_CLIENTS=50 \

@@ -10,18 +10,18 @@
 
 mod aggregations;
 mod data;
-#[path = "../../resp/tests/common/feed.rs"]
+#[path = "../../../crates/resp/tests/common/feed.rs"]
 mod feed;
 mod filters;
-#[path = "../../json/tests/suite/hostile.rs"]
+#[path = "../../../crates/json/tests/suite/hostile.rs"]
 mod json;
 mod queries;
-#[path = "../../rdb/tests/suite/hostile.rs"]
+#[path = "../../../crates/rdb/tests/suite/hostile.rs"]
 mod rdb;
 mod requests;
-#[path = "../../script/tests/common/mod.rs"]
+#[path = "../../../crates/script/tests/common/mod.rs"]
 mod script;
-#[path = "../../kv/tests/suite/support.rs"]
+#[path = "../../../crates/kv/tests/suite/support.rs"]
 mod store;
 mod transactions;
 mod values;
@@ -63,7 +63,7 @@ pub const TARGETS: &[Target] = &[
     Target {
         name: "scripts",
         run: scripts,
-        samples: || requests::lines(include_str!("../../script/tests/scripts.txt")),
+        samples: || requests::lines(include_str!("../../../crates/script/tests/scripts.txt")),
     },
 ];
 

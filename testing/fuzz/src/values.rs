@@ -41,7 +41,7 @@ pub(crate) fn restore(value: &[u8]) {
 }
 
 pub(crate) fn payloads() -> Vec<Vec<u8>> {
-    let text = include_str!("../../rdb/tests/suite/golden/dumped.txt");
+    let text = include_str!("../../../crates/rdb/tests/suite/golden/dumped.txt");
     let payloads = text.lines().filter_map(|line| line.strip_prefix("> "));
     let byte = |pair: &[u8]| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap();
     // The last ten bytes are version and checksum.
@@ -90,7 +90,8 @@ pub(crate) fn saved_index(saved: &[u8]) {
 }
 
 pub(crate) fn saved_indexes() -> Vec<Vec<u8>> {
-    let lines = include_str!("../../search/tests/queries/saved.txt").lines().filter(|line| line.starts_with("81"));
+    let lines =
+        include_str!("../../../crates/search/tests/queries/saved.txt").lines().filter(|line| line.starts_with("81"));
     lines
         .map(|hex| (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect())
         .collect()

@@ -85,7 +85,7 @@ struct Arguments {
     /// Number of I/O threads of each node. By default the seed decides.
     #[arg(long, value_name = "N")]
     io_threads: Option<u8>,
-    /// Write the histories of the registers to this file, for the checker in `porcupine/`.
+    /// Write the histories of the registers to this file, for the checker in `testing/porcupine/`.
     #[arg(long, value_name = "FILE")]
     registers: Option<std::path::PathBuf>,
 }

@@ -14,9 +14,9 @@ use dstore_testkit::requests::Random;
 use dstore_testkit::seed::seed;
 use redis::Connection;
 
+use crate::backup::ranges::{Following, PATIENT, back_up, next_point, path, query, restore};
 use crate::backup::{FILES, dstore, follow, next_millisecond};
-use crate::backup_ranges::{Following, PATIENT, back_up, next_point, path, query, restore};
-use crate::ranges::Closing;
+use crate::cluster::ranges::Closing;
 
 /// One document of each pair is red, and the other blue.
 const PAIRS: u64 = 30;

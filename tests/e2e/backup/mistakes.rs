@@ -12,8 +12,8 @@ use dstore_testkit::process::{dstore_program, run, run_to_end, until};
 use dstore_testkit::ranges::split;
 use serde_json::Value;
 
+use crate::backup::ranges::{Following, PATIENT, back_up, path, query};
 use crate::backup::{FILES, dstore, follow, follow_after_gap, next_millisecond};
-use crate::backup_ranges::{Following, PATIENT, back_up, path, query};
 
 /// Sends commands, separated by semicolons, over a new connection.
 fn send(address: SocketAddr, commands: &str) {

@@ -1,7 +1,18 @@
 //! `dstore backup` of a cluster under load, whose node dies while it is read from; and `dstore restore` when all nodes are lost. A program that
 //! shares no code with them compares every key.
+//!
+//! The submodules test the other ways to copy data, and share this file's helpers.
 
 #![allow(clippy::unwrap_used, clippy::print_stdout)] // helpers of tests fail by panicking; what was compared is printed
+
+mod bucket;
+mod import;
+pub(crate) mod indexes;
+mod mistakes;
+pub(crate) mod ranges;
+mod resumes;
+mod spread;
+mod undo;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -113,7 +124,8 @@ fn node(cluster: &Cluster, data: &Path, more: &[&str]) -> Server {
 fn compare(one: SocketAddr, other: SocketAddr) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(interpreter(&here.join("requirements.txt")));
-    println!("{}", run(command.arg(here.join("compare.py")).args([one.to_string(), other.to_string()]), b""));
+    command.arg(here.join("e2e/backup/compare.py")).args([one.to_string(), other.to_string()]);
+    println!("{}", run(&mut command, b""));
 }
 
 #[test]

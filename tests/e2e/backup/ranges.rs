@@ -20,7 +20,7 @@ use dstore_testkit::seed::seed;
 use redis::FromRedisValue;
 
 use crate::backup::{FILES, dstore, follow, next_millisecond};
-use crate::ranges::{self, Closing, act};
+use crate::cluster::ranges::{self, Closing, act};
 
 const CUTS: &str = "h,p,1/h";
 pub(crate) const ACCOUNTS: [&str; 9] = ["a", "b", "c", "i", "j", "k", "q", "r", "s"];

@@ -11,8 +11,8 @@ use dstore_testkit::process::{SMALL, run, run_to_end, until};
 use dstore_testkit::ranges::{Churn, split};
 use dstore_testkit::spread;
 
+use crate::backup::ranges::{Bank, CLIENTS, Following, PATIENT, audit, back_up, path, query, restore};
 use crate::backup::{FILES, dstore, follow, next_millisecond};
-use crate::backup_ranges::{Bank, CLIENTS, Following, PATIENT, audit, back_up, path, query, restore};
 
 fn start_archive(cluster: &Cluster) -> Following {
     Following(follow(&path(cluster, "backups"), &cluster.address(0).to_string()))

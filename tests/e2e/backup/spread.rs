@@ -15,10 +15,10 @@ use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, Server, Signal, run, run_to_end, send, until};
 use dstore_testkit::{ranges, spread};
 
-use crate::backup::{FILES, dstore, follow, next_millisecond};
-use crate::backup_ranges::{
+use crate::backup::ranges::{
     ACCOUNTS, Bank, CLIENTS, Following, PATIENT, audit, back_up, evict_by_index, next_point, path, query, restore,
 };
+use crate::backup::{FILES, dstore, follow, next_millisecond};
 
 const CONSENT: &str = "--i-know-that-writes-may-be-lost";
 

@@ -9,12 +9,12 @@ use dstore_testkit::process::{Dstore, dstore_program, run};
 use dstore_testkit::python;
 use dstore_testkit::scratch::Scratch;
 
-use crate::demo::start_demo;
+use crate::cli::demo::start_demo;
 
 fn check(scratch: &Scratch, script: &str, addresses: &str, flags: &str) {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(python::interpreter(&here.join("requirements.txt")));
-    command.arg("-B").arg(here.join("undo").join(script)).arg(dstore_program()).arg(addresses);
+    command.arg("-B").arg(here.join("e2e/backup/undo").join(script)).arg(dstore_program()).arg(addresses);
     // The scripts limit the time of each step, not their sum.
     let output = command.args(flags.split_whitespace()).current_dir(scratch.path()).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&[output.stdout, output.stderr].concat()));

@@ -13,7 +13,7 @@ use dstore_testkit::ports::demo_port;
 use dstore_testkit::process::{PATIENCE, Server, dstore_program, run, run_to_end, until};
 use dstore_testkit::scratch::Scratch;
 
-use crate::ranges::listed;
+use crate::cluster::ranges::listed;
 
 const NODES: u16 = 3;
 

@@ -11,7 +11,7 @@ use dstore_testkit::scratch::Scratch;
 fn follow(page: &str, ports: &[u16]) {
     let scratch = Scratch::in_memory(page);
     let mut command = Command::new("python3");
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("manual/run.py"));
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/cli/manual/run.py"));
     command.arg(page).arg(dstore_program()).arg(scratch.path()).args(ports.iter().map(u16::to_string));
     run(&mut command, b"");
 }

@@ -28,7 +28,8 @@ fn assert_refused(output: &Output, parts: &[&str]) {
 fn help_and_version_are_told() {
     let version = run(Command::new(dstore_program()).arg("--version"), b"");
     let number = version.strip_prefix("dstore ").unwrap().split_whitespace().next().unwrap();
-    assert!(include_str!("../packaging/helm/Chart.yaml").contains(&format!("appVersion: \"{number}\"")), "{version}");
+    let chart = include_str!("../../../packaging/helm/Chart.yaml");
+    assert!(chart.contains(&format!("appVersion: \"{number}\"")), "{version}");
     let help = run(Command::new(dstore_program()).args(["start", "--help"]), b"");
     for flag in ["--data-dir", "--listen", "--config", "--log-level"] {
         assert!(help.contains(flag), "{flag} is missing in:\n{help}");

@@ -1,6 +1,6 @@
 //! This build reads what every release stored, and offers what it offered. The docs name only what it offers.
 //!
-//! The checks are in `compatibility/`, because `scripts/record-release` runs the same code on a release. Its records are in `releases/`.
+//! The checks are in `compatibility/`, because `scripts/record-release` runs the same code on a release. Its records are in `tests/releases/`.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 
@@ -15,7 +15,7 @@ const HERE: &str = env!("CARGO_MANIFEST_DIR");
 fn check(name: &str, directory: &Path) {
     let scratch = Scratch::new("compatibility");
     let mut python = Command::new("python3");
-    python.arg(Path::new(HERE).join("compatibility/main.py")).arg(name);
+    python.arg(Path::new(HERE).join("e2e/cluster/compatibility/main.py")).arg(name);
     run(python.arg(dstore_program()).arg(scratch.path()).arg(directory), b"");
 }
 

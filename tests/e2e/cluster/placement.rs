@@ -1,6 +1,6 @@
 //! Clusters with more nodes than copies: they spread, repair and drain by themselves, and a node without a replica serves everything.
 //!
-//! `differential.rs` compares such a node with Redis.
+//! `commands/differential.rs` compares such a node with Redis.
 
 #![allow(clippy::unwrap_used)] // helpers of tests fail by panicking, as tests do
 

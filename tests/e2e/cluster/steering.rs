@@ -11,7 +11,7 @@ use dstore_testkit::ranges::{command, split};
 use dstore_testkit::spread::{self, administer};
 use serde_json::{Value, json};
 
-use crate::ranges::{listed, query};
+use crate::cluster::ranges::{listed, query};
 
 fn attempt(cluster: &Cluster, words: &[&str]) -> Output {
     let secret = cluster.scratch().path().join("secret");

@@ -8,7 +8,7 @@ use dstore_testkit::cluster::{Cluster, Plan};
 use dstore_testkit::process::{SMALL, dstore_program, run};
 use dstore_testkit::spread;
 
-use crate::membership::fill;
+use crate::cluster::membership::fill;
 
 const MIB: usize = 1 << 20;
 

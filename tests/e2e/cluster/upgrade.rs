@@ -26,7 +26,7 @@ use dstore_testkit::spread;
 use redis::{Connection, cmd};
 
 use crate::backup::dstore;
-use crate::indexes;
+use crate::backup::indexes;
 
 /// Members that one round adds to each collection. They start in their head records, and outgrow them.
 const ROUND: usize = 10;

@@ -117,7 +117,7 @@ fn redis_py_talks_to_it_in_both_protocols() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let python = python::interpreter(&here.join("requirements.txt"));
     for protocol in ["2", "3"] {
-        run(Command::new(&python).arg(here.join("clients.py")).args([&server.port(), protocol]), b"");
+        run(Command::new(&python).arg(here.join("e2e/commands/clients.py")).args([&server.port(), protocol]), b"");
     }
 }
 

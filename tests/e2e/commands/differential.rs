@@ -400,7 +400,7 @@ fn three_nodes_answer_about_collections_as_redis_does_under_churn() {
 
 fn run_grammar(oracle: &Server, node: SocketAddr, requests: u64, flags: &[&str]) {
     let mut command = Command::new(interpreter(&requirements()));
-    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("grammar/episodes.py")).args(flags);
+    command.arg("-B").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/commands/grammar/episodes.py")).args(flags);
     command.args([
         oracle.address().to_string(),
         node.to_string(),

@@ -33,7 +33,7 @@ fn attempt(command: &mut Command) -> Result<String, String> {
 }
 
 fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("languages").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("ecosystem/languages").join(name)
 }
 
 fn folder(name: &str) -> Result<PathBuf, String> {
@@ -127,7 +127,7 @@ fn clients_of_five_languages_talk_to_a_follower() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let interpreter = python::interpreter(&here.join("requirements.txt"));
     for protocol in ["2", "3"] {
-        attempt(Command::new(&interpreter).arg(here.join("clients.py")).args([&port, protocol])).unwrap();
+        attempt(Command::new(&interpreter).arg(here.join("e2e/commands/clients.py")).args([&port, protocol])).unwrap();
     }
     passed.push("Python (redis-py)");
 

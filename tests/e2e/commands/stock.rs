@@ -20,7 +20,7 @@ use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, 
 
 fn script(name: &str) -> Command {
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = here.join("stock").join(name);
+    let path = here.join("e2e/commands/stock").join(name);
     if name.ends_with(".js") {
         return npm::node(&path);
     }

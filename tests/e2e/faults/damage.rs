@@ -15,7 +15,7 @@ use dstore_testkit::process::{Dstore, SMALL, dstore_program, run};
 use dstore_testkit::scratch::Scratch;
 use dstore_testkit::seed::{number, seed};
 
-use crate::space::{Single, client};
+use crate::faults::space::{Single, client};
 
 /// The files of a data directory, as relative paths, with their lengths.
 fn files(dir: &Path) -> BTreeMap<String, u64> {

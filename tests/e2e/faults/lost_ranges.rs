@@ -14,9 +14,9 @@ use dstore_testkit::process::{Dstore, SMALL, Starting, run, run_to_end, until};
 use dstore_testkit::{ranges, spread};
 use serde_json::Value;
 
+use crate::backup::ranges::{Following, next_point, path, query, restore};
 use crate::backup::{FILES, dstore, follow, next_millisecond};
-use crate::backup_ranges::{Following, next_point, path, query, restore};
-use crate::space::client;
+use crate::faults::space::client;
 
 pub(crate) fn tool(cluster: &Cluster, words: &[&str]) -> Command {
     ranges::command(&[cluster.address(0)], words)

@@ -13,7 +13,7 @@ use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, dstore_program, run};
 use dstore_testkit::spread;
 
-use crate::lost_ranges::{five_nodes, salvage, tool, value};
+use crate::faults::lost_ranges::{five_nodes, salvage, tool, value};
 
 const WRITES: usize = 50;
 

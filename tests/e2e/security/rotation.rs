@@ -13,7 +13,7 @@ use dstore_testkit::ports::free_ports;
 use dstore_testkit::process::{Dstore, PATIENCE, SMALL, Server, Signal, dstore_program, run, run_to_end, send, until};
 use dstore_testkit::scratch::Scratch;
 
-use crate::backup_ranges::Following;
+use crate::backup::ranges::Following;
 
 fn tool(scratch: &Scratch, line: &str) -> Command {
     let mut command = Command::new(dstore_program());

@@ -83,7 +83,7 @@ fn stock_clients_talk_to_it() {
     assert!(cli(&server, &dir, &["client", "list"]).contains(&format!("laddr=127.0.0.1:{} ", server.port())));
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
     let python = python::interpreter(&here.join("requirements.txt"));
-    run(Command::new(python).arg(here.join("tls.py")).arg(server.port()).arg(&dir), b"");
+    run(Command::new(python).arg(here.join("e2e/security/tls.py")).arg(server.port()).arg(&dir), b"");
     let tool = |flags: &[&str]| {
         let mut command = Command::new(dstore_program());
         command.args(["cluster", "status", "--node", &format!("localhost:{}", server.port())]).args(flags);

@@ -1,6 +1,6 @@
 """Runs BullMQ, Sidekiq and a session store while a cluster grows from three nodes to six and spreads its data.
 
-    python3 tests/applications/growth.py --dstore target/release/dstore --cache target/applications
+    python3 tests/ecosystem/applications/growth.py --dstore target/release/dstore --cache target/applications
 
 The nodes have little memory, and otherwise the default settings. The applications check their own results. The exit
 code is 0 only if they lost nothing and the planner spread the data. The closing lines compare the nodes' processor

@@ -18,7 +18,7 @@ import tempfile
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-EXAMPLES = HERE.parent.parent / "examples"
+EXAMPLES = HERE.parents[2] / "examples"
 
 # The application, what it is, and its program.
 APPLICATIONS = {

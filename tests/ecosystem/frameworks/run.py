@@ -1,6 +1,6 @@
 """Runs other projects' tests of JSON, search and vector sets, and examples of frameworks, on one or six nodes.
 
-    python3 tests/frameworks/run.py --dstore target/release/dstore --cache target/frameworks
+    python3 tests/ecosystem/frameworks/run.py --dstore target/release/dstore --cache target/frameworks
 
 The output is a table in Markdown, and the reasons of all skips and known failures. The exit code is 0 only if
 known_failures.txt explains each failure, and lists no test that passes.

@@ -70,7 +70,7 @@ def run(stack: contextlib.ExitStack, dstore: str) -> bool:
 
     nodes = [start(node) for node in range(3)]
     operate("status", f"--wait={PATIENCE_S}")
-    k6 = [str(HERE.parents[1] / "scripts/tool"), "k6", "run", "--quiet", "--no-usage-report", "--address="]
+    k6 = [str(HERE.parents[2] / "scripts/tool"), "k6", "run", "--quiet", "--no-usage-report", "--address="]
     programs = [
         spawn(stack, ["node", str(HERE / "counting.js"), *addresses]),
         spawn(stack, [*k6, "--no-summary", f"--env=NODES={','.join(addresses)}", str(HERE / "counting.k6.js")]),

@@ -30,7 +30,7 @@ from servers import ROOT, Server
 from wire import Connection, Reply, Request, to_bytes
 
 RECORDINGS = ROOT / "crates/kv/tests/suite/recorded"
-GENERATORS = sorted(path.stem for path in (ROOT / "tests/oracle/generators").glob("[a-z]*.py"))
+GENERATORS = sorted(path.stem for path in (ROOT / "tests/ecosystem/oracle/generators").glob("[a-z]*.py"))
 EXACT, EQUIVALENT, DIFFERENT, CRASH = "the same bytes", "equivalent", "DIFFERENT", "the oracle crashes or hangs"
 
 

@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from wire import PATIENCE_S, Connection
 
-ROOT = pathlib.Path(__file__).resolve().parents[2]
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 
 class Server:

@@ -141,7 +141,7 @@ def record(oracle: Connection, data: pathlib.Path) -> None:
     log = b"".join(next(data.glob(f"appendonlydir/*{part}")).read_bytes() for part in ("base.rdb", "incr.aof"))
     answers(oracle)
     lines = [log.hex("\n", -60), "", *send(oracle, QUESTIONS), ""]
-    (ROOT / "tests/import/indexes.txt").write_text("\n".join(lines))
+    (ROOT / "tests/e2e/backup/import/indexes.txt").write_text("\n".join(lines))
 
 
 def relay(listener: socket.socket, oracle: str) -> None:

@@ -1,4 +1,4 @@
-//! Tests of expressions. Compatibility with Redis is covered further by the recorded replies in `tests/oracle`.
+//! Tests of expressions. Compatibility with Redis is covered further by the recorded replies in `tests/ecosystem/oracle`.
 
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

@@ -1,4 +1,4 @@
-//! Definitions as Redis saves and describes them. `tests/oracle/transfer.py --record` writes `saved.txt`.
+//! Definitions as Redis saves and describes them. `tests/ecosystem/oracle/transfer.py --record` writes `saved.txt`.
 
 use bytes::Bytes;
 use dstore_rdb::ModuleParts;

@@ -1,4 +1,4 @@
-//! Writes the operations on registers as text, for the independent checker in `porcupine/`, which describes the format.
+//! Writes the operations on registers as text, for the independent checker in `testing/porcupine/`, which describes the format.
 
 use super::history::{History, MicroOp, Outcome, REGISTERS, Until};
 

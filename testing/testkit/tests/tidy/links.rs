@@ -78,7 +78,7 @@ fn pages(line: &str) -> impl Iterator<Item = &str> {
 
 /// Paths from the repository's root that stand alone between backticks.
 fn source_paths(line: &str) -> impl Iterator<Item = &str> {
-    let tops = ["crates/", "docs/", "packaging/", "scripts/", "tools/"];
+    let tops = ["crates/", "docs/", "packaging/", "scripts/", "testing/", "tests/e2e/", "tests/ecosystem/", "tools/"];
     line.split('`').filter(move |span| tops.iter().any(|top| span.starts_with(top)) && span.chars().all(is_in_path))
 }
 

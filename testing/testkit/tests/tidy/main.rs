@@ -73,7 +73,7 @@ fn text_of<'a>(files: &'a [TextFile], path: &str) -> Option<&'a str> {
 
 /// The name of the crate in `directory`, if the architecture page must list it.
 fn crate_name(directory: &str) -> Option<&str> {
-    directory.strip_prefix("crates/").or_else(|| directory.strip_prefix("tools/"))
+    ["crates/", "testing/", "tools/"].into_iter().find_map(|top| directory.strip_prefix(top))
 }
 
 fn assert_none(complaints: Vec<Complaint>) {
@@ -126,7 +126,7 @@ fn every_link_and_every_page_that_is_named_exists() {
     let files = text_files();
     let files: links::Files<'_> = files.iter().map(|file| (file.path.as_str(), file.text.as_str())).collect();
     // The rules' own tests have bad examples.
-    let checked = files.keys().filter(|path| !path.starts_with("crates/testkit/tests/tidy/"));
+    let checked = files.keys().filter(|path| !path.starts_with("testing/testkit/tests/tidy/"));
     assert_none(checked.flat_map(|path| links::dead_links(path, &files)).collect());
 }
 

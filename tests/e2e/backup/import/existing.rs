@@ -3,7 +3,7 @@
 use dstore_testkit::process::SMALL;
 
 use super::{Pair, assert_has};
-use crate::backup_ranges::query;
+use crate::backup::ranges::query;
 
 /// The lists are too large for one RESTORE.
 fn pair(name: &str) -> Pair {

@@ -1,5 +1,5 @@
 //! Search indexes, dictionaries and suggestions. `indexes.txt` has an append-only file of Redis with its modules, and that server's
-//! answers; `tests/oracle/transfer.py --record` writes it.
+//! answers; `tests/ecosystem/oracle/transfer.py --record` writes it.
 
 use dstore_testkit::python::redis8_server;
 use dstore_testkit::ranges::split;

@@ -165,7 +165,7 @@ impl Pair {
 
 /// Compares two servers with a program that shares no code with the import.
 fn compare_exactly(one: SocketAddr, other: SocketAddr) -> String {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("import/compare_exactly.py");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/backup/import/compare_exactly.py");
     let ports = [one, other].map(|address| address.port().to_string());
     run(Command::new(interpreter(&requirements())).arg(script).args(ports), b"")
 }
@@ -202,7 +202,7 @@ fn requirements() -> PathBuf {
 }
 
 fn compare(one: SocketAddr, other: SocketAddr) {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("compare.py");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/backup/compare.py");
     let addresses = [one.to_string(), other.to_string()];
     println!("{}", run(Command::new(interpreter(&requirements())).arg(script).args(addresses), b""));
 }

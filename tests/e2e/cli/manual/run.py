@@ -23,7 +23,7 @@ from pathlib import Path
 from page import Step, matches, read_steps
 
 HERE = Path(__file__).resolve().parent
-REPOSITORY = HERE.parent.parent
+REPOSITORY = HERE.parents[3]
 
 # For a whole page. It is below the limit of the Rust test, so that a failure is reported with its command.
 DEADLINE = time.monotonic() + 100

@@ -42,7 +42,8 @@ class Names:
         rules = re.findall(r"(?m)^([\w -]+):(?!=)", (root / "Makefile").read_text())
         self.targets = {target for rule in rules for target in rule.split()}
         # Pages on internals also name items of the code, and flags of the test programs.
-        patterns = ("crates/**/*.rs", "tools/**/*.rs", "benches/**/*.rs", "tests/**/*.rs", "scripts/*", "Makefile")
+        patterns = [f"{top}/**/*.rs" for top in ("crates", "tools", "benches", "testing", "tests")]
+        patterns += ["scripts/*", "Makefile"]
         sources = " ".join(path.read_text() for pattern in patterns for path in root.glob(pattern) if path.is_file())
         self.in_sources = set(re.findall(r"--[\w-]+|\w+", sources))
 
@@ -104,5 +105,5 @@ def check(program, root):
         is_for_users = path.parent.name != "internals" and path.name not in ("CONTRIBUTING.md", "CHANGELOG.md")
         unknown = names.unknown(path.read_text(), is_for_users)
         complaints += [f"{path.relative_to(root)}:{number}: {name}" for number, name in unknown]
-    advice = "These do not exist. If one belongs to another program, add it to FOREIGN in tests/compatibility/docs.py."
+    advice = f"These do not exist. If one belongs to another program, add it to FOREIGN in {__file__}."
     assert not complaints, "\n".join([advice, *complaints])

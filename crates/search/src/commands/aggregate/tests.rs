@@ -1,4 +1,4 @@
-//! Tests of aggregations. Compatibility with Redis is covered further by the recorded replies in `tests/oracle`.
+//! Tests of aggregations. Compatibility with Redis is covered further by the recorded replies in `tests/ecosystem/oracle`.
 
 use std::collections::BTreeMap;
 

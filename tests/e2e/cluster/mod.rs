@@ -1,0 +1,12 @@
+//! Planned changes of a cluster: members, ranges, placement and upgrades.
+
+mod compatibility;
+mod joining;
+mod kernel;
+mod membership;
+mod placement;
+mod planned_work;
+pub(crate) mod ranges;
+mod steering;
+mod transfers;
+mod upgrade;

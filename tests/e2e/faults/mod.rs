@@ -1,0 +1,9 @@
+//! Nodes under faults: kills, partitions, power loss, and disks that fail, fill or go back in time.
+
+mod damage;
+mod disks;
+mod failover;
+mod lost_ranges;
+mod power_loss;
+mod rollback;
+mod space;

@@ -1,0 +1,8 @@
+//! Rights, secrets, TLS, and hostile clients.
+
+mod access;
+mod hostile;
+mod rights;
+mod rotation;
+mod secrets;
+mod tls;
