@@ -17,14 +17,14 @@ use crate::client::Client;
 use crate::command::Key;
 use crate::connection::{Connection, integer, is_redirect, strings, unexpected};
 use crate::deadlines::{real, storable};
-use crate::digest::Digest;
-use crate::module_value::ModuleValue;
-use crate::pages::Pages;
 use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
 use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::target::Target;
-use crate::vector_set::Elements;
+use crate::transfer::digest::Digest;
+use crate::transfer::module_value;
+use crate::transfer::pages::Pages;
+use crate::transfer::types::vector_set::Elements;
 
 /// Deadlines that are computed from PTTL count as equal within this time.
 const TTL_TOLERANCE_MS: u64 = 2_000;
@@ -368,11 +368,11 @@ fn add_piece(
             return Ok(true);
         }
     } else if is_over {
-        match ModuleValue::read(kept, string_bytes_max)? {
-            Some(value) => digest.add_module_value(&value),
+        match module_value::read(kept, string_bytes_max)? {
+            Some(value) => value.digest(digest),
             None => digest.set_foreign(),
         }
-    } else if !ModuleValue::may_begin(kept, string_bytes_max) {
+    } else if !module_value::may_begin(kept, string_bytes_max) {
         // Only module values need their bytes. Keep one zero as the type byte, so that later bytes are not taken for a module value.
         *kept = vec![0];
     }

@@ -9,9 +9,10 @@ use crate::client::Client;
 use crate::command::Key;
 use crate::connection::{Connection, Scan, array, integer, string};
 use crate::deadlines::{Postponed, real};
-use crate::pages::{Pages, ask_deadlines};
 use crate::progress::{Operator, Progress};
 use crate::target::Target;
+use crate::transfer::pages::Pages;
+use crate::transfer::types::hash::ask_deadlines;
 
 /// A scan of the cluster that restores postponed expiry times. It is idempotent.
 pub(crate) struct Restorer {

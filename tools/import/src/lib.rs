@@ -13,13 +13,14 @@
 //! | `live`, `ready`, `replay` | the steps of an import from a server, and from files (which `files` finds) |
 //! | `primaries`, `layout`, `attach` | the servers of the source, which of them has a key, and a link to each |
 //! | `source`, `spool`, `upstream` | a replication link, and the queue on disk between it and the cluster |
-//! | `snapshot`, `value`, `load`, `pieces`, `vector_set` | keys of the RDB: small ones restored as they are, large collections piece by piece |
+//! | `snapshot`, `value`, `load` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
-//! | `indexes`, `definitions`, `module_value` | search indexes in the RDB and in commands; JSON documents and suggestions |
+//! | `indexes`, `definitions` | search indexes in the RDB and in commands |
+//! | `transfer` | read, write and digest one value; one file for each type |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite node failures and interruptions; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
-//! | `unverified`, `verify`, `compare`, `digest`, `pages` | compare both sides while the source changes, and repair what differs |
+//! | `unverified`, `verify`, `compare` | compare both sides while the source changes, and repair what differs |
 //! | [`undo`] | the writer of `dstore undo`, which shares connections, pieces and digests with the import |
 //! | `counts` | the keys and changes that were read, but not loaded |
 //! | `overwrites`, `missing` | the cluster's own keys: count those that are overwritten; add only what it lacks |
@@ -39,7 +40,6 @@ mod connection;
 mod counts;
 mod deadlines;
 mod definitions;
-mod digest;
 mod endpoint;
 mod expiry;
 mod files;
@@ -52,12 +52,9 @@ mod layout;
 mod live;
 mod load;
 mod missing;
-mod module_value;
 mod moves;
 mod options;
 mod overwrites;
-mod pages;
-mod pieces;
 mod presence;
 mod primaries;
 mod progress;
@@ -72,12 +69,12 @@ mod spool;
 mod staging;
 mod survey;
 mod target;
+mod transfer;
 mod translate;
 pub mod undo;
 mod unverified;
 mod upstream;
 mod value;
-mod vector_set;
 mod verify;
 
 use std::sync::Arc;

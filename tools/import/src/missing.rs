@@ -15,11 +15,11 @@ use crate::connection::{Connection, integer};
 use crate::counts::Unloaded;
 use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
-use crate::pieces::Sink;
 use crate::records::Records;
 use crate::staging::{Destination, Staging};
 use crate::survey::cluster_time_ms;
 use crate::target::Target;
+use crate::transfer::pieces::Sink;
 use crate::value::{Feed, Output, Value};
 
 /// The names of the temporary keys of an import begin with this.

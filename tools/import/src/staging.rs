@@ -11,7 +11,7 @@ use dstore_resp::Reply;
 use crate::command::{Command, Key};
 use crate::connection::Connection;
 use crate::guarded::{Attempt, transaction};
-use crate::pieces::Sink;
+use crate::transfer::pieces::Sink;
 
 /// A temporary key expires this many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";

@@ -9,9 +9,9 @@ use crate::applier::{Applier, MARK};
 use crate::command::{Command, Key};
 use crate::counts::Unloaded;
 use crate::deadlines::Deadlines;
-use crate::module_value::ModuleValue;
-use crate::pieces::Pieces;
-use crate::vector_set::{Batch, Elements};
+use crate::transfer::module_value;
+use crate::transfer::pieces::Pieces;
+use crate::transfer::types::vector_set::{Batch, Elements};
 
 /// A value whose encoded or decoded size reaches this limit is created piece by piece.
 const LARGE_BYTES: usize = 4 << 20;
@@ -67,7 +67,7 @@ impl Value<'_> {
         output: &mut dyn Output,
     ) -> anyhow::Result<Option<Command>> {
         let is_mark = self.key.database == 0 && self.key.name == MARK;
-        if !is_mark && ModuleValue::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+        if !is_mark && module_value::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
             return self.copy_of_module(reader, feed, output);
         }
         if is_mark || self.kind == Kind::Module {
@@ -112,7 +112,7 @@ impl Value<'_> {
         output.put(self.key.command("PEXPIREAT", &[self.deadlines.of_key(deadline_ms).to_string().as_bytes()]))
     }
 
-    /// Reads the value of a module, which is copied only if it is a [`ModuleValue`] or a vector set.
+    /// Reads the value of a module, which is copied only if it is a [`module_value::ModuleValue`] or a vector set.
     fn copy_of_module(
         &self,
         reader: &mut FileReader,
@@ -126,7 +126,7 @@ impl Value<'_> {
                     if VectorSetReader::recognizes(reader.value_bytes()) {
                         return self.copy_vector_set(reader, feed, output);
                     }
-                    if !ModuleValue::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
+                    if !module_value::may_begin(reader.value_bytes(), output.applier().string_bytes_max()) {
                         return self.skip(why, reader, feed, output);
                     }
                     feed(reader)?;
@@ -139,7 +139,7 @@ impl Value<'_> {
             }
         }
         let payload = std::mem::take(reader.value_bytes());
-        if ModuleValue::read(&payload, output.applier().string_bytes_max())?.is_some() {
+        if module_value::read(&payload, output.applier().string_bytes_max())?.is_some() {
             return self.restore(payload, output).map(Some);
         }
         output.refuse(self.key, &why);

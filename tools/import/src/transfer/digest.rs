@@ -5,8 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
-use crate::module_value::ModuleValue;
-use crate::vector_set::Elements;
+use crate::transfer::types::vector_set::Elements;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
@@ -91,16 +90,9 @@ impl Digest {
         }
     }
 
-    /// Adds a whole value. It counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
-    pub(crate) fn add_module_value(&mut self, value: &ModuleValue) {
-        match value {
-            ModuleValue::Document(text) => self.add_any(Kind::String, text),
-            ModuleValue::Suggestions(all) => {
-                for suggestion in all {
-                    self.add_any(Kind::String, suggestion);
-                }
-            }
-        }
+    /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
+    pub(crate) fn add_module_part(&mut self, part: impl Hash) {
+        self.add_any(Kind::String, part);
     }
 
     /// Adds the fully received elements of a vector set, and its header with the first element. The set counts as `Kind::String`, like other module

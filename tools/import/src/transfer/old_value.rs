@@ -2,37 +2,74 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context;
 use bytes::Bytes;
-use dstore_rdb::{Element, VectorSetElement, VectorSetHeader};
+use dstore_rdb::{Element, Kind, StreamExtras};
 use dstore_resp::Reply;
+use dstore_storage::layout::head;
 
-use super::{OldKey, Past, ValueType};
 use crate::command::Key;
 use crate::connection::string;
-use crate::digest::Digest;
-use crate::module_value::ModuleValue;
-use crate::pieces::{Pieces, Sink};
-use crate::vector_set::{Batch, Elements};
+use crate::transfer::digest::Digest;
+use crate::transfer::module_value::ModuleValue;
+use crate::transfer::pieces::{Pieces, Sink};
+use crate::transfer::{module_value, types};
 
 /// Every node accepts arguments of this size.
-pub(super) const VALUE_BYTES_MIN: usize = 1 << 20;
+pub(crate) const VALUE_BYTES_MIN: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
-pub(super) const STRING_BYTES_MAX: usize = 1 << 30;
-/// The size of the pieces of a long string.
-const PIECE_BYTES: usize = 256 << 10;
-/// A vector set with records of this size fits into one payload.
-const SMALL_VECTORS_BYTES: u64 = 16 << 10;
+pub(crate) const STRING_BYTES_MAX: usize = 1 << 30;
+
+/// A callback that receives the elements of a collection.
+pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
+
+/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor command
+/// execution.
+pub trait Past {
+    /// Runs a read-only command on the earlier state.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read, or the reply is an error.
+    fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply>;
+
+    /// Passes the elements of a collection to `sink`, without keeping them.
+    ///
+    /// # Errors
+    ///
+    /// The data cannot be read, or `sink` has failed.
+    fn each_element(
+        &self,
+        database: u64,
+        name: &[u8],
+        sink: &mut ElementSink<'_>,
+    ) -> anyhow::Result<Option<StreamExtras>>;
+}
+
+/// A key in the earlier state.
+#[derive(Clone, Copy, Debug)]
+pub struct OldKey {
+    /// The type of the old value.
+    pub kind: head::Kind,
+    /// The key's old version, if an equal version in the cluster proves an equal value.
+    pub version: Option<u64>,
+    /// When the key expires, in milliseconds since the Unix epoch.
+    pub deadline_ms: Option<i64>,
+    /// The size of the key's stored records.
+    pub bytes: u64,
+    /// Whether the archive has a newer change that must stay, and that no version shows.
+    pub is_protected: bool,
+}
 
 /// Reads one key of the earlier state as a DUMP payload, as commands, or as a digest.
-pub(super) struct OldValue<'a> {
-    pub(super) past: &'a dyn Past,
-    pub(super) key: &'a Key,
-    pub(super) old: OldKey,
+pub(crate) struct OldValue<'a> {
+    pub(crate) past: &'a dyn Past,
+    pub(crate) key: &'a Key,
+    pub(crate) old: OldKey,
 }
 
 impl OldValue<'_> {
-    fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
+    pub(super) fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
         match self.past.call(self.key.database, &self.key.command(name, args).args)? {
             Reply::Null => Ok(None),
             Reply::Parts(parts) => Ok(Some(parts.concat().into())),
@@ -41,106 +78,71 @@ impl OldValue<'_> {
     }
 
     /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
-    pub(super) fn is_large(&self, payload_bytes_max: usize) -> bool {
-        self.old.bytes
-            > if self.old.value_type == ValueType::VectorSet { SMALL_VECTORS_BYTES } else { payload_bytes_max as u64 }
+    pub(crate) fn is_large(&self, payload_bytes_max: usize) -> bool {
+        self.old.bytes > types::transfer_of(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
+    }
+
+    /// Whether the cluster can return a value of this type without DUMP.
+    pub(crate) fn has_pages(&self) -> bool {
+        types::transfer_of(self.old.kind).has_pages
     }
 
     /// The RESTORE payload of a small value. None if the value is gone, as when all its fields have expired.
-    pub(super) fn payload(&self) -> anyhow::Result<Option<Bytes>> {
-        // DUMP of a vector set would build an HNSW graph.
-        if self.old.value_type == ValueType::VectorSet { self.ask("KV.VDUMP", &[b"0"]) } else { self.ask("DUMP", &[]) }
+    pub(crate) fn payload(&self) -> anyhow::Result<Option<Bytes>> {
+        (types::transfer_of(self.old.kind).payload)(self)
     }
 
-    fn module_value(&self) -> anyhow::Result<Option<ModuleValue>> {
+    fn decode_module(&self) -> anyhow::Result<Option<Box<dyn ModuleValue>>> {
         let Some(payload) = self.payload()? else { return Ok(None) };
         // The RDB version and the checksum follow the value.
         let (value, _) = payload.split_last_chunk::<10>().context("a payload is cut short")?;
-        ModuleValue::read(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
+        module_value::read(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
     }
 
-    fn vectors_from(&self, first: u64) -> anyhow::Result<Option<Elements>> {
-        Ok(self.ask("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
-            let mut elements = Elements::new(STRING_BYTES_MAX);
-            elements.feed(&mut payload.into());
-            elements
-        }))
-    }
-
-    pub(super) fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
+    pub(crate) fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
         let mut digest = Digest::new(now_ms, |ms| ms);
-        match self.old.value_type {
-            ValueType::String => {
-                if let Some(text) = self.ask("GET", &[])? {
-                    digest.add(Element::String(text[..].into()));
-                }
-            }
-            ValueType::Collection(_) => {
-                self.past.each_element(self.key.database, &self.key.name, &mut |element| {
-                    digest.add(element);
-                    Ok(())
-                })?;
-            }
-            ValueType::Document | ValueType::Suggestions => {
-                if let Some(value) = self.module_value()? {
-                    digest.add_module_value(&value);
-                }
-            }
-            ValueType::VectorSet => {
-                while let Some(mut elements) = self.vectors_from(digest.vectors())? {
-                    digest.add_vectors(&mut elements)?;
-                }
-            }
-        }
+        (types::transfer_of(self.old.kind).digest_old)(self, &mut digest)?;
         Ok(digest)
     }
 
     /// Passes the commands to `sink` that create the value as the new key `to`, without its deadline.
-    pub(super) fn pieces(&self, to: &Key, directory: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
-        match self.old.value_type {
-            ValueType::String => {
-                let text = self.ask("GET", &[])?.unwrap_or_default();
-                sink(to.command("APPEND", &[b""]))?;
-                text.chunks(PIECE_BYTES).try_for_each(|piece| sink(to.command("APPEND", &[piece])))
-            }
-            ValueType::Collection(kind) => {
-                let mut pieces = Pieces::new(to, kind, directory, STRING_BYTES_MAX)?;
-                let extras = self
-                    .past
-                    .each_element(self.key.database, &self.key.name, &mut |element| pieces.add(element, sink))?;
-                pieces.finish(extras, sink)
-            }
-            ValueType::Document | ValueType::Suggestions => match self.module_value()? {
-                Some(ModuleValue::Document(text)) => sink(to.command("JSON.SET", &[b"$", &text])),
-                Some(ModuleValue::Suggestions(all)) => {
-                    all.iter().flat_map(|suggestion| suggestion.commands(to)).try_for_each(sink)
-                }
-                None => Ok(()),
-            },
-            ValueType::VectorSet => self.vector_pieces(to, sink),
-        }
+    pub(crate) fn pieces(&self, to: &Key, directory: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        (types::transfer_of(self.old.kind).pieces)(self, to, directory, sink)
     }
 
-    fn vector_pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
-        let (mut batch, mut count, mut is_created) = (None, 0, false);
-        let mut send = |payload: Vec<u8>| {
-            let is_first = !std::mem::replace(&mut is_created, true);
-            sink(if is_first {
-                to.command("RESTORE", &[b"0", &payload])
-            } else {
-                to.command("KV.VRESTORE", &[&payload])
-            })
-        };
-        let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
-            batch.get_or_insert_with(|| Batch::new(header, VALUE_BYTES_MIN)).add(element)
-        };
-        while let Some(mut elements) = self.vectors_from(count)? {
-            while let Some((header, element)) = elements.next()? {
-                count += 1;
-                add(header, element).map_or(Ok(()), &mut send)?;
-            }
+    /// Digests a collection, element by element.
+    pub(super) fn digest_elements(&self, digest: &mut Digest) -> anyhow::Result<()> {
+        self.past.each_element(self.key.database, &self.key.name, &mut |element| {
+            digest.add(element);
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    /// Makes the commands that create a collection.
+    pub(super) fn element_pieces(
+        &self,
+        kind: Kind,
+        to: &Key,
+        directory: &Path,
+        sink: &mut Sink<'_>,
+    ) -> anyhow::Result<()> {
+        let mut pieces = Pieces::new(to, kind, directory, STRING_BYTES_MAX)?;
+        let extras =
+            self.past.each_element(self.key.database, &self.key.name, &mut |element| pieces.add(element, sink))?;
+        pieces.finish(extras, sink)
+    }
+
+    /// Digests a module's value, which is read as a whole.
+    pub(super) fn digest_module(&self, digest: &mut Digest) -> anyhow::Result<()> {
+        if let Some(value) = self.decode_module()? {
+            value.digest(digest);
         }
-        let Some(mut batch) = batch else { bail!("a vector set has no elements") };
-        send(batch.take())
+        Ok(())
+    }
+
+    /// Makes the commands that create a module's value.
+    pub(super) fn module_pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        self.decode_module()?.map_or(Ok(()), |value| value.pieces(to, sink))
     }
 }

@@ -2,13 +2,7 @@
 //!
 //! Each key goes through one loop: read it, decide, and write under a condition that the cluster checks. If the condition fails or the reply is lost,
 //! the loop begins again. So no write is repeated blindly, and nothing needs to be remembered between two runs.
-//!
-//! | module | contents |
-//! |---|---|
-//! | `writer` | the loop |
-//! | `old_value` | an old value as a payload, as commands, and as a digest |
 
-mod old_value;
 mod writer;
 
 use std::path::PathBuf;
@@ -16,43 +10,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
-use bytes::Bytes;
-use dstore_rdb::{Element, Kind, StreamExtras};
-use dstore_resp::Reply;
 
 pub use self::writer::Writer;
 use crate::connection::{Connection, field};
 use crate::survey::cluster_time_ms;
 use crate::target::Target;
+pub use crate::transfer::old_value::{ElementSink, OldKey, Past};
 
 /// The names of all temporary keys begin with this.
 pub const TEMPORARY_PREFIX: &str = "dstore:undo:";
-
-/// A callback that receives the elements of a collection.
-pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
-
-/// Read access to the earlier state that an undo restores. It is a trait because this crate depends on neither the storage engine nor command
-/// execution.
-pub trait Past {
-    /// Runs a read-only command on the earlier state.
-    ///
-    /// # Errors
-    ///
-    /// The data cannot be read, or the reply is an error.
-    fn call(&self, database: u64, args: &[Bytes]) -> anyhow::Result<Reply>;
-
-    /// Passes the elements of a collection to `sink`, without keeping them.
-    ///
-    /// # Errors
-    ///
-    /// The data cannot be read, or `sink` has failed.
-    fn each_element(
-        &self,
-        database: u64,
-        name: &[u8],
-        sink: &mut ElementSink<'_>,
-    ) -> anyhow::Result<Option<StreamExtras>>;
-}
 
 /// What an undo may do.
 pub struct Rules {
@@ -75,36 +41,6 @@ impl Rules {
         anyhow::ensure!(!self.is_stopped.load(Ordering::Relaxed), "interrupted");
         Ok(())
     }
-}
-
-/// The type of a value.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ValueType {
-    /// A string.
-    String,
-    /// A hash, list, set, sorted set or stream.
-    Collection(Kind),
-    /// A JSON document.
-    Document,
-    /// A dictionary of suggestions.
-    Suggestions,
-    /// A vector set.
-    VectorSet,
-}
-
-/// A key in the earlier state.
-#[derive(Clone, Copy, Debug)]
-pub struct OldKey {
-    /// The type of the old value.
-    pub value_type: ValueType,
-    /// The key's old version, if an equal version in the cluster proves an equal value.
-    pub version: Option<u64>,
-    /// When the key expires, in milliseconds since the Unix epoch.
-    pub deadline_ms: Option<i64>,
-    /// The size of the key's stored records.
-    pub bytes: u64,
-    /// Whether the archive has a newer change that must stay, and that no version shows.
-    pub is_protected: bool,
 }
 
 /// The outcome of an undo for one key.

@@ -6,8 +6,7 @@ use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
 
-use super::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
-use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX, ValueType};
+use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX};
 use crate::command::{Command, Key, number};
 use crate::compare::{Seen, look_at_cluster};
 use crate::connection::{Connection, array, strings};
@@ -15,6 +14,7 @@ use crate::guarded::{self, Attempt};
 use crate::staging::{Destination, Staging, oversized};
 use crate::survey::cluster_time_ms;
 use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
+use crate::transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
 
 /// A larger value is written in pieces, so that it does not hold other clients up.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;
@@ -144,11 +144,7 @@ impl<'a> Writer<'a> {
             task.is_same = task.old.map_or(Some(0), |old| old.version) == Some(version);
             if let Some(old) = task.old.filter(|_| version != 0 && !task.is_same && !task.has_expired(now_ms)) {
                 let value = OldValue { past: self.past, key: &task.key, old };
-                // No command reads suggestions in pages.
-                asked.push((
-                    task.key.name.clone(),
-                    old.value_type == ValueType::Suggestions || !value.is_large(PAYLOAD_BYTES_MAX),
-                ));
+                asked.push((task.key.name.clone(), !value.has_pages() || !value.is_large(PAYLOAD_BYTES_MAX)));
                 compared.push((Seen::new(value.digest(now_ms)?, old.deadline_ms), task));
             }
         }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use dstore_backup::LaterChange;
-use dstore_import::undo::{ElementSink, OldKey, Past, ValueType};
+use dstore_import::undo::{ElementSink, OldKey, Past};
 use dstore_kv::Traversal;
 use dstore_rdb::StreamExtras;
 use dstore_resp::{CommandSpec, Reply};
@@ -33,20 +33,6 @@ pub(super) struct OldState {
     is_same_cluster: bool,
     /// The spans of the flushes that must stay.
     flushed: Mutex<BTreeSet<[Vec<u8>; 2]>>,
-}
-
-fn value_type(kind: Kind) -> ValueType {
-    match kind {
-        Kind::String => ValueType::String,
-        Kind::Hash => ValueType::Collection(dstore_rdb::Kind::Hash),
-        Kind::List => ValueType::Collection(dstore_rdb::Kind::List),
-        Kind::Set => ValueType::Collection(dstore_rdb::Kind::Set),
-        Kind::SortedSet => ValueType::Collection(dstore_rdb::Kind::SortedSet),
-        Kind::Stream => ValueType::Collection(dstore_rdb::Kind::Stream),
-        Kind::Json => ValueType::Document,
-        Kind::Suggestions => ValueType::Suggestions,
-        Kind::VectorSet => ValueType::VectorSet,
-    }
 }
 
 impl OldState {
@@ -142,7 +128,7 @@ impl OldState {
             }
         }
         Ok(OldKey {
-            value_type: value_type(head.kind),
+            kind: head.kind,
             // Consumer groups do not change the version of a stream.
             version: (self.is_same_cluster && head.kind != Kind::Stream).then_some(head.version),
             deadline_ms: head.expires_at_ms.map(|ms| i64::try_from(ms).unwrap_or(i64::MAX)),

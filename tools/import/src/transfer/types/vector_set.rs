@@ -1,12 +1,79 @@
 //! Vector sets of any size: [`Elements`] decodes a set as its bytes arrive, and [`Batch`] makes short payloads of the elements.
 
+use std::path::Path;
+
+use anyhow::bail;
 use dstore_rdb::{RdbError, VectorSetElement, VectorSetHeader, VectorSetReader, VectorSetWriter};
+use dstore_resp::Reply;
+
+use super::Transfer;
+use crate::command::Key;
+use crate::transfer::digest::Digest;
+use crate::transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
+use crate::transfer::pages::Pages;
+use crate::transfer::pieces::Sink;
 
 /// Limits of one payload. The cluster adds all its elements in one log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// An upper bound on an element's size in a payload, without its strings and graph links.
 const ELEMENT_OVERHEAD_BYTES: usize = 64;
+/// A vector set with records of this size fits into one payload.
+const SMALL_VECTORS_BYTES: u64 = 16 << 10;
+
+pub(super) const TRANSFER: Transfer = Transfer {
+    module: None,
+    has_pages: true,
+    digest_pages,
+    digest_old,
+    small_bytes_max: Some(SMALL_VECTORS_BYTES),
+    // DUMP of a vector set would build an HNSW graph.
+    payload: |value| value.ask("KV.VDUMP", &[b"0"]),
+    pieces,
+};
+
+fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Reply::Bulk(payload) = pages.call(&key.command("KV.VDUMP", &[digest.vectors().to_string().as_bytes()]))? {
+        let mut elements = Elements::new(usize::MAX);
+        elements.feed(&mut payload.into());
+        digest.add_vectors(&mut elements)?;
+    }
+    Ok(())
+}
+
+fn digest_old(value: &OldValue<'_>, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(mut elements) = vectors_from(value, digest.vectors())? {
+        digest.add_vectors(&mut elements)?;
+    }
+    Ok(())
+}
+
+fn vectors_from(value: &OldValue<'_>, first: u64) -> anyhow::Result<Option<Elements>> {
+    Ok(value.ask("KV.VDUMP", &[first.to_string().as_bytes()])?.map(|payload| {
+        let mut elements = Elements::new(STRING_BYTES_MAX);
+        elements.feed(&mut payload.into());
+        elements
+    }))
+}
+
+fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    let (mut batch, mut count, mut is_created) = (None, 0, false);
+    let mut send = |payload: Vec<u8>| {
+        let is_first = !std::mem::replace(&mut is_created, true);
+        sink(if is_first { to.command("RESTORE", &[b"0", &payload]) } else { to.command("KV.VRESTORE", &[&payload]) })
+    };
+    let mut add = |header: &VectorSetHeader, element: VectorSetElement| {
+        batch.get_or_insert_with(|| Batch::new(header, VALUE_BYTES_MIN)).add(element)
+    };
+    while let Some(mut elements) = vectors_from(value, count)? {
+        while let Some((header, element)) = elements.next()? {
+            count += 1;
+            add(header, element).map_or(Ok(()), &mut send)?;
+        }
+    }
+    let Some(mut batch) = batch else { bail!("a vector set has no elements") };
+    send(batch.take())
+}
 
 /// An incremental decoder of the elements of one vector set.
 pub(crate) struct Elements {

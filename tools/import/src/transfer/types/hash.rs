@@ -1,0 +1,39 @@
+//! Hashes. A large one is read with HSCAN, and the deadlines of its fields with HPEXPIRETIME.
+
+use bytes::Bytes;
+use dstore_rdb::{Element, Kind};
+
+use super::Transfer;
+use crate::command::{Command, Key};
+use crate::connection::{array, integer};
+use crate::transfer::digest::Digest;
+use crate::transfer::pages::Pages;
+
+pub(super) const TRANSFER: Transfer = Transfer {
+    module: None,
+    has_pages: true,
+    digest_pages,
+    digest_old: |value, digest| value.digest_elements(digest),
+    small_bytes_max: None,
+    payload: |value| value.ask("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.element_pieces(Kind::Hash, to, directory, sink),
+};
+
+fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(pairs) = pages.scan("HSCAN")? {
+        let deadlines = pages.call(&ask_deadlines(key, &pairs))?;
+        for (pair, deadline) in pairs.chunks_exact(2).zip(array(&deadlines)?) {
+            // -1 is no deadline, and -2 a field that has expired meanwhile.
+            let deadline_ms = Some(integer(deadline)?).filter(|ms| *ms != -1).map(|ms| ms.max(1).cast_unsigned());
+            digest.add(Element::Field { name: pair[0][..].into(), value: pair[1][..].into(), deadline_ms });
+        }
+    }
+    Ok(())
+}
+
+/// The HPEXPIRETIME for the fields in a page of HSCAN.
+pub(crate) fn ask_deadlines(key: &Key, pairs: &[Bytes]) -> Command {
+    let mut command = key.command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
+    command.args.extend(pairs.iter().step_by(2).cloned());
+    command
+}

@@ -1,0 +1,25 @@
+//! Sets. A large one is read with SSCAN.
+
+use dstore_rdb::{Element, Kind};
+
+use super::Transfer;
+use crate::command::Key;
+use crate::transfer::digest::Digest;
+use crate::transfer::pages::Pages;
+
+pub(super) const TRANSFER: Transfer = Transfer {
+    module: None,
+    has_pages: true,
+    digest_pages,
+    digest_old: |value, digest| value.digest_elements(digest),
+    small_bytes_max: None,
+    payload: |value| value.ask("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.element_pieces(Kind::Set, to, directory, sink),
+};
+
+fn digest_pages(pages: &mut Pages<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(members) = pages.scan("SSCAN")? {
+        members.iter().for_each(|member| digest.add(Element::Member(member[..].into())));
+    }
+    Ok(())
+}

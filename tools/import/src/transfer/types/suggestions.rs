@@ -1,0 +1,82 @@
+//! Dictionaries of suggestions, which are read with DUMP. A large one is written with FT.SUGADD.
+
+use dstore_rdb::{ModuleName, ModuleParts, RdbError};
+
+use super::Transfer;
+use crate::command::{Command, Key};
+use crate::transfer::digest::Digest;
+use crate::transfer::module_value::{Decoded, ModuleDecoder, ModuleValue};
+use crate::transfer::pieces::Sink;
+
+const MODULE_TYPE: u8 = 7;
+
+pub(super) const TRANSFER: Transfer = Transfer {
+    module: Some(ModuleDecoder { may_begin: |start| suggestion_parts(start, 0).is_some(), read }),
+    // No command reads suggestions in pages, so a dictionary that is not dumped counts as missing.
+    has_pages: false,
+    digest_pages: |_, _, _| Ok(()),
+    digest_old: |value, digest| value.digest_module(digest),
+    small_bytes_max: None,
+    payload: |value| value.ask("DUMP", &[]),
+    pieces: |value, to, _, sink| value.module_pieces(to, sink),
+};
+
+#[derive(Hash)]
+struct Suggestion {
+    text: Vec<u8>,
+    score_bits: u32,
+    payload: Vec<u8>,
+}
+
+impl Suggestion {
+    /// The commands that add this suggestion to a key.
+    fn commands(&self, key: &Key) -> Vec<Command> {
+        let text = self.text.strip_suffix(b"\0").unwrap_or(&self.text);
+        let add = |score: f32| {
+            key.command(
+                "FT.SUGADD",
+                &[text, format!("{:e}", f64::from(score)).as_bytes(), b"INCR", b"PAYLOAD", &self.payload],
+            )
+        };
+        // FT.SUGADD ignores the score 0, but increments can add up to it.
+        let score = f32::from_bits(self.score_bits);
+        if score == 0.0 { vec![add(1.0), add(-1.0)] } else { vec![add(score)] }
+    }
+}
+
+impl ModuleValue for Vec<Suggestion> {
+    fn digest(&self, digest: &mut Digest) {
+        for suggestion in self {
+            digest.add_module_part(suggestion);
+        }
+    }
+
+    fn pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+        self.iter().flat_map(|suggestion| suggestion.commands(to)).try_for_each(sink)
+    }
+}
+
+fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
+    let all = suggestion_parts(value, string_bytes_max).and_then(|parts| suggestions(parts).ok());
+    Ok(all.map(|all| Box::new(all) as _))
+}
+
+fn suggestion_parts(value: &[u8], string_bytes_max: usize) -> Option<ModuleParts<'_>> {
+    let parts = ModuleParts::new(value.strip_prefix(&[MODULE_TYPE])?, string_bytes_max).ok()?;
+    (parts.name() == ModuleName::SUGGESTIONS && parts.version() == 1).then_some(parts)
+}
+
+fn suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> {
+    let mut all = Vec::new();
+    for _ in 0..parts.integer()? {
+        let mut suggestion = Suggestion {
+            text: parts.string()?,
+            score_bits: (parts.double()? as f32).to_bits(),
+            payload: parts.string()?,
+        };
+        // Redis saves an arbitrary byte after a payload.
+        suggestion.payload.pop();
+        all.push(suggestion);
+    }
+    parts.end().map(|()| all)
+}

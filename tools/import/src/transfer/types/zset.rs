@@ -1,0 +1,29 @@
+//! Sorted sets. A large one is read with ZSCAN.
+
+use anyhow::Context;
+use dstore_rdb::{Element, Kind};
+
+use super::Transfer;
+use crate::command::{Key, number};
+use crate::transfer::digest::Digest;
+use crate::transfer::pages::Pages;
+
+pub(super) const TRANSFER: Transfer = Transfer {
+    module: None,
+    has_pages: true,
+    digest_pages,
+    digest_old: |value, digest| value.digest_elements(digest),
+    small_bytes_max: None,
+    payload: |value| value.ask("DUMP", &[]),
+    pieces: |value, to, directory, sink| value.element_pieces(Kind::SortedSet, to, directory, sink),
+};
+
+fn digest_pages(pages: &mut Pages<'_>, _: &Key, digest: &mut Digest) -> anyhow::Result<()> {
+    while let Some(pairs) = pages.scan("ZSCAN")? {
+        for pair in pairs.chunks_exact(2) {
+            let score = number(&pair[1]).context("a score is no number")?;
+            digest.add(Element::Scored { member: pair[0][..].into(), score });
+        }
+    }
+    Ok(())
+}
