@@ -3,7 +3,7 @@
 use dstore_resp::{COMMAND_COUNT, CommandId};
 
 use crate::eval::evaluation::Handler;
-use crate::types::{bits, geo, hash, hyperloglog, json, list, set, stream, string, suggestions, vector_set, zset};
+use crate::types::{self, bits, geo, hyperloglog};
 use crate::{keyspace, search};
 
 /// The implementation of a command, if it can be evaluated.
@@ -18,18 +18,10 @@ static HANDLERS: [Option<Handler>; COMMAND_COUNT] = {
     while row < COMMAND_COUNT {
         let id = CommandId::ALL[row];
         let groups = [
+            types::handler(id),
             bits::handlers::handler(id),
             geo::handlers::handler(id),
-            hash::handlers::handler(id),
             hyperloglog::handlers::handler(id),
-            json::handlers::handler(id),
-            list::handlers::handler(id),
-            set::handlers::handler(id),
-            stream::handlers::handler(id),
-            string::handlers::handler(id),
-            suggestions::handlers::handler(id),
-            vector_set::handlers::handler(id),
-            zset::handlers::handler(id),
             keyspace::handlers::handler(id),
             search::handlers::handler(id),
         ];

@@ -34,7 +34,7 @@
 //! | folder | has |
 //! |---|---|
 //! | `eval/` | what every command works with: the view, the context, changes, the cluster's settings |
-//! | `types/` | one folder for each type, with its records, its commands and its `handlers.rs` |
+//! | `types/` | one folder for each type, with its records, its commands, its `handlers.rs` and its `descriptor.rs`; the table of types |
 //! | `keyspace/` | commands on keys of any type; expiry, eviction and events |
 //! | `search/` | indexes, and searches over their documents |
 //! | `script/` | scripts and functions, which call all other commands |

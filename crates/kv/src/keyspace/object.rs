@@ -2,7 +2,6 @@
 //! a collection stores which encoding Redis would have chosen.
 
 use dstore_resp::{CommandId, Reply, help};
-use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::{Stamp, key};
 
 use crate::eval::errors::{NOT_AN_INTEGER, SYNTAX};
@@ -12,20 +11,7 @@ use crate::eval::number::parse_i64;
 use crate::eval::size::RECORD_OVERHEAD_BYTES;
 use crate::eval::stop::Stop;
 use crate::eval::value::Record;
-use crate::types::collection::members::MemberTable;
-use crate::types::hash::Hash;
-use crate::types::json;
-use crate::types::list::List;
-use crate::types::set::Set;
-use crate::types::stream::Stream;
-use crate::types::suggestions::Suggestions;
-use crate::types::vector_set::VectorSet;
-use crate::types::zset::SortedSet;
-
-/// Longest string that Redis allocates together with its header.
-const EMBEDDED_BYTES_MAX: usize = 44;
-/// Longest text that Redis stores as a number.
-const NUMBER_BYTES_MAX: usize = 20;
+use crate::types;
 
 /// Default number of members that MEMORY USAGE samples.
 pub(crate) const MEMORY_SAMPLES: usize = 5;
@@ -33,39 +19,14 @@ pub(crate) const MEMORY_SAMPLES: usize = 5;
 const NO_FREQUENCY: &str = "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that \
     when switching between policies at runtime LRU and LFU data will take some time to adjust.";
 
-/// The value as a number, if Redis would store it as one.
-fn number(evaluation: &Evaluation<'_>, record: &Record) -> Result<Option<i64>, Stop> {
-    if record.head.kind != Kind::String || record.len() > NUMBER_BYTES_MAX {
-        return Ok(None);
-    }
-    Ok(parse_i64(&record.value(evaluation.view)?))
-}
-
 /// `OBJECT ENCODING key`
 pub(crate) fn encoding(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let Some(record) = evaluation.read(&command.args[2])? else {
         return Ok(Reply::Null);
     };
     let key = &command.args[2];
-    let name = match number(evaluation, &record)? {
-        _ if record.head.kind != Kind::String => collection_encoding(evaluation, record.head.kind, key)?,
-        Some(_) => "int",
-        None if record.len() <= EMBEDDED_BYTES_MAX => "embstr",
-        None => "raw",
-    };
+    let name = (types::descriptor_of(record.head.kind).encoding)(evaluation, &record, key)?;
     Ok(Reply::bulk_static(name))
-}
-
-fn collection_encoding(evaluation: &Evaluation<'_>, kind: Kind, key: &[u8]) -> Result<&'static str, Stop> {
-    let limits = evaluation.context.limits;
-    Ok(match kind {
-        Kind::String | Kind::Json | Kind::Suggestions | Kind::VectorSet => "raw",
-        Kind::Hash => Hash::open(evaluation, key)?.encoding(),
-        Kind::Set => Set::open(evaluation, key)?.encoding(),
-        Kind::SortedSet => SortedSet::open(evaluation, key)?.encoding(),
-        Kind::List => List::open(evaluation, key)?.encoding(limits),
-        Kind::Stream => "stream",
-    })
 }
 
 /// `OBJECT REFCOUNT key`: no value is shared.
@@ -124,21 +85,10 @@ pub(crate) fn key_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8]
 
 /// The estimated size of a large collection's records, from `samples` of them.
 fn member_bytes(evaluation: &Evaluation<'_>, record: &Record, key: &[u8], samples: usize) -> Result<u64, Stop> {
-    let Some(generation) = record.head.generation else { return Ok(0) };
-    // The number of members, and how often each is stored.
-    let (members, copies) = match record.head.kind {
-        Kind::String => return Ok(0),
-        Kind::Json => return json::part_bytes(evaluation, record),
-        Kind::Suggestions => return Ok(Suggestions::read(evaluation, key)?.map_or(0, |all| all.bytes())),
-        Kind::VectorSet => return Ok(VectorSet::read(evaluation, key)?.map_or(0, |set| set.bytes())),
-        Kind::Stream => return Stream::open(evaluation, key)?.bytes(samples),
-        Kind::List => return Ok(List::open(evaluation, key)?.bytes() as u64),
-        Kind::Hash => (Hash::open(evaluation, key)?.len(), 1),
-        Kind::Set => (Set::open(evaluation, key)?.len(), 1),
-        Kind::SortedSet => (SortedSet::open(evaluation, key)?.len(), 2),
-    };
-    let (table, ..) = MemberTable::open(evaluation.view, record, generation)?;
-    Ok(table.estimate_bytes(members, samples, record.data_key().len() + RECORD_OVERHEAD_BYTES)? * copies)
+    if record.head.generation.is_none() {
+        return Ok(0);
+    }
+    (types::descriptor_of(record.head.kind).member_bytes)(evaluation, record, key, samples)
 }
 
 /// `OBJECT HELP`

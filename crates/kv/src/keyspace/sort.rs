@@ -15,10 +15,10 @@ use crate::eval::number::parse_i64;
 use crate::eval::sorter::Sorter;
 use crate::eval::stop::Stop;
 use crate::eval::top_k::top_k;
+use crate::types;
 use crate::types::hash::Hash;
 use crate::types::list::List;
 use crate::types::list::ends::End;
-use crate::types::set::Set;
 use crate::types::zset::SortedSet;
 use crate::types::zset::bounds::parse_score;
 use crate::types::zset::place::{END, place};
@@ -296,20 +296,6 @@ fn each_element(
     key: &[u8],
     mut visit: impl FnMut(Bytes) -> Result<(), Stop>,
 ) -> Result<(), Stop> {
-    match kind {
-        Kind::List => List::open(evaluation, key)?
-            .each(0, false, &mut |element| visit(Bytes::copy_from_slice(element)).map(ControlFlow::Continue)),
-        Kind::Set => match Set::open(evaluation, key)? {
-            // These few members must come in the order of their numbers.
-            set if set.encoding() == "intset" => set.all(evaluation)?.into_iter().try_for_each(visit),
-            set => set.each(&mut |member| visit(Bytes::copy_from_slice(member)).map(ControlFlow::Continue)),
-        },
-        Kind::SortedSet => {
-            SortedSet::open(evaluation, key)?
-                .each((&[], END), false, (0, u64::MAX), &mut |member, _| visit(Bytes::copy_from_slice(member)))
-        }
-        Kind::String | Kind::Hash | Kind::Stream | Kind::Json | Kind::Suggestions | Kind::VectorSet => {
-            Err(Stop::error(errors::WRONG_TYPE))
-        }
-    }
+    let each_sortable = types::descriptor_of(kind).each_sortable.ok_or_else(|| Stop::error(errors::WRONG_TYPE))?;
+    each_sortable(evaluation, key, &mut visit)
 }

@@ -1,15 +1,59 @@
-//! The types of values, each in a folder with its records, its commands and its table of handlers. `collection` has what they share.
+//! The types of values, and the table through which generic code reaches them.
+//!
+//! Each type has a folder with its records, its commands, its `handlers.rs` and its `descriptor.rs`. `collection` and `payload` have what the types
+//! share. `bits`, `geo` and `hyperloglog` are commands on strings and sorted sets.
 
 pub(crate) mod bits;
 pub(crate) mod collection;
+pub(crate) mod descriptor;
 pub(crate) mod geo;
 pub(crate) mod hash;
 pub(crate) mod hyperloglog;
 pub(crate) mod json;
 pub(crate) mod list;
+pub(crate) mod payload;
 pub(crate) mod set;
 pub(crate) mod stream;
 pub(crate) mod string;
-pub(crate) mod suggestions;
-pub(crate) mod vector_set;
+mod suggestions;
+mod vector_set;
 pub(crate) mod zset;
+
+use dstore_resp::CommandId;
+use dstore_storage::layout::head::Kind;
+
+use self::descriptor::Descriptor;
+use crate::eval::evaluation::Handler;
+
+/// Makes both lookups from one row for each type. Handlers are no field of [`Descriptor`], because their table is filled at compile time, where a
+/// function pointer cannot be called.
+macro_rules! types {
+    ($($kind:ident => $folder:ident,)*) => {
+        /// The generic operations of a type.
+        pub(crate) fn descriptor_of(kind: Kind) -> &'static Descriptor {
+            match kind {
+                $(Kind::$kind => &$folder::descriptor::DESCRIPTOR,)*
+            }
+        }
+
+        /// The implementation of a command that belongs to one type.
+        pub(crate) const fn handler(id: CommandId) -> Option<Handler> {
+            $(if let Some(handler) = $folder::handlers::handler(id) {
+                return Some(handler);
+            })*
+            None
+        }
+    };
+}
+
+types! {
+    String => string,
+    Hash => hash,
+    List => list,
+    Set => set,
+    SortedSet => zset,
+    Stream => stream,
+    Json => json,
+    Suggestions => suggestions,
+    VectorSet => vector_set,
+}

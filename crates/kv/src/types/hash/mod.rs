@@ -14,6 +14,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod deadlines;
+pub(super) mod descriptor;
 pub(crate) mod handlers;
 mod options;
 pub(crate) mod sweep;

@@ -9,6 +9,7 @@
 //! - [`commands`]: arguments and replies.
 
 mod commands;
+pub(super) mod descriptor;
 mod document;
 mod errors;
 pub(crate) mod handlers;

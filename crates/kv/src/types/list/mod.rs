@@ -13,6 +13,7 @@
 //! which later pushes do not touch; when an end is empty, the next node takes its place. A long element gets its own node.
 
 pub(crate) mod commands;
+pub(super) mod descriptor;
 pub(crate) mod ends;
 pub(crate) mod handlers;
 mod nodes;

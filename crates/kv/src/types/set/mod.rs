@@ -7,6 +7,7 @@
 
 pub(crate) mod algebra;
 pub(crate) mod commands;
+pub(super) mod descriptor;
 pub(crate) mod handlers;
 
 use std::ops::ControlFlow;

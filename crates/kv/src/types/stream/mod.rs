@@ -19,6 +19,7 @@ mod claim_order;
 pub(crate) mod claims;
 pub(crate) mod commands;
 pub(crate) mod delete;
+pub(super) mod descriptor;
 pub(crate) mod group_commands;
 pub(crate) mod groups;
 pub(crate) mod handlers;

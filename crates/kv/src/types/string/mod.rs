@@ -3,6 +3,7 @@
 pub(crate) mod commands;
 mod comparison;
 mod counters;
+pub(super) mod descriptor;
 pub(crate) mod draft;
 pub(crate) mod handlers;
 mod increx;

@@ -9,7 +9,8 @@
 //! Texts are UTF-8, which has no byte 0xFF. A short prefix matches much of the key, so its suggestions are also stored in the order of the reply.
 
 mod commands;
-pub(crate) mod dump;
+pub(super) mod descriptor;
+mod dump;
 pub(crate) mod handlers;
 mod lookup;
 mod rank;

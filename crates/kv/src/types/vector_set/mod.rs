@@ -7,7 +7,8 @@
 //! - [`dump`] and [`graph`]: a set as Redis saves it.
 
 mod commands;
-pub(crate) mod dump;
+pub(super) mod descriptor;
+mod dump;
 mod elements;
 mod embedding;
 mod filter;

@@ -11,6 +11,7 @@
 pub(crate) mod algebra;
 pub(crate) mod bounds;
 pub(crate) mod commands;
+pub(super) mod descriptor;
 pub(crate) mod detached;
 pub(crate) mod handlers;
 mod page;
