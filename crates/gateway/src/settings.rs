@@ -39,68 +39,61 @@ const BUSY_NAMES: [&str; 2] = ["busy-reply-threshold", "lua-time-limit"];
 const COUNT: NumberForm = NumberForm::Integer(0, i64::MAX);
 const REQUEST_LIMIT: &str = "client-query-buffer-limit";
 
-/// The settings that can be changed for one node.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Config {
-    /// Set while some node was too old for the cluster to store them.
-    tuning: Tuning,
-    /// A client with a longer request is closed. The limit from the node's start applies in any case.
-    pub(crate) request_bytes_max: Option<usize>,
-    /// Commands that take longer, in microseconds, go to the slow log; none if negative.
-    pub(crate) slow_log_slower_us: i64,
-    pub(crate) slow_log_len_max: i64,
-    /// Maximum entries of ACL LOG.
-    pub(crate) acl_log_len_max: i64,
-    /// Commands that take at least this many milliseconds are recorded by LATENCY; none if 0.
-    pub(crate) latency_threshold_ms: i64,
-    /// Idle clients are closed after this many seconds; never if 0.
-    pub(crate) idle_timeout_s: i64,
-    pub(crate) latency_tracking: bool,
-    pub(crate) percentiles: Vec<f64>,
-    /// Values in the order of [`IDLE`].
-    idle: [i64; IDLE.len()],
-    /// `save`, which has no effect either: an answered write is on disk.
-    save: String,
-    /// Maximum number of keys that clients may cache; 0 for no limit.
-    pub(crate) tracked_keys_max: i64,
+/// Declares [`Config`], one row for each field: `field: Type = default`.
+///
+/// An integer's row goes on with Redis's name and the bounds, which is all that CONFIG GET, CONFIG SET and `config_set` need.
+macro_rules! config {
+    ($($(#[$doc:meta])* $vis:vis $field:ident: $type:ty = $default:expr $(, $name:literal, $form:expr)?;)*) => {
+        /// The settings that can be changed for one node.
+        #[derive(Clone, Debug, PartialEq)]
+        pub(crate) struct Config {
+            $($(#[$doc])* $vis $field: $type,)*
+            /// Values in the order of [`IDLE`].
+            idle: [i64; IDLE.len()],
+        }
+
+        impl Default for Config {
+            fn default() -> Config {
+                Config { $($field: $default,)* idle: IDLE.map(|(_, usual, _)| usual) }
+            }
+        }
+
+        impl Config {
+            fn numbers(&mut self) -> Vec<(&'static str, &mut i64, NumberForm)> {
+                let mut numbers = vec![$($(($name, &mut self.$field, $form),)?)*];
+                numbers.extend(IDLE.iter().zip(&mut self.idle).map(|((name, _, form), value)| (*name, value, *form)));
+                numbers
+            }
+        }
+    };
 }
 
-impl Default for Config {
-    fn default() -> Config {
-        Config {
-            tuning: Tuning::default(),
-            request_bytes_max: None,
-            slow_log_slower_us: 10_000,
-            slow_log_len_max: 128,
-            acl_log_len_max: 128,
-            latency_threshold_ms: 0,
-            idle_timeout_s: 0,
-            latency_tracking: true,
-            percentiles: vec![50.0, 99.0, 99.9],
-            idle: IDLE.map(|(_, usual, _)| usual),
-            save: String::new(),
-            tracked_keys_max: 1_000_000,
-        }
-    }
+config! {
+    /// Set while some node was too old for the cluster to store them.
+    tuning: Tuning = Tuning::default();
+    /// A client with a longer request is closed. The limit from the node's start applies in any case.
+    pub(crate) request_bytes_max: Option<usize> = None;
+    /// Commands that take longer, in microseconds, go to the slow log; none if negative.
+    pub(crate) slow_log_slower_us: i64 = 10_000, "slowlog-log-slower-than", NumberForm::Integer(-1, i64::MAX);
+    pub(crate) slow_log_len_max: i64 = 128, "slowlog-max-len", COUNT;
+    /// Maximum entries of ACL LOG.
+    pub(crate) acl_log_len_max: i64 = 128, "acllog-max-len", COUNT;
+    /// Commands that take at least this many milliseconds are recorded by LATENCY; none if 0.
+    pub(crate) latency_threshold_ms: i64 = 0, "latency-monitor-threshold", COUNT;
+    /// Idle clients are closed after this many seconds; never if 0.
+    pub(crate) idle_timeout_s: i64 = 0, "timeout", NumberForm::Integer(0, i32::MAX.into());
+    pub(crate) latency_tracking: bool = true;
+    pub(crate) percentiles: Vec<f64> = vec![50.0, 99.0, 99.9];
+    /// `save`, which has no effect either: an answered write is on disk.
+    save: String = String::new();
+    /// Maximum number of keys that clients may cache; 0 for no limit.
+    pub(crate) tracked_keys_max: i64 = 1_000_000, "tracking-table-max-keys", COUNT;
 }
 
 impl Config {
     /// The duration from which on a request is slow; none if no request is.
     pub(crate) fn slow_after(&self) -> Option<Duration> {
         u64::try_from(self.slow_log_slower_us).ok().map(Duration::from_micros)
-    }
-
-    fn numbers(&mut self) -> Vec<(&'static str, &mut i64, NumberForm)> {
-        let mut numbers = vec![
-            ("acllog-max-len", &mut self.acl_log_len_max, COUNT),
-            ("latency-monitor-threshold", &mut self.latency_threshold_ms, COUNT),
-            ("slowlog-log-slower-than", &mut self.slow_log_slower_us, NumberForm::Integer(-1, i64::MAX)),
-            ("slowlog-max-len", &mut self.slow_log_len_max, COUNT),
-            ("tracking-table-max-keys", &mut self.tracked_keys_max, COUNT),
-            ("timeout", &mut self.idle_timeout_s, NumberForm::Integer(0, i32::MAX.into())),
-        ];
-        numbers.extend(IDLE.iter().zip(&mut self.idle).map(|((name, _, form), value)| (*name, value, *form)));
-        numbers
     }
 
     /// All settings, as shown by CONFIG GET.
