@@ -39,10 +39,10 @@ pub struct Shares {
 pub fn share_out(config: &Config, peers: usize) -> anyhow::Result<Shares> {
     let limit = raise_limit();
     let shares = share_of(limit, config, peers).map_err(anyhow::Error::msg)?;
-    if shares.clients < config.clients_max {
+    if shares.clients < config.node.clients_max {
         tracing::warn!(
             "clients_max is {}, but the limit of {limit} open files (ulimit -n) has room for {} clients: more are refused",
-            config.clients_max,
+            config.node.clients_max,
             shares.clients
         );
     }
@@ -63,8 +63,9 @@ pub fn clients_possible(config: &Config) -> Result<(usize, usize), String> {
 
 fn share_of(limit: usize, config: &Config, peers: usize) -> Result<Shares, String> {
     // The maximum size of the log: between two flushes it grows by half of log_bytes_max.
-    let segments = (dstore_node::FLUSHES_MAX * config.log_bytes_max / 2).div_ceil(config.log_segment_bytes) + 4;
-    share(limit, config.clients_max, segments + peers, config.memory_bytes_max)
+    let segments =
+        (dstore_node::FLUSHES_MAX * config.node.log_bytes_max / 2).div_ceil(config.node.log_segment_bytes) + 4;
+    share(limit, config.node.clients_max, segments + peers, config.node.memory_bytes_max)
 }
 
 /// Raises the limit of open files. Returns the new one.

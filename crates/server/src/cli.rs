@@ -308,7 +308,7 @@ impl Start {
         let file = self.config.map(|path| Settings::read(&path)).transpose()?;
         let config = self.settings.or(file.unwrap_or_default()).resolve()?;
         let audit = config.audit_log.as_deref().map(audit::open).transpose()?;
-        logging::format::begin(config.log_level, audit);
+        logging::format::begin(config.node.log_level, audit);
         if let Err(error) = hidden {
             tracing::warn!(
                 "every user of this machine can read the password of --requirepass: use --requirepass-file ({error})"

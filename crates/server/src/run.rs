@@ -2,7 +2,6 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -67,7 +66,8 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         PLACES_BESIDE_CLIENTS + WATCHERS_MAX + config.io_threads * io_threads::DESCRIPTORS,
     )?;
     let huge_pages = HugePages::put_off();
-    let config = &mut Config { clients_max: shares.clients, ..config.clone() };
+    let config = &mut config.clone();
+    config.node.clients_max = shares.clients;
     kubernetes::fit_listeners(config);
     let dir = DataDir::open(&config.data_dir)?;
     check_listeners(config)?;
@@ -80,7 +80,7 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     let driver = Driver::new(Parts {
         platform: Machine {
             founders: founded.tells.clone(),
-            workers: Workers::new(config.memory_bytes_max),
+            workers: Workers::new(config.node.memory_bytes_max),
             witness_file: WitnessFile::open(&dir, founded.identity)?,
         },
         node,
@@ -95,11 +95,11 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
         identity: founded.identity,
         client_limits: client_limits(config),
         replay: Some(replay),
-        unflushed_bytes_max: config.log_bytes_max / 2,
+        unflushed_bytes_max: config.node.log_bytes_max / 2,
         now: Instant::now(),
     });
     let mut event_loop =
-        EventLoop::with_poller(loop_config(config.clients_max), driver, Box::new(open_poller(config)?));
+        EventLoop::with_poller(loop_config(config.node.clients_max), driver, Box::new(open_poller(config)?));
     if let Some(first) = founded.peer_listen {
         let listen = |address| listen_for_peers(&mut event_loop, &Address::Tcp(address));
         bootstrap::listen_at_name(&founded.peer_address, first, listen)?;
@@ -184,7 +184,7 @@ fn flush_at_end(engine: &SharedEngine) -> Result<(), Fatal> {
 
 fn open_poller(config: &Config) -> anyhow::Result<OsPoller> {
     let mut poller = OsPoller::new().context("cannot make the event loop")?;
-    match config.io_uring.then(|| poller.use_io_uring()) {
+    match config.node.io_uring.then(|| poller.use_io_uring()) {
         Some(Ok(())) => tracing::info!("sockets use epoll and io_uring"),
         Some(Err(error)) => tracing::info!("sockets use epoll only: io_uring is not available: {error}"),
         None => tracing::info!("sockets use epoll only: io_uring is turned off"),
@@ -206,10 +206,10 @@ fn listeners(config: &Config) -> Vec<(&'static str, SocketAddr)> {
 /// The limits for clients.
 fn client_limits(config: &Config) -> ClientLimits {
     ClientLimits {
-        clients_max: config.clients_max,
-        request_bytes_max: config.request_bytes_max,
-        value_bytes_max: config.value_bytes_max,
-        output_high_bytes: config.output_bytes_high_water,
+        clients_max: config.node.clients_max,
+        request_bytes_max: config.node.request_bytes_max,
+        value_bytes_max: config.node.value_bytes_max,
+        output_high_bytes: config.node.output_bytes_high_water,
         clients_bytes_max: config.clients_bytes_max(),
         cache_bytes: cache_bytes(config),
     }
@@ -311,7 +311,7 @@ fn open(
     let replay = Replay::find(&*engine, &log, Instant::now())?;
     let node = open_node(config, dir, founded, engine.clone(), log.clone(), certificates)?;
     phases.end("state");
-    let memory = ByteSize(config.memory_bytes_max as u64);
+    let memory = ByteSize(config.node.memory_bytes_max as u64);
     tracing::info!("opened in {}; {}; memory_bytes_max is {memory}", phases.text(), replay.text());
     if let Some(advice) = memory::available().and_then(|available| available.advice_on(memory.0)) {
         tracing::warn!("memory_bytes_max is too high for this machine or container; {advice}");
@@ -348,7 +348,7 @@ fn open_node(
         host: Box::new(Process::new(
             dir.path().to_owned(),
             log.clone(),
-            config.log_segment_bytes as u64,
+            config.node.log_segment_bytes as u64,
             founded.secrets.clone(),
             DiskScratch::new(config.data_dir.clone(), config.space.floor_of(disk_bytes)),
             certificates,
@@ -376,7 +376,7 @@ fn open_rpc(
     let limits = &mut rpc_config.limits;
     limits.body_bytes_max = limits.body_bytes_max.max(body_bytes_max);
     limits.oneway_backlog_bytes_max = dstore_raft::Config::default().inflight_bytes_max as usize + body_bytes_max;
-    limits.output_bytes_max = limits.oneway_backlog_bytes_max + config.inflight_bytes_max + body_bytes_max;
+    limits.output_bytes_max = limits.oneway_backlog_bytes_max + config.node.inflight_bytes_max + body_bytes_max;
     limits.request_bytes_inflight_max = limits.request_bytes_inflight_max.max(2 * body_bytes_max);
     limits.stream_window_bytes = STREAM_WINDOW_BYTES;
     let admission = PeerAdmission::new(limits.requests_inflight_max, limits.request_bytes_inflight_max);
@@ -394,47 +394,47 @@ fn check_listeners(config: &Config) -> anyhow::Result<()> {
 /// The part of the memory for the cache of records, and for clients, whose memory is taken from it. A record is found there with
 /// one lookup, and takes no memory for its neighbours in a block of the engine.
 fn cache_bytes(config: &Config) -> usize {
-    config.memory_bytes_max / 4 * 3 - engine_bytes(config)
+    config.node.memory_bytes_max / 4 * 3 - engine_bytes(config)
 }
 
 /// Memory of scripts on one thread. Less than 16 MiB would not be enough for usual scripts.
 fn script_bytes(config: &Config) -> usize {
-    (config.memory_bytes_max / 8).clamp(16 << 20, 64 << 20)
+    (config.node.memory_bytes_max / 8).clamp(16 << 20, 64 << 20)
 }
 
 /// The part for the names of keys that clients cache, from the quarter for overhead.
 fn tracked_bytes(config: &Config) -> usize {
-    config.memory_bytes_max / 16
+    config.node.memory_bytes_max / 16
 }
 
 /// The write buffer, from the same quarter. The larger it is, the fewer records are written twice.
 fn write_buffer_bytes(config: &Config) -> usize {
-    (config.memory_bytes_max / 64).clamp(2 << 20, 32 << 20)
+    (config.node.memory_bytes_max / 64).clamp(2 << 20, 32 << 20)
 }
 
 /// The part for the engine's blocks and memtables. The remaining quarter is for uncounted overhead: records have various
 /// sizes, and the allocator keeps the gaps between them. Beyond 1 GiB, most further memory goes to the cache of records.
 fn engine_bytes(config: &Config) -> usize {
-    let eighth = config.memory_bytes_max / 8;
+    let eighth = config.node.memory_bytes_max / 8;
     eighth + (2 * eighth).min(256 << 20)
 }
 
 fn check_engine(config: &Config, tables_max: usize, dir: &DataDir) -> anyhow::Result<Checked> {
     let (total, _) = space::measure(&dir.engine_dir()).context("cannot tell how much room there is")?;
     let (memory_bytes, reserve_bytes) = (engine_bytes(config), config.space.reserve_of(total));
-    let background_threads = crate::workers::engine_threads(config.memory_bytes_max);
+    let background_threads = crate::workers::engine_threads(config.node.memory_bytes_max);
     let options = RocksOptions { memory_bytes, background_threads, open_files_max: tables_max, reserve_bytes };
     Ok(Checked::new(&dir.engine_dir(), &options)?)
 }
 
 fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {
     let mut options = SegmentOptions::new(random_u64());
-    options.segment_bytes = u32::try_from(config.log_segment_bytes).context("log_segment_bytes")?;
+    options.segment_bytes = u32::try_from(config.node.log_segment_bytes).context("log_segment_bytes")?;
     // Never reached: the node accepts no more than this itself, plus one entry that passes the limit.
-    options.backlog_bytes_max = (config.inflight_bytes_max + config.log_segment_bytes) as u64;
+    options.backlog_bytes_max = (config.node.inflight_bytes_max + config.node.log_segment_bytes) as u64;
     let log = SegmentLog::open(&dir.log_dir(), &options)?;
     let writer = log.writer_thread().context("the log has no thread that writes")?;
-    match config.realtime_writer.then(|| realtime::promote(writer)) {
+    match config.node.realtime_writer.then(|| realtime::promote(writer)) {
         Some(Ok(())) => tracing::info!("the log's writer has real-time priority"),
         Some(Err(error)) => tracing::info!("the log's writer has ordinary priority: {error}"),
         None => tracing::info!("the log's writer has ordinary priority: realtime_writer is turned off"),
@@ -446,23 +446,23 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
     let limits = NodeLimits::default();
     NodeLimits {
         commands: dstore_kv::Limits {
-            value_bytes_max: config.value_bytes_max,
+            value_bytes_max: config.node.value_bytes_max,
             script_memory_bytes_max: script_bytes(config),
             rewritten_page_bytes_max: log.payload_bytes_max() / 4,
             // The client of a larger reply would be disconnected before it could read it.
             reply_bytes_max: limits.commands.reply_bytes_max.min(config.clients_bytes_max()),
             ..limits.commands.clone()
         },
-        multi_bytes_max: config.request_bytes_max,
+        multi_bytes_max: config.node.request_bytes_max,
         entry_bytes_max: log.payload_bytes_max(),
         // Clients must wait for the disk before their share of the memory is used up.
-        inflight_bytes_max: config.inflight_bytes_max.min(config.clients_bytes_max() / 2),
+        inflight_bytes_max: config.node.inflight_bytes_max.min(config.clients_bytes_max() / 2),
         replies_bytes_max: config.clients_bytes_max(),
-        fetched_bytes_max: limits.fetched_bytes_max.min(config.memory_bytes_max / 16),
+        fetched_bytes_max: limits.fetched_bytes_max.min(config.node.memory_bytes_max / 16),
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         write_buffer_bytes_max: write_buffer_bytes(config),
-        write_buffer_written_bytes_max: config.log_bytes_max / 4,
+        write_buffer_written_bytes_max: config.node.log_bytes_max / 4,
         request_timeout: config.cluster.request_timeout,
         election_timeout: config.cluster.election_timeout,
         heartbeat_interval: config.cluster.heartbeat_interval(),
@@ -473,61 +473,39 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         voters_max: config.cluster.voters_max,
         place: config.cluster.place.clone(),
         policy: config.cluster.policy.clone(),
-        disk_stall: config.disk_stall,
+        disk_stall: Duration::from_millis(config.node.disk_stall_ms),
         ..limits
     }
 }
 
 fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<ServerInfo> {
-    let bytes = |bytes: usize| bytes.to_string();
-    let port = |address: Option<SocketAddr>| address.map_or(0, |address| address.port()).to_string();
-    let tls = config.tls.as_ref();
-    let file = |path: Option<&Path>| path.map(|path| path.display().to_string()).unwrap_or_default();
-    let auth_clients = match tls.map_or(AuthClients::Yes, |tls| tls.files.auth_clients) {
-        AuthClients::No => "no",
-        AuthClients::Optional => "optional",
-        AuthClients::Yes => "yes",
-    };
-    let zone = config.cluster.place.iter().find_map(|label| label.strip_prefix("zone="));
+    let mut settings = config.redis_settings();
+    // CONFIG GET also shows values that no single setting decides.
+    settings.extend([
+        ("appendfsync", "always".to_owned()),
+        ("appendonly", "yes".to_owned()),
+        ("bind", config.client_address().map(|address| address.ip().to_string()).unwrap_or_default()),
+        ("databases", "16".to_owned()),
+        ("dir", dir.path().display().to_string()),
+        ("maxmemory-clients", config.clients_bytes_max().to_string()),
+        ("tcp-keepalive", KEEPALIVE.as_secs().to_string()),
+        ("timeout", "0".to_owned()),
+    ]);
     Ok(ServerInfo {
         node_id: node_text(founded.identity.node),
         pid: std::process::id(),
         port: config.client_address().map_or(0, |address| address.port()),
         listeners: listeners(config),
         version: VERSION,
-        settings: vec![
-            ("appendfsync", "always".to_owned()),
-            ("appendonly", "yes".to_owned()),
-            ("availability-zone", zone.unwrap_or_default().to_owned()),
-            ("bind", config.client_address().map(|address| address.ip().to_string()).unwrap_or_default()),
-            ("client-query-buffer-limit", bytes(config.request_bytes_max)),
-            ("databases", "16".to_owned()),
-            ("dir", dir.path().display().to_string()),
-            // Redis counts its main thread.
-            ("io-threads", (config.io_threads + 1).to_string()),
-            ("maxclients", config.clients_max.to_string()),
-            ("maxmemory-clients", bytes(config.clients_bytes_max())),
-            ("memory-bytes-max", bytes(config.memory_bytes_max)),
-            ("port", port(config.listen)),
-            ("proto-max-bulk-len", bytes(config.value_bytes_max)),
-            ("tcp-keepalive", KEEPALIVE.as_secs().to_string()),
-            ("timeout", "0".to_owned()),
-            ("tls-auth-clients", auth_clients.to_owned()),
-            ("tls-ca-cert-file", file(tls.and_then(|tls| tls.files.authority.as_deref()))),
-            ("tls-cert-file", file(tls.map(|tls| &*tls.files.certificate))),
-            ("tls-key-file", file(tls.map(|tls| &*tls.files.key))),
-            ("tls-port", port(tls.and_then(|tls| tls.listen))),
-            ("unixsocket", file(config.socket.as_ref().map(|socket| &*socket.path))),
-            ("unixsocketperm", config.socket.as_ref().map(|socket| socket.mode).unwrap_or_default().to_string()),
-        ],
-        clients_max: config.clients_max,
+        settings,
+        clients_max: config.node.clients_max,
         io_threads: config.io_threads,
         client_address: String::new(),
         tls_beside_plain: None,
-        is_behind_proxy: config.behind_proxy,
+        is_behind_proxy: config.node.behind_proxy,
         system_memory_bytes: dstore_config::memory::available().map_or(0, |available| available.bytes),
         password: config.requirepass.as_ref().map(|password| Bytes::from(password.reveal().to_owned())),
-        protected_mode: config.protected_mode,
+        protected_mode: config.node.protected_mode,
         config_set: config.config_set.clone(),
         secret: random::bytes()?,
     })
@@ -540,8 +518,10 @@ fn open_client_ports(
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<Vec<(&'static str, SocketAddr)>> {
     let mailbox = event_loop.mailbox();
-    start_io_threads(event_loop, config.io_threads, |parts| io_threads::spawn(parts, config.io_uring, mailbox.clone()))
-        .context("cannot start the I/O threads")?;
+    start_io_threads(event_loop, config.io_threads, |parts| {
+        io_threads::spawn(parts, config.node.io_uring, mailbox.clone())
+    })
+    .context("cannot start the I/O threads")?;
     if config.io_threads > 0 {
         tracing::info!("I/O threads serve the clients: io_threads is {}", config.io_threads);
     }

@@ -9,7 +9,7 @@ use dstore_node::{LABELS_MAX, Policy, is_label};
 
 use super::peer::PeerAddress;
 use super::pod::PodConfig;
-use super::settings::{Reads, Settings, ms_in};
+use super::settings::{Reads, Settings};
 use super::size::ByteSize;
 use crate::data_dir::SECRET;
 use crate::secrets::HOW_TO_MAKE_A_SECRET;
@@ -17,7 +17,7 @@ use crate::token::JoinToken;
 
 /// Maximum number of founding nodes. Every write goes to all of them, and tolerating more than four simultaneous
 /// failures is a task for backups, not for voters.
-const PEERS_MAX: usize = 9;
+pub(super) const PEERS_MAX: usize = 9;
 
 /// With a lower rate, a snapshot of a few gigabytes would take days, and its frozen view would keep obsolete files from being deleted.
 const SNAPSHOT_BYTES_PER_SECOND_MIN: ByteSize = ByteSize(64 << 10);
@@ -69,6 +69,11 @@ impl ClusterConfig {
         self.election_timeout / 2
     }
 
+    /// The value of the node's label `zone`.
+    pub(super) fn zone(&self) -> Option<&str> {
+        self.place.iter().find_map(|label| label.strip_prefix("zone="))
+    }
+
     pub(super) fn resolve(settings: &Settings) -> anyhow::Result<ClusterConfig> {
         let peers = addresses("peers", settings.peers.as_deref())?;
         if peers.len() > PEERS_MAX {
@@ -97,10 +102,7 @@ impl ClusterConfig {
                 "peers need a secret that all of them share: give --cluster-secret-file FILE ({HOW_TO_MAKE_A_SECRET})"
             );
         }
-        let voters_max = settings.voters_max.unwrap_or(3);
-        if !(1..=PEERS_MAX).contains(&voters_max) {
-            bail!("voters_max is {voters_max}; it must be between 1 and {PEERS_MAX}");
-        }
+        let voters_max = settings.voters_max()?;
         let pace = settings.snapshot_bytes_per_second;
         if let Some(pace) = pace.filter(|pace| (1..SNAPSHOT_BYTES_PER_SECOND_MIN.0).contains(&pace.0)) {
             bail!(
@@ -115,12 +117,11 @@ impl ClusterConfig {
             pod: PodConfig::resolve(settings)?,
             peer_listen,
             secret_file,
-            request_timeout: ms_in("request_timeout_ms", settings.request_timeout_ms, 5000, 100, 600_000)?,
-            // With a lower timeout, normal pauses of a shared machine would cause elections.
-            election_timeout: ms_in("election_timeout_ms", settings.election_timeout_ms, 700, 100, 60_000)?,
-            reads: settings.reads.unwrap_or(Reads::Lease),
-            follower_reads: settings.follower_reads.unwrap_or(false),
-            sharding: settings.sharding.unwrap_or(true),
+            request_timeout: Duration::from_millis(settings.request_timeout_ms()?),
+            election_timeout: Duration::from_millis(settings.election_timeout_ms()?),
+            reads: settings.reads()?,
+            follower_reads: settings.follower_reads()?,
+            sharding: settings.sharding()?,
             voters_max,
             snapshot_bytes_per_second: pace.map(|pace| pace.0),
             place: place(settings)?,
@@ -157,7 +158,7 @@ fn first_policy(settings: &Settings, voters_max: usize) -> anyhow::Result<Policy
     let range_bytes_max = bytes(settings.range_bytes_max, usual.range_bytes_max);
     let policy = Policy {
         replicas: settings.replicas.unwrap_or(voters_max as u32),
-        is_paused: settings.placement_paused.unwrap_or(false),
+        is_paused: settings.placement_paused()?,
         repair_after_ms: settings.repair_after.map_or(usual.repair_after_ms, |period| period.0),
         range_bytes_max,
         range_bytes_min: bytes(settings.range_bytes_min, usual.range_bytes_min.min(range_bytes_max / 2)),

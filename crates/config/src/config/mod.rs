@@ -18,6 +18,8 @@ mod pod;
 mod redis_access;
 mod redis_conf;
 mod redis_directives;
+mod redis_values;
+mod row;
 mod settings;
 mod size;
 mod socket;
@@ -25,7 +27,6 @@ mod tls;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 use anyhow::bail;
 
@@ -37,18 +38,18 @@ pub use self::peer::PeerAddress;
 pub use self::period::Period;
 pub use self::pod::PodConfig;
 pub use self::redis_conf::RedisConf;
-pub use self::settings::{AuthClients, Reads, Settings};
-use self::settings::{bytes_in, ms_in};
+pub use self::settings::{AuthClients, NodeConfig, Reads, Settings};
 pub use self::size::ByteSize;
 pub(crate) use self::socket::SocketConfig;
 pub(crate) use self::tls::TlsConfig;
 pub use self::tls::TlsFiles;
-use crate::memory;
 use crate::space::SpaceConfig;
 
 /// The effective settings.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Config {
+    /// The values that come straight from the settings' rows.
+    pub node: NodeConfig,
     /// The data directory.
     pub data_dir: PathBuf,
     /// The address for Redis clients without TLS; none if there is only one with TLS, or a Unix socket.
@@ -57,38 +58,12 @@ pub struct Config {
     pub socket: Option<SocketConfig>,
     /// The names and ports that clients are told.
     pub announce: AnnounceConfig,
-    /// Whether clients reach all nodes by one address.
-    pub behind_proxy: bool,
     /// TLS towards clients.
     pub tls: Option<TlsConfig>,
-    /// The log level.
-    pub log_level: LogLevel,
-    /// Memory for the data's cache and write buffers, in bytes.
-    pub memory_bytes_max: usize,
-    /// Maximum number of connected clients.
-    pub clients_max: usize,
-    /// Maximum size of a value, in bytes.
-    pub value_bytes_max: usize,
-    /// Maximum size of a request, in bytes.
-    pub request_bytes_max: usize,
-    /// A client's requests are not read while it has more unsent replies than this, in bytes.
-    pub output_bytes_high_water: usize,
-    /// No further requests are read while more bytes of writes than this are in flight.
-    pub inflight_bytes_max: usize,
-    /// Size of a log file, in bytes.
-    pub log_segment_bytes: usize,
-    /// Size at which the log is cut, in bytes.
-    pub log_bytes_max: usize,
     /// Disk space to keep free.
     pub space: SpaceConfig,
-    /// A write that takes longer means that the disk is stalled.
-    pub disk_stall: Duration,
     /// Threads that serve the sockets of clients; 0 if the loop does.
     pub io_threads: usize,
-    /// Whether to use io_uring for sockets, if the kernel allows it.
-    pub io_uring: bool,
-    /// Whether the log's writer gets real-time priority, if the kernel allows it.
-    pub realtime_writer: bool,
     /// The cluster settings.
     pub cluster: ClusterConfig,
     /// The address for metrics and health checks.
@@ -99,8 +74,6 @@ pub struct Config {
     pub requirepass_file: Option<PathBuf>,
     /// The first values of the settings that CONFIG SET changes for one node, by name.
     pub config_set: Vec<(String, String)>,
-    /// Whether clients of other machines need a password or a certificate.
-    pub protected_mode: bool,
     /// File for the audit log.
     pub audit_log: Option<PathBuf>,
 }
@@ -123,57 +96,31 @@ impl Settings {
             || (tls_listen.is_none() && socket.is_none()).then(|| SocketAddr::from(([127, 0, 0, 1], 6379)).into());
         let listen = self.listen.clone().or_else(usual).map(|listen| listen.look_up("listen")).transpose()?;
         let requirepass = self.password()?;
-        let protected_mode = self.protected_mode.unwrap_or(true);
-        if requirepass.is_none() && protected_mode {
+        if requirepass.is_none() && self.protected_mode()? {
             let of_tls = tls_listen.filter(|_| tls.as_ref().is_some_and(|tls| !tls.authenticates_clients()));
             listen.into_iter().chain(of_tls).try_for_each(check_exposure)?;
         }
-        let Some(data_dir) = self.data_dir else {
+        let Some(data_dir) = self.data_dir.clone() else {
             bail!("no data directory: give --data-dir DIR, or data_dir in the configuration file");
         };
-        let value_bytes_max = bytes_in("value_bytes_max", self.value_bytes_max, 64 * MIB, MIB, 512 * MIB)?;
-        let share = if cluster.pod.is_some() { memory::share_in_pod() } else { memory::share() };
-        let memory_bytes_max = bytes_in("memory_bytes_max", self.memory_bytes_max, share, 16 * MIB, 1 << 46)?;
-        let request_max = (256 * MIB).min(clients_bytes_max(memory_bytes_max, value_bytes_max) as u64 / 2);
-        let high_water = self.output_bytes_high_water;
         let config = Config {
+            node: NodeConfig::resolve(&self)?,
             data_dir,
             listen,
             socket,
             announce,
-            behind_proxy: self.behind_proxy.unwrap_or(false),
             tls,
-            log_level: self.log_level.unwrap_or(LogLevel::Info),
-            memory_bytes_max,
-            clients_max: self.clients_max.unwrap_or(10_000),
-            value_bytes_max,
-            request_bytes_max: bytes_in("request_bytes_max", self.request_bytes_max, request_max, MIB, 1024 * MIB)?,
-            output_bytes_high_water: bytes_in("output_bytes_high_water", high_water, MIB, 16 * 1024, 1024 * MIB)?,
-            inflight_bytes_max: bytes_in("inflight_bytes_max", self.inflight_bytes_max, 64 * MIB, MIB, 1 << 40)?,
-            log_segment_bytes: bytes_in(
-                "log_segment_bytes",
-                self.log_segment_bytes,
-                segment_bytes_for(value_bytes_max),
-                MIB,
-                2048 * MIB,
-            )?,
-            log_bytes_max: bytes_in("log_bytes_max", self.log_bytes_max, 256 * MIB, 4 * MIB, 1 << 46)?,
             space: SpaceConfig {
                 floor: self.free_bytes_floor.map(|size| size.0),
                 ballast: self.ballast_bytes.map(|size| size.0),
             },
-            // With a lower limit, normal pauses of a shared disk would cost a leader.
-            disk_stall: ms_in("disk_stall_ms", self.disk_stall_ms, 300, 50, 60_000)?,
             io_threads: io_threads::resolve(self.io_threads)?,
-            io_uring: self.io_uring.unwrap_or(true),
-            realtime_writer: self.realtime_writer.unwrap_or(true),
             cluster,
             admin_listen: self.admin_listen.map(|address| address.look_up("admin_listen")).transpose()?,
             audit_log: self.audit_log,
             requirepass,
             requirepass_file: self.requirepass_file,
             config_set: config_set::resolve(&self.config_set.unwrap_or_default())?,
-            protected_mode,
         };
         config.check()?;
         Ok(config)
@@ -188,26 +135,26 @@ impl Config {
 
     /// Checks settings that depend on each other.
     fn check(&self) -> anyhow::Result<()> {
-        if self.clients_max == 0 {
+        if self.node.clients_max == 0 {
             bail!("clients_max is 0: nobody could connect");
         }
-        if self.value_bytes_max > self.request_bytes_max {
+        if self.node.value_bytes_max > self.node.request_bytes_max {
             bail!("value_bytes_max is larger than request_bytes_max: no request could carry such a value");
         }
-        if self.request_bytes_max > self.clients_bytes_max() / 2 {
+        if self.node.request_bytes_max > self.clients_bytes_max() / 2 {
             bail!(
                 "request_bytes_max is {}; with memory_bytes_max {} all clients together may take {}, and one request half of it",
-                ByteSize(self.request_bytes_max as u64),
-                ByteSize(self.memory_bytes_max as u64),
+                ByteSize(self.node.request_bytes_max as u64),
+                ByteSize(self.node.memory_bytes_max as u64),
                 ByteSize(self.clients_bytes_max() as u64)
             );
         }
-        let segment_bytes_min = segment_bytes_for(self.value_bytes_max);
-        if (self.log_segment_bytes as u64) < segment_bytes_min {
+        let segment_bytes_min = segment_bytes_for(self.node.value_bytes_max);
+        if (self.node.log_segment_bytes as u64) < segment_bytes_min {
             bail!(
                 "log_segment_bytes is {}; with value_bytes_max {} it must be at least {}",
-                ByteSize(self.log_segment_bytes as u64),
-                ByteSize(self.value_bytes_max as u64),
+                ByteSize(self.node.log_segment_bytes as u64),
+                ByteSize(self.node.value_bytes_max as u64),
                 ByteSize(segment_bytes_min)
             );
         }
@@ -217,7 +164,7 @@ impl Config {
     /// The part of the memory for all clients together: incoming and waiting requests, queued transactions, and unread
     /// replies.
     pub fn clients_bytes_max(&self) -> usize {
-        clients_bytes_max(self.memory_bytes_max, self.value_bytes_max)
+        clients_bytes_max(self.node.memory_bytes_max, self.node.value_bytes_max)
     }
 }
 
@@ -228,10 +175,8 @@ fn clients_bytes_max(memory_bytes_max: usize, value_bytes_max: usize) -> usize {
 
 /// The smallest log file size whose largest entry (half of the file) fits a value of maximum size and what may share its entry.
 fn segment_bytes_for(value_bytes_max: usize) -> u64 {
-    2 * (value_bytes_max as u64 + 4 * MIB)
+    2 * (value_bytes_max as u64 + (4 << 20))
 }
-
-const MIB: u64 = 1 << 20;
 
 /// Checks that a node without a password is not reachable from other machines.
 ///
@@ -278,17 +223,17 @@ mod tests {
         let file: Settings = toml::from_str("data_dir = \"x\"\nclients_max = 5\nlog_bytes_max = \"8MiB\"").unwrap();
         let flags = Settings { clients_max: Some(7), ..Settings::default() };
         let config = flags.or(file).resolve().unwrap();
-        assert_eq!(config.clients_max, 7);
-        assert_eq!(config.log_bytes_max, 8 << 20);
+        assert_eq!(config.node.clients_max, 7);
+        assert_eq!(config.node.log_bytes_max, 8 << 20);
         assert_eq!(config.listen.unwrap().port(), 6379);
     }
 
     #[test]
     fn one_request_takes_half_of_what_clients_may_take_at_most() {
         let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"4GiB\"").unwrap();
-        assert_eq!((config.clients_bytes_max(), config.request_bytes_max), (1 << 30, 256 << 20));
+        assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (1 << 30, 256 << 20));
         let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"64MiB\"").unwrap();
-        assert_eq!((config.clients_bytes_max(), config.request_bytes_max), (136 << 20, 68 << 20));
+        assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (136 << 20, 68 << 20));
         let error = parse("data_dir = \"x\"\nmemory_bytes_max = \"512MiB\"\nrequest_bytes_max = \"256MiB\"")
             .unwrap_err()
             .to_string();

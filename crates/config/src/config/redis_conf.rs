@@ -9,6 +9,7 @@ use toml::{Table, Value};
 
 use super::redis_access::Access;
 use super::redis_directives::{Directives, memory};
+use super::settings::CONVERSIONS;
 use super::size::ByteSize;
 
 const NAMES_PER_LINE: usize = 4;
@@ -116,18 +117,10 @@ impl RedisConf {
     }
 
     fn translate_limits(&mut self) -> anyhow::Result<()> {
-        match &*self.directives.take_text("loglevel").unwrap_or_default().to_ascii_lowercase() {
-            "debug" | "verbose" => self.set("log_level", "debug"),
-            "warning" => self.set("log_level", "warn"),
-            "nothing" => self.set("log_level", "error"),
-            _ => {}
-        }
-        if let Some(clients) = self.directives.take_number::<u32>("maxclients")? {
-            self.set("clients_max", clients);
-        }
-        // Redis counts its main thread.
-        if let Some(threads @ 2..) = self.directives.take_number::<u32>("io-threads")? {
-            self.set("io_threads", (threads - 1).min(64));
+        for conversion in CONVERSIONS {
+            if let Some(value) = (conversion.convert)(&mut self.directives, conversion.directive)? {
+                self.set(conversion.key, value);
+            }
         }
         let size = |text: &str| memory(text).or_else(|| Some(text.parse::<ByteSize>().ok()?.0));
         if let Some(bytes) = self.directives.take_as("proto-max-bulk-len", "a size such as 512mb", size)? {

@@ -1,15 +1,16 @@
-//! The settings as given by the user: flags of `dstore start` and keys of the TOML file.
+//! The settings of `dstore start`, one row each: flag, key of the TOML file, help, default, bounds and Redis's name.
+//!
+//! `row.rs` explains the parts of a row. Rules that span several settings are in `Settings::resolve`.
 
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use clap::Args;
 use serde::Deserialize;
 
 use super::announce::AnnouncedAddress;
+use super::cluster::PEERS_MAX;
 use super::file::{decode, parse};
 use super::home::expand;
 use super::level::LogLevel;
@@ -17,8 +18,12 @@ use super::listen::ListenAddress;
 use super::password::Password;
 use super::period::Period;
 use super::redis_conf::{RedisConf, is_redis_conf};
-use super::size::ByteSize;
+use super::redis_values::{self, Conversion, path, port};
+use super::row::settings;
+use super::size::{ByteSize, mib, tib};
 use super::socket::SocketMode;
+use super::{Config, clients_bytes_max, segment_bytes_for};
+use crate::memory;
 use crate::private::{check_private, read_secret};
 use crate::token::JoinToken;
 
@@ -31,244 +36,261 @@ const PLACEMENT: &str = "Placement in a new cluster (later: dstore cluster place
 /// The section with the settings for TLS.
 const TLS: &str = "TLS";
 
-/// The settings as given by the user; `None` if absent.
-#[derive(Args, Clone, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Settings {
+settings! {
+    |given: &Settings, config: &Config|
+
     /// Directory for this node's data; created if it does not exist.
     #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<PathBuf>,
+    data_dir: PathBuf;
 
     /// Address for Redis clients; port 0 selects a free port. [default: 127.0.0.1:6379, or none with tls-listen or unixsocket]
     #[arg(long, value_name = "HOST:PORT")]
-    pub listen: Option<ListenAddress>,
+    listen: ListenAddress,
+        redis "port", get port(config.listen);
 
     /// Unix socket for Redis clients, instead of the port, or beside it if listen is given too. [default: none]
     #[arg(long, value_name = "PATH")]
-    pub unixsocket: Option<PathBuf>,
+    unixsocket: PathBuf,
+        redis "unixsocket", get path(config.socket.as_ref().map(|socket| &socket.path));
 
     /// Permissions of that socket, in octal; clients need the right to write. [default: 700]
     #[arg(long, value_name = "MODE")]
-    pub unixsocketperm: Option<SocketMode>,
+    unixsocketperm: SocketMode,
+        redis "unixsocketperm", get config.socket.as_ref().map(|socket| socket.mode).unwrap_or_default();
 
     /// Name or address, and port, that clients are told for this node; needed behind mapped ports. [default: those in listen]
     #[arg(long, value_name = "HOST[:PORT]")]
-    pub announce: Option<AnnouncedAddress>,
+    announce: AnnouncedAddress;
 
     /// Clients reach all nodes by one address: call this node a primary, and move no client to another. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    pub behind_proxy: Option<bool>,
+    behind_proxy: bool => bool, default false;
 
     /// Log level: error, warn, info, debug or trace. [default: info]
     #[arg(long, value_name = "LEVEL", ignore_case = true)]
-    pub log_level: Option<LogLevel>,
+    log_level: LogLevel => LogLevel, default LogLevel::Info,
+        redis "loglevel", convert redis_values::log_level;
 
     /// Memory of the node. The cache of records gets 3/8 of the first GiB and 5/8 of the rest. [default: a quarter of the machine's or the container's, at most 16GiB]
     #[arg(long, value_name = "SIZE")]
-    pub memory_bytes_max: Option<ByteSize>,
+    memory_bytes_max: ByteSize => usize, default default_memory(given), within mib(16)..=tib(64),
+        redis "memory-bytes-max", get config.node.memory_bytes_max;
 
     /// Maximum number of connected clients. [default: 10000]
     #[arg(long, value_name = "N")]
-    pub clients_max: Option<usize>,
+    clients_max: usize => usize, default 10_000,
+        redis "maxclients", get config.node.clients_max, convert redis_values::count;
 
     /// Maximum size of a value, and of a single argument of a command. [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
-    pub value_bytes_max: Option<ByteSize>,
+    value_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=mib(512),
+        redis "proto-max-bulk-len", get config.node.value_bytes_max;
 
     /// Maximum size of a request with all its arguments, and of the commands queued by one MULTI. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
-    pub request_bytes_max: Option<ByteSize>,
+    request_bytes_max: ByteSize => usize, default default_request(given)?, within mib(1)..=mib(1024),
+        redis "client-query-buffer-limit", get config.node.request_bytes_max;
 
     /// A client's requests are not read while it has more unsent replies than this. [default: 1MiB]
     #[arg(long, value_name = "SIZE")]
-    pub output_bytes_high_water: Option<ByteSize>,
+    output_bytes_high_water: ByteSize => usize, default mib(1), within ByteSize(16 << 10)..=mib(1024);
 
     /// No further requests are read while more writes than this, of all clients together, are in flight. [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
-    pub inflight_bytes_max: Option<ByteSize>,
+    inflight_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=tib(1);
 
     /// Size of a log file; an entry may fill half of it. [default: room for one largest value, 136MiB]
     #[arg(long, value_name = "SIZE")]
-    pub log_segment_bytes: Option<ByteSize>,
+    log_segment_bytes: ByteSize => usize, default default_segment(given)?, within mib(1)..=mib(2048);
 
     /// Size at which the data is flushed and the log is cut; bounds the replay at a restart. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
-    pub log_bytes_max: Option<ByteSize>,
+    log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64);
 
     /// Free disk space below which writes that grow the data are refused; 0 for none. [default: 256MiB, or 5 % of a smaller disk]
     #[arg(long, value_name = "SIZE")]
-    pub free_bytes_floor: Option<ByteSize>,
+    free_bytes_floor: ByteSize;
 
     /// Size of a reserve file that is deleted when the disk is full. [default: 64MiB, or 2 % of a smaller disk]
     #[arg(long, value_name = "SIZE")]
-    pub ballast_bytes: Option<ByteSize>,
+    ballast_bytes: ByteSize;
 
     /// A disk write that takes longer means that the disk is stalled, and another node should lead. [default: 300]
     #[arg(long, value_name = "MS")]
-    pub disk_stall_ms: Option<u64>,
+    // With a lower limit, normal pauses of a shared disk would cost a leader.
+    disk_stall_ms: u64 => u64, default 300, within 50..=60_000;
 
     /// Threads that serve the sockets of clients and answer simple reads; 0: one thread does everything. [default: 0 with up to three
     /// cores, else half of them, at most 8]
     #[arg(long, value_name = "N", env = "DSTORE_IO_THREADS")]
-    pub io_threads: Option<usize>,
+    io_threads: usize,
+        // Redis counts its main thread.
+        redis "io-threads", get config.io_threads + 1, convert redis_values::threads;
 
     /// Read and write the sockets of many clients in one system call, where the kernel allows io_uring. [default: true]
     #[arg(long, value_name = "BOOL")]
-    pub io_uring: Option<bool>,
+    io_uring: bool => bool, default true;
 
     /// Give real-time priority to the thread that writes the log, where the kernel allows it. [default: true]
     #[arg(long, value_name = "BOOL")]
-    pub realtime_writer: Option<bool>,
+    realtime_writer: bool => bool, default true;
 
     /// Peer addresses of all founding nodes, including this one, in the same order on each of them. Without it the node
     /// forms a cluster of its own.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = CLUSTER)]
-    pub peers: Option<Vec<String>>,
+    peers: Vec<String>;
 
     /// Members of an existing cluster that a new node asks to join, in this order until one answers. Has no effect on a
     /// node that is a member already.
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', help_heading = CLUSTER)]
-    pub join: Option<Vec<String>>,
+    join: Vec<String>;
 
     /// Token of an invitation (`dstore cluster invite`), for a new node that does not know the cluster's secret. It is told the secret,
     /// and stores it in the file for it.
     #[arg(long, value_name = "TOKEN", help_heading = CLUSTER)]
-    pub join_token: Option<JoinToken>,
+    join_token: JoinToken;
 
     /// Run as a pod of this StatefulSet: found or join its cluster, follow its number of replicas, and on SIGTERM wait until the
     /// cluster can spare this node. The Helm chart sets it.
     #[arg(long, value_name = "NAME", help_heading = CLUSTER)]
-    pub stateful_set: Option<String>,
+    stateful_set: String;
 
     /// The Kubernetes node that runs this pod. Its zone and its name become the place.
     #[arg(long, value_name = "NAME", help_heading = CLUSTER)]
-    pub kubernetes_node: Option<String>,
+    kubernetes_node: String;
 
     /// Address for other nodes, as they reach it; a new address if the node has moved. [default: where it was before;
     /// with peers, the only one of them whose address is this machine's]
     #[arg(long, value_name = "HOST:PORT", help_heading = CLUSTER)]
-    pub peer_listen: Option<String>,
+    peer_listen: String;
 
     /// File with the secret shared by all nodes of the cluster, at least 16 bytes. Required with peers, join and
     /// peer-listen. [default: SECRET in the data directory, where a node that was invited stores it]
     #[arg(long, value_name = "FILE", help_heading = CLUSTER)]
-    pub cluster_secret_file: Option<PathBuf>,
+    cluster_secret_file: PathBuf;
 
     /// Maximum time for a command to wait for a leader and a quorum before it fails. [default: 5000]
     #[arg(long, value_name = "MS", help_heading = CLUSTER)]
-    pub request_timeout_ms: Option<u64>,
+    request_timeout_ms: u64, default 5000, within 100..=600_000;
 
     /// Time without a leader after which another is elected; the same on all nodes. [default: 700]
     #[arg(long, value_name = "MS", help_heading = CLUSTER)]
-    pub election_timeout_ms: Option<u64>,
+    // With a lower timeout, normal pauses of a shared machine would cause elections.
+    election_timeout_ms: u64, default 700, within 100..=60_000;
 
     /// How a leader confirms its leadership before it answers a read. [default: lease]
     #[arg(long, value_name = "HOW", ignore_case = true, help_heading = CLUSTER)]
-    pub reads: Option<Reads>,
+    reads: Reads, default Reads::Lease;
 
     /// Answer reads on followers, after asking the leader for its commit index. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
-    pub follower_reads: Option<bool>,
+    follower_reads: bool, default false;
 
     /// Let a new cluster be split into ranges; with false it needs `dstore cluster enable-sharding` first. [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
-    pub sharding: Option<bool>,
+    sharding: bool, default true;
 
     /// Maximum number of voters in the ranges that every node holds; the same on all nodes. [default: 3]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
-    pub voters_max: Option<usize>,
+    voters_max: usize, default 3, within 1..=PEERS_MAX;
 
     /// Maximum rate of all snapshots that this node sends, per second; 0 for no limit. [default: 64MiB; with sharding, the
     /// rate of moves]
     #[arg(long, value_name = "SIZE", help_heading = CLUSTER)]
-    pub snapshot_bytes_per_second: Option<ByteSize>,
+    snapshot_bytes_per_second: ByteSize;
 
     /// Where this node is, from the widest place to the narrowest: zone=a,host=m1. Copies of a range avoid sharing a place.
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', help_heading = CLUSTER)]
-    pub place: Option<Vec<String>>,
+    place: Vec<String>,
+        redis "availability-zone", get config.cluster.zone().unwrap_or_default();
 
     /// Voting copies of each range. [default: voters-max]
     #[arg(long, value_name = "N", help_heading = PLACEMENT)]
-    pub replicas: Option<u32>,
+    replicas: u32;
 
     /// The replicas of a node that is silent for so long are copied elsewhere. [default: 5m]
     #[arg(long, value_name = "TIME", help_heading = PLACEMENT)]
-    pub repair_after: Option<Period>,
+    repair_after: Period;
 
     /// A larger range is split. [default: 4GiB, and only if the cluster needs the room]
     #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
-    pub range_bytes_max: Option<ByteSize>,
+    range_bytes_max: ByteSize;
 
     /// No split for balance makes a smaller range. [default: 32MiB]
     #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
-    pub range_bytes_min: Option<ByteSize>,
+    range_bytes_min: ByteSize;
 
     /// Maximum rate at which each node sends ranges to others; 0 for no limit. [default: 128MiB]
     #[arg(long, value_name = "SIZE", help_heading = PLACEMENT)]
-    pub move_bytes_per_second: Option<ByteSize>,
+    move_bytes_per_second: ByteSize;
 
     /// Do not split, merge, balance or repair without a command. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = PLACEMENT)]
-    pub placement_paused: Option<bool>,
+    placement_paused: bool, default false;
 
     /// Address for metrics and health checks over HTTP. [default: none]
     #[arg(long, value_name = "HOST:PORT")]
-    pub admin_listen: Option<ListenAddress>,
+    admin_listen: ListenAddress;
 
     /// Address for Redis clients with TLS, instead of the plain one, or beside it if listen is given too. [default: none]
     #[arg(long, value_name = "HOST:PORT", help_heading = TLS)]
-    pub tls_listen: Option<ListenAddress>,
+    tls_listen: ListenAddress,
+        redis "tls-port", get port(config.tls.as_ref().and_then(|tls| tls.listen));
 
     /// Name or address, and port, that clients with TLS are told for this node. [default: from announce, or those in tls-listen]
     #[arg(long, value_name = "HOST[:PORT]", help_heading = TLS)]
-    pub tls_announce: Option<AnnouncedAddress>,
+    tls_announce: AnnouncedAddress;
 
     /// File with the node's certificate, and those of intermediate authorities, in PEM format. A new file is noticed
     /// within seconds. `dstore cert` makes certificates.
     #[arg(long, value_name = "FILE", help_heading = TLS)]
-    pub tls_cert_file: Option<PathBuf>,
+    tls_cert_file: PathBuf,
+        redis "tls-cert-file", get path(config.tls.as_ref().map(|tls| &tls.files.certificate));
 
     /// File with its key, readable only by its owner.
     #[arg(long, value_name = "FILE", help_heading = TLS)]
-    pub tls_key_file: Option<PathBuf>,
+    tls_key_file: PathBuf,
+        redis "tls-key-file", get path(config.tls.as_ref().map(|tls| &tls.files.key));
 
     /// File with the authorities whose certificates clients may have. Required unless tls-auth-clients is no.
     #[arg(long, value_name = "FILE", help_heading = TLS)]
-    pub tls_ca_cert_file: Option<PathBuf>,
+    tls_ca_cert_file: PathBuf,
+        redis "tls-ca-cert-file", get path(config.tls.as_ref().and_then(|tls| tls.files.authority.as_ref()));
 
     /// Whether clients need certificates. [default: yes]
     #[arg(long, value_name = "WHETHER", ignore_case = true, help_heading = TLS)]
-    pub tls_auth_clients: Option<AuthClients>,
+    tls_auth_clients: AuthClients, default AuthClients::Yes,
+        redis "tls-auth-clients", get config.tls.as_ref().map_or(AuthClients::Yes, |tls| tls.files.auth_clients).name();
 
     /// Refuse clients that speak only TLS 1.2. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
-    pub tls13_only: Option<bool>,
+    tls13_only: bool, default false;
 
     /// Use TLS for metrics and health checks too. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = TLS)]
-    pub admin_tls: Option<bool>,
+    admin_tls: bool, default false;
 
     /// A setting that CONFIG SET changes for one node, to apply at each start: "timeout 300". Repeat it for each. [default: none]
     #[arg(long, value_name = "NAME VALUE")]
-    pub config_set: Option<Vec<String>>,
+    config_set: Vec<String>;
 
     /// File for logins, refused commands and changes of users and settings, as lines of JSON. [default: none]
     #[arg(long, value_name = "FILE")]
-    pub audit_log: Option<PathBuf>,
+    audit_log: PathBuf;
 
     /// File with the password for clients, readable only by its owner. Comment lines and surrounding white space are ignored. A new
     /// password is noticed within seconds.
     #[arg(long, value_name = "FILE")]
-    pub requirepass_file: Option<PathBuf>,
+    requirepass_file: PathBuf;
 
     /// The password for clients. A file is safer: until the node has started, every user of the machine can read this
     /// flag, and the shell stores it in its history.
     #[arg(long, value_name = "PASSWORD", conflicts_with = "requirepass_file")]
-    pub requirepass: Option<Password>,
+    requirepass: Password;
 
     /// Refuse to listen on public addresses without a password. [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
-    pub protected_mode: Option<bool>,
+    protected_mode: bool => bool, default true;
 }
 
 impl Settings {
@@ -300,10 +322,7 @@ impl Settings {
 
     /// Puts the home directory in place of `~`.
     pub(super) fn expand_paths(&mut self) -> anyhow::Result<()> {
-        let tls = [&mut self.tls_cert_file, &mut self.tls_key_file, &mut self.tls_ca_cert_file];
-        let others =
-            [&mut self.data_dir, &mut self.cluster_secret_file, &mut self.requirepass_file, &mut self.audit_log];
-        for path in tls.into_iter().chain(others).chain([&mut self.unixsocket]).flatten() {
+        for path in self.paths_mut() {
             *path = expand(path, std::env::home_dir().as_deref())?;
         }
         Ok(())
@@ -328,70 +347,28 @@ impl Settings {
     }
 
     /// These settings, with those of `fallback` where they are absent.
-    pub fn or(self, fallback: Settings) -> Settings {
-        Settings {
-            data_dir: self.data_dir.or(fallback.data_dir),
-            listen: self.listen.or(fallback.listen),
-            unixsocket: self.unixsocket.or(fallback.unixsocket),
-            unixsocketperm: self.unixsocketperm.or(fallback.unixsocketperm),
-            announce: self.announce.or(fallback.announce),
-            behind_proxy: self.behind_proxy.or(fallback.behind_proxy),
-            log_level: self.log_level.or(fallback.log_level),
-            memory_bytes_max: self.memory_bytes_max.or(fallback.memory_bytes_max),
-            clients_max: self.clients_max.or(fallback.clients_max),
-            value_bytes_max: self.value_bytes_max.or(fallback.value_bytes_max),
-            request_bytes_max: self.request_bytes_max.or(fallback.request_bytes_max),
-            output_bytes_high_water: self.output_bytes_high_water.or(fallback.output_bytes_high_water),
-            inflight_bytes_max: self.inflight_bytes_max.or(fallback.inflight_bytes_max),
-            log_segment_bytes: self.log_segment_bytes.or(fallback.log_segment_bytes),
-            log_bytes_max: self.log_bytes_max.or(fallback.log_bytes_max),
-            free_bytes_floor: self.free_bytes_floor.or(fallback.free_bytes_floor),
-            ballast_bytes: self.ballast_bytes.or(fallback.ballast_bytes),
-            disk_stall_ms: self.disk_stall_ms.or(fallback.disk_stall_ms),
-            io_threads: self.io_threads.or(fallback.io_threads),
-            io_uring: self.io_uring.or(fallback.io_uring),
-            realtime_writer: self.realtime_writer.or(fallback.realtime_writer),
-            peers: self.peers.or(fallback.peers),
-            join: self.join.or(fallback.join),
-            join_token: self.join_token.or(fallback.join_token),
-            stateful_set: self.stateful_set.or(fallback.stateful_set),
-            kubernetes_node: self.kubernetes_node.or(fallback.kubernetes_node),
-            peer_listen: self.peer_listen.or(fallback.peer_listen),
-            cluster_secret_file: self.cluster_secret_file.or(fallback.cluster_secret_file),
-            request_timeout_ms: self.request_timeout_ms.or(fallback.request_timeout_ms),
-            election_timeout_ms: self.election_timeout_ms.or(fallback.election_timeout_ms),
-            reads: self.reads.or(fallback.reads),
-            follower_reads: self.follower_reads.or(fallback.follower_reads),
-            sharding: self.sharding.or(fallback.sharding),
-            voters_max: self.voters_max.or(fallback.voters_max),
-            snapshot_bytes_per_second: self.snapshot_bytes_per_second.or(fallback.snapshot_bytes_per_second),
-            place: self.place.or(fallback.place),
-            replicas: self.replicas.or(fallback.replicas),
-            repair_after: self.repair_after.or(fallback.repair_after),
-            range_bytes_max: self.range_bytes_max.or(fallback.range_bytes_max),
-            range_bytes_min: self.range_bytes_min.or(fallback.range_bytes_min),
-            move_bytes_per_second: self.move_bytes_per_second.or(fallback.move_bytes_per_second),
-            placement_paused: self.placement_paused.or(fallback.placement_paused),
-            admin_listen: self.admin_listen.or(fallback.admin_listen),
-            tls_listen: self.tls_listen.or(fallback.tls_listen),
-            tls_announce: self.tls_announce.or(fallback.tls_announce),
-            tls_cert_file: self.tls_cert_file.or(fallback.tls_cert_file),
-            tls_key_file: self.tls_key_file.or(fallback.tls_key_file),
-            tls_ca_cert_file: self.tls_ca_cert_file.or(fallback.tls_ca_cert_file),
-            tls_auth_clients: self.tls_auth_clients.or(fallback.tls_auth_clients),
-            tls13_only: self.tls13_only.or(fallback.tls13_only),
-            admin_tls: self.admin_tls.or(fallback.admin_tls),
-            config_set: self.config_set.or(fallback.config_set),
-            audit_log: self.audit_log.or(fallback.audit_log),
-            // Either form of the password replaces both forms of the fallback.
-            requirepass_file: self
-                .requirepass_file
-                .clone()
-                .or(fallback.requirepass_file.filter(|_| self.requirepass.is_none())),
-            requirepass: self.requirepass.or(fallback.requirepass.filter(|_| self.requirepass_file.is_none())),
-            protected_mode: self.protected_mode.or(fallback.protected_mode),
+    pub fn or(self, mut fallback: Settings) -> Settings {
+        // Either form of the password replaces both forms of the fallback.
+        if self.requirepass.is_some() || self.requirepass_file.is_some() {
+            fallback.requirepass = None;
+            fallback.requirepass_file = None;
         }
+        self.merge(fallback)
     }
+}
+
+fn default_memory(given: &Settings) -> ByteSize {
+    ByteSize(if given.stateful_set.is_some() { memory::share_in_pod() } else { memory::share() })
+}
+
+/// One request may take half of the clients' memory at most.
+fn default_request(given: &Settings) -> anyhow::Result<ByteSize> {
+    let clients_bytes = clients_bytes_max(given.memory_bytes_max()?.try_into()?, given.value_bytes_max()?.try_into()?);
+    Ok(mib(256).min(ByteSize(clients_bytes as u64 / 2)))
+}
+
+fn default_segment(given: &Settings) -> anyhow::Result<ByteSize> {
+    Ok(ByteSize(segment_bytes_for(given.value_bytes_max()?.try_into()?)))
 }
 
 /// How a leader makes sure, before it answers a read, that no other leader was elected.
@@ -416,20 +393,62 @@ pub enum AuthClients {
     Yes,
 }
 
-/// The size that was given, or the default. It must be within these limits.
-pub(super) fn bytes_in(name: &str, given: Option<ByteSize>, default: u64, min: u64, max: u64) -> anyhow::Result<usize> {
-    let bytes = given.map_or(default, |size| size.0);
-    if !(min..=max).contains(&bytes) {
-        bail!("{name} is {}; it must be between {} and {}", ByteSize(bytes), ByteSize(min), ByteSize(max));
+impl AuthClients {
+    fn name(self) -> &'static str {
+        match self {
+            AuthClients::No => "no",
+            AuthClients::Optional => "optional",
+            AuthClients::Yes => "yes",
+        }
     }
-    Ok(usize::try_from(bytes)?)
 }
 
-/// The same for a duration in milliseconds.
-pub(super) fn ms_in(name: &str, given: Option<u64>, default: u64, min: u64, max: u64) -> anyhow::Result<Duration> {
-    let ms = given.unwrap_or(default);
-    if !(min..=max).contains(&ms) {
-        bail!("{name} is {ms}; it must be between {min} and {max}");
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use clap::{Args, Command};
+
+    use super::*;
+
+    /// The keys in the reference's tables, with their defaults.
+    fn reference() -> BTreeMap<&'static str, &'static str> {
+        let page = include_str!("../../../../docs/reference/configuration.md");
+        let tables = page.split("\n\n").filter(|block| block.starts_with("| key | default |"));
+        let key_and_default = |line: &'static str| {
+            let cells = Vec::from_iter(line.split('|').map(|cell| cell.trim_matches([' ', '`'])));
+            (cells[1], cells[2])
+        };
+        tables.flat_map(|table| table.lines().skip(2)).map(key_and_default).collect()
     }
-    Ok(Duration::from_millis(ms))
+
+    #[test]
+    fn the_reference_has_a_row_for_each_setting_and_no_other() {
+        let command = Settings::augment_args(Command::new("start"));
+        let declared = BTreeSet::from_iter(command.get_arguments().map(|flag| flag.get_id().as_str()));
+        let documented = BTreeSet::from_iter(reference().into_keys());
+        let differing = Vec::from_iter(declared.symmetric_difference(&documented));
+        assert!(differing.is_empty(), "add or remove the rows of {differing:?} in docs/reference/configuration.md");
+    }
+
+    #[test]
+    fn a_default_from_the_reference_leaves_the_node_config_as_it_is() {
+        let base = Settings { memory_bytes_max: Some(mib(4096)), ..Settings::default() };
+        let expected = NodeConfig::resolve(&base).unwrap();
+        let mut checked = 0;
+        for (key, default) in reference() {
+            // A default that is described in words is not TOML.
+            if let Ok(given) = toml::from_str::<Settings>(&format!("{key} = {default}")) {
+                assert_eq!(NodeConfig::resolve(&given.or(base.clone())).unwrap(), expected, "{key}");
+                checked += 1;
+            }
+        }
+        assert!(checked >= 10, "only {checked} defaults were read");
+    }
+
+    #[test]
+    fn paths_are_found_by_their_type() {
+        let mut given: Settings = toml::from_str("data_dir = 'a'\nstateful_set = 'b'\naudit_log = 'c'").unwrap();
+        assert_eq!(Vec::from_iter(given.paths_mut().map(|path| path.display().to_string())), ["a", "c"]);
+    }
 }

@@ -1,14 +1,31 @@
 //! Sizes in bytes in the settings.
 
 use std::fmt;
+use std::num::TryFromIntError;
 use std::str::FromStr;
 
 use serde::Deserialize;
 
 /// A number of bytes, written `4096`, `64KiB`, `1.5GiB` or `4Gi`.
-#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(try_from = "ByteSizeForm")]
 pub struct ByteSize(pub u64);
+
+pub(super) const fn mib(count: u64) -> ByteSize {
+    ByteSize(count << 20)
+}
+
+pub(super) const fn tib(count: u64) -> ByteSize {
+    ByteSize(count << 40)
+}
+
+impl TryFrom<ByteSize> for usize {
+    type Error = TryFromIntError;
+
+    fn try_from(size: ByteSize) -> Result<usize, TryFromIntError> {
+        size.0.try_into()
+    }
+}
 
 /// The two forms of a size in TOML: an integer, or a string with a unit.
 #[derive(Deserialize)]

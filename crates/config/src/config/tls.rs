@@ -36,7 +36,7 @@ pub struct TlsFiles {
 impl TlsConfig {
     pub(super) fn resolve(settings: &Settings) -> anyhow::Result<Option<TlsConfig>> {
         let listen = settings.tls_listen.as_ref().map(|address| address.look_up("tls_listen")).transpose()?;
-        let admin = settings.admin_tls.unwrap_or(false);
+        let admin = settings.admin_tls()?;
         if admin && settings.admin_listen.is_none() {
             bail!("admin_tls has no effect without admin_listen");
         }
@@ -52,7 +52,7 @@ impl TlsConfig {
         }
         let missing = |name| format!("TLS needs {name}; `dstore cert DIR` makes certificates for those who have none");
         let authority = settings.tls_ca_cert_file.clone();
-        let auth_clients = settings.tls_auth_clients.unwrap_or(AuthClients::Yes);
+        let auth_clients = settings.tls_auth_clients()?;
         if authority.is_none() && auth_clients != AuthClients::No {
             bail!(
                 "clients need certificates, and no authority for them is given: give --tls-ca-cert-file FILE, or let \
@@ -64,7 +64,7 @@ impl TlsConfig {
             key: settings.tls_key_file.clone().with_context(|| missing("--tls-key-file FILE"))?,
             authority,
             auth_clients,
-            is_tls13_only: settings.tls13_only.unwrap_or(false),
+            is_tls13_only: settings.tls13_only()?,
         };
         Ok(Some(TlsConfig { listen, admin, files }))
     }

@@ -361,7 +361,7 @@ mod tests {
             assert_eq!(config.cluster.peers.len(), 3);
             assert_eq!(config.cluster.peer_listen.as_ref(), Some(&config.cluster.peers[index]));
             assert_eq!(usize::from(config.admin_listen.unwrap().port()), 7201 + index);
-            assert_eq!(config.memory_bytes_max, 32 << 20);
+            assert_eq!(config.node.memory_bytes_max, 32 << 20);
         }
         let secret = dir.join("secret");
         assert_eq!(fs::metadata(&secret).unwrap().permissions().mode() & 0o777, 0o600);

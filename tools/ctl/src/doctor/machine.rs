@@ -71,16 +71,16 @@ fn number(path: &str) -> Option<u64> {
 /// Memory, limits and settings.
 pub(super) fn look(config: &Config) -> Vec<Finding> {
     let findings = [
-        memory::available().map(|available| judge_memory(config.memory_bytes_max as u64, &available)),
-        Some(judge_descriptors(config.clients_max, descriptors::clients_possible(config))),
+        memory::available().map(|available| judge_memory(config.node.memory_bytes_max as u64, &available)),
+        Some(judge_descriptors(config.node.clients_max, descriptors::clients_possible(config))),
         read("/sys/kernel/mm/transparent_hugepage/enabled").map(|text| judge_huge_pages(&text)),
         memory::meminfo("SwapTotal")
             .zip(number("/proc/sys/vm/swappiness"))
             .map(|(swap, eagerness)| judge_swap(swap, eagerness)),
         number("/proc/sys/vm/overcommit_memory").map(judge_overcommit),
         number("/proc/sys/net/core/somaxconn").map(judge_backlog),
-        config.realtime_writer.then(|| judge_priority(realtime::probe())),
-        config.io_uring.then(|| judge_io_uring(OsPoller::new().and_then(|mut poller| poller.use_io_uring()))),
+        config.node.realtime_writer.then(|| judge_priority(realtime::probe())),
+        config.node.io_uring.then(|| judge_io_uring(OsPoller::new().and_then(|mut poller| poller.use_io_uring()))),
     ];
     findings.into_iter().flatten().collect()
 }

@@ -11,6 +11,7 @@ mod network;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
 use dstore_config::terminal::{aligned, say};
@@ -85,7 +86,7 @@ fn examine(config: &Config, version: &str) -> Vec<Finding> {
     // The disk is measured while the peers are asked.
     let syncs = disk::Measurement::start(&config.data_dir);
     let peers = network::ask_peers(config);
-    let mut findings = vec![syncs.judge(config.disk_stall)];
+    let mut findings = vec![syncs.judge(Duration::from_millis(config.node.disk_stall_ms))];
     findings.extend(disk::look(config));
     findings.extend(clock.judge());
     findings.extend(machine::look(config));
