@@ -1,6 +1,6 @@
 """Runs real applications on a cluster of three nodes, or six with --churn, and kills the leader while they work.
 
-    python3 tests/applications/run.py --dstore target/release/dstore --cache target/applications
+    python3 tests/ecosystem/applications/run.py --dstore target/release/dstore --cache target/applications
 
 For each application, the leader is killed with SIGKILL in the middle and started again. The applications check their own results. The output is a
 table in Markdown; the exit code is 0 only if every application passed. docs/manual/applications.md explains the results.

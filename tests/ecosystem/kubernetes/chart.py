@@ -73,7 +73,7 @@ def check(plane: ControlPlane) -> None:
     print("lint")
     for values in ((), EVERYTHING):
         run(TOOL, "helm", "lint", "--strict", CHART, *(f"--set={value}" for value in values))
-    version = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+    version = tomllib.loads((ROOT / "crates/server/Cargo.toml").read_text())["package"]["version"]
     assert f'version: {version}\nappVersion: "{version}"' in (CHART / "Chart.yaml").read_text()
     plane.define(PROMETHEUS, "PodMonitor")
     plane.define(PROMETHEUS, "PrometheusRule")
