@@ -13,6 +13,9 @@ endif
 export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_PAGE := 16
 export AARCH64_UNKNOWN_LINUX_GNU_JEMALLOC_SYS_WITH_LG_HUGEPAGE := 21
 
+# jemalloc's own build asks for full debug information, which is slow to compile.
+export EXTRA_CFLAGS ?= -g0
+
 CHECK_PACKAGES := curl git redis-server redis-tools python3 python3-venv
 TEST_PACKAGES := $(CHECK_PACKAGES) iproute2 nftables chromium
 CARGO_FLAGS := --release --locked
