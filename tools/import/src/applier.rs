@@ -15,10 +15,11 @@ use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key, number};
+use dstore_transfer::reply::{string, unexpected};
 
 use crate::client::Client;
-use crate::command::{Command, Key, number};
-use crate::connection::{Connection, Scan, string, unexpected};
+use crate::connection::{Connection, Scan};
 use crate::definitions::{is_definition, was_needless};
 use crate::options::{Existing, Options};
 use crate::overwrites::Overwrites;

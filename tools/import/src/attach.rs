@@ -13,10 +13,10 @@ use std::io::Read;
 
 use anyhow::{Context, bail, ensure};
 use dstore_resp::HASH_SLOTS;
+use dstore_transfer::command::Key;
 
 use crate::applier::Applier;
 use crate::checkpoint::{Checkpoint, Cursor, check_not_switched};
-use crate::command::Key;
 use crate::connection::field;
 use crate::deadlines::{Deadlines, Postponed};
 use crate::follow::Follower;

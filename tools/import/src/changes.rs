@@ -3,8 +3,7 @@
 use anyhow::{Context, bail};
 use bytes::{Buf, Bytes, BytesMut};
 use dstore_resp::{Decoded, LINE_BYTES_MAX, Limits, ProtocolError, RequestDecoder};
-
-use crate::command::{Command, number, shown};
+use dstore_transfer::command::{Command, number, shown};
 
 /// A transaction is divided when it takes this much memory.
 const TRANSACTION_BYTES_MAX: usize = 8 << 20;

@@ -9,8 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use bytes::{Buf, BytesMut};
 use dstore_resp::{Decoded, Reply, ReplyDecoder, ReplyLimits, encode_request};
-
-use crate::command::number;
+use dstore_transfer::command::number;
 
 /// Maximum size of a reply. A DUMP of a large collection has hundreds of megabytes.
 const REPLY_BYTES_MAX: usize = 1 << 30;

@@ -11,20 +11,21 @@ use anyhow::Context;
 use bytes::Bytes;
 use dstore_rdb::{Element, Event, FileReader, Kind, RdbError, VectorSetReader};
 use dstore_resp::Reply;
+use dstore_transfer::command::Key;
+use dstore_transfer::digest::Digest;
+use dstore_transfer::module_value;
+use dstore_transfer::pages::Pages;
+use dstore_transfer::reply::{integer, strings, unexpected};
+use dstore_transfer::types::vector_set::Elements;
 
 use crate::applier::MARK;
 use crate::client::Client;
-use crate::command::Key;
-use crate::connection::{Connection, integer, is_redirect, strings, unexpected};
+use crate::connection::{Connection, is_redirect};
 use crate::deadlines::{real, storable};
 use crate::primaries::{Lookup, Primaries};
 use crate::source::Server;
 use crate::survey::{cluster_time_ms, local_time_ms, source_time_ms};
 use crate::target::Target;
-use crate::transfer::digest::Digest;
-use crate::transfer::module_value;
-use crate::transfer::pages::Pages;
-use crate::transfer::types::vector_set::Elements;
 
 /// Deadlines that are computed from PTTL count as equal within this time.
 const TTL_TOLERANCE_MS: u64 = 2_000;

@@ -1,17 +1,17 @@
-//! [`Connection`]: reconnects and retries after failures, so its commands must be idempotent. Also has helpers that parse replies.
+//! [`Connection`]: reconnects and retries after failures, so its commands must be idempotent.
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail};
 use bytes::Bytes;
 use dstore_rdb::RdbError;
 use dstore_resp::{Reply, ReplyError};
+use dstore_transfer::command::Command;
+use dstore_transfer::pages::PageSource;
+use dstore_transfer::reply::{page, strings, unexpected};
 
 use crate::client::Client;
 use crate::source::Server;
 use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
-
-const UNKNOWN_FORM: &str = "ERR a reply has an unknown form";
 
 /// An error context that says whether the source or the target cluster has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -136,6 +136,19 @@ impl Connection {
     }
 }
 
+impl PageSource for Connection {
+    fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.run(command.database, |client| client.call(&command.args))
+    }
+
+    fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.run(command.database, |client| {
+            client.put(&command.args);
+            client.reply()
+        })
+    }
+}
+
 /// A SCAN over all keys of several databases.
 pub(crate) struct Scan {
     /// The remaining databases. The last of them is being scanned.
@@ -174,42 +187,6 @@ pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
 /// Whether a reply is a MOVED or ASK redirection of a Redis Cluster.
 pub(crate) fn is_redirect(reply: &Reply) -> bool {
     matches!(reply, Reply::Error(text) if text.starts_with(b"MOVED ") || text.starts_with(b"ASK "))
-}
-
-/// The error for a reply of the wrong type.
-pub(crate) fn unexpected(reply: &Reply) -> anyhow::Error {
-    match reply {
-        Reply::Error(text) => anyhow!("{}", String::from_utf8_lossy(text)),
-        _ => anyhow!(UNKNOWN_FORM),
-    }
-}
-
-pub(crate) fn integer(reply: &Reply) -> anyhow::Result<i64> {
-    if let Reply::Integer(value) = reply { Ok(*value) } else { Err(unexpected(reply)) }
-}
-
-pub(crate) fn string(reply: &Reply) -> anyhow::Result<Bytes> {
-    if let Reply::Bulk(text) | Reply::Status(text) = reply { Ok(text.clone()) } else { Err(unexpected(reply)) }
-}
-
-pub(crate) fn array(reply: &Reply) -> anyhow::Result<&[Reply]> {
-    if let Reply::Array(items) = reply { Ok(items) } else { Err(unexpected(reply)) }
-}
-
-pub(crate) fn strings(reply: &Reply) -> anyhow::Result<Vec<Bytes>> {
-    array(reply)?.iter().map(string).collect()
-}
-
-/// The cursor and the items in a reply to SCAN or its relatives.
-pub(crate) fn page(reply: &Reply) -> anyhow::Result<(Bytes, Vec<Bytes>)> {
-    let [cursor, items] = array(reply)? else { bail!(UNKNOWN_FORM) };
-    Ok((string(cursor)?, strings(items)?))
-}
-
-/// A value in an array of names and values.
-pub(crate) fn named<'a>(reply: &'a Reply, name: &str) -> anyhow::Result<&'a Reply> {
-    let pair = array(reply)?.chunks_exact(2).find(|pair| matches!(&pair[0], Reply::Bulk(found) if found == name));
-    pair.map(|pair| &pair[1]).context(UNKNOWN_FORM)
 }
 
 /// A value in the text of INFO.

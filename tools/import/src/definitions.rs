@@ -4,8 +4,7 @@
 //! an alias replaces an existing one of the same name.
 
 use bytes::Bytes;
-
-use crate::command::{Command, is_any};
+use dstore_transfer::command::{Command, is_any};
 
 /// Each definition command of DSTORE, with the other names under which a source replicates it.
 const NAMES: [(&str, &[&str]); 8] = [
@@ -61,7 +60,7 @@ pub(crate) fn was_needless(command: &Command, error: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::tests::command;
+    use crate::tests::command;
 
     #[test]
     fn a_drop_deletes_documents_only_if_the_source_leaves_that_to_its_replicas() {

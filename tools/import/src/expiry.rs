@@ -3,16 +3,17 @@
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_transfer::command::Key;
+use dstore_transfer::pages::Pages;
+use dstore_transfer::reply::{array, integer, string};
+use dstore_transfer::types::hash::ask_deadlines;
 
 use crate::applier::Applier;
 use crate::client::Client;
-use crate::command::Key;
-use crate::connection::{Connection, Scan, array, integer, string};
+use crate::connection::{Connection, Scan};
 use crate::deadlines::{Postponed, real};
 use crate::progress::{Operator, Progress};
 use crate::target::Target;
-use crate::transfer::pages::Pages;
-use crate::transfer::types::hash::ask_deadlines;
 
 /// A scan of the cluster that restores postponed expiry times. It is idempotent.
 pub(crate) struct Restorer {

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{anyhow, ensure};
+use dstore_transfer::command::{Command, Key};
 
 use crate::applier::{Applier, BATCH_BYTES, MARK};
 use crate::checkpoint::Checkpoint;
-use crate::command::{Command, Key};
 use crate::connection::Side;
 use crate::deadlines::Deadlines;
 use crate::definitions;

@@ -5,10 +5,11 @@ use std::time::Instant;
 use anyhow::{Context as _, ensure};
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, number};
+use dstore_transfer::reply::string;
 
 use crate::client::Client;
-use crate::command::{Command, number};
-use crate::connection::{Connection, string};
+use crate::connection::Connection;
 use crate::target::{PATIENCE, RETRY_INTERVAL, is_final};
 
 /// The outcome of a conditional write.

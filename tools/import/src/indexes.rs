@@ -10,10 +10,11 @@ use bytes::Bytes;
 use dstore_rdb::{ModuleName, ModuleParts};
 use dstore_resp::Reply;
 use dstore_search::{described_commands, saved_commands};
+use dstore_transfer::command::{Command, shown};
+use dstore_transfer::reply::{array, string, strings};
 
 use crate::applier::Applier;
-use crate::command::{Command, shown};
-use crate::connection::{Connection, array, string, strings};
+use crate::connection::Connection;
 use crate::definitions;
 use crate::progress::Listing;
 use crate::source::Server;
@@ -174,7 +175,7 @@ pub(crate) fn missing(source: &mut Connection, cluster: &mut Connection) -> anyh
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::tests::command;
+    use crate::tests::command;
 
     /// Describes an index `i` with the alias `a`, at a source that refuses one command.
     fn describe(refused: &str) -> Described {

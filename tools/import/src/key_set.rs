@@ -5,9 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-
-use crate::command::{Command, Key};
-use crate::records::Records;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::records::Records;
 
 /// Keys move to disk when they take this much memory.
 const MEMORY_BYTES_MAX: usize = 16 << 20;

@@ -16,7 +16,7 @@
 //! | `snapshot`, `value`, `load` | keys of the RDB: small ones restored as they are, large collections piece by piece |
 //! | `changes`, `translate`, `follow` | commands after the RDB |
 //! | `indexes`, `definitions` | search indexes in the RDB and in commands |
-//! | `transfer` | read, write and digest one value; one file for each type |
+//! | [`dstore_transfer`] | read, write and digest one value; one file for each type |
 //! | `moves`, `slots` | the slots of a Redis Cluster whose keys need a comparison because they have moved |
 //! | `applier`, `checkpoint`, `presence` | execute each transaction exactly once, despite node failures and interruptions; one import at a time |
 //! | `deadlines`, `expiry` | postpone deadlines, so that only the source expires keys; restore them |
@@ -34,7 +34,6 @@ mod attach;
 mod changes;
 mod checkpoint;
 mod client;
-mod command;
 mod compare;
 mod connection;
 mod counts;
@@ -59,7 +58,6 @@ mod presence;
 mod primaries;
 mod progress;
 mod ready;
-mod records;
 mod replay;
 mod report;
 mod slots;
@@ -69,7 +67,6 @@ mod spool;
 mod staging;
 mod survey;
 mod target;
-mod transfer;
 mod translate;
 pub mod undo;
 mod unverified;
@@ -147,4 +144,14 @@ pub fn restore_deadlines(
     let mut applier = Applier::new(target, &Report::new(observer))?;
     expiry::restore_all(target, Postponed::KeysAndFields, &mut applier, operator)?;
     applier.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_transfer::command::Command;
+
+    /// Splits a line at its spaces into a command for database 0.
+    pub(crate) fn command(line: &str) -> Command {
+        Command::new(0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+    }
 }

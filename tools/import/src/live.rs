@@ -16,11 +16,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
+use dstore_transfer::command::Command;
 
 use crate::applier::Applier;
 use crate::attach;
 use crate::checkpoint::Checkpoint;
-use crate::command::Command;
 use crate::compare::Sides;
 use crate::connection::{Side, is_permanent};
 use crate::deadlines::{Deadlines, Postponed};

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key, number};
 
 use crate::client::Client;
-use crate::command::{Command, Key, number};
 use crate::connection::Connection;
 use crate::counts::Unloaded;
 use crate::report::Report;

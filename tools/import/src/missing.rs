@@ -8,18 +8,19 @@ use std::path::Path;
 use anyhow::bail;
 use bytes::Bytes;
 use dstore_rdb::FileReader;
+use dstore_transfer::command::{Command, Key, shown};
+use dstore_transfer::pieces::Sink;
+use dstore_transfer::records::Records;
+use dstore_transfer::reply::integer;
 
 use crate::applier::Applier;
-use crate::command::{Command, Key, shown};
-use crate::connection::{Connection, integer};
+use crate::connection::Connection;
 use crate::counts::Unloaded;
 use crate::guarded::Attempt;
 use crate::load::COMMAND_BYTES_MAX;
-use crate::records::Records;
 use crate::staging::{Destination, Staging};
 use crate::survey::cluster_time_ms;
 use crate::target::Target;
-use crate::transfer::pieces::Sink;
 use crate::value::{Feed, Output, Value};
 
 /// The names of the temporary keys of an import begin with this.

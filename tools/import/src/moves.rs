@@ -11,8 +11,8 @@
 use std::time::{Duration, Instant};
 
 use dstore_resp::{HASH_SLOTS, hash_slot};
+use dstore_transfer::command::{Command, is_any, number};
 
-use crate::command::{Command, is_any, number};
 use crate::slots::Slots;
 
 /// Time from a move to the comparison of its keys. It doubles while nothing else moves, so that busy keys are not read all the time.
@@ -155,8 +155,8 @@ pub(crate) fn allow_replacing(command: &mut Command) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::command::tests::command;
     use crate::slots::text;
+    use crate::tests::command;
 
     #[test]
     fn a_slot_has_moved_when_a_second_primary_writes_to_it() {

@@ -11,11 +11,12 @@ use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::records::scratch_file;
+use dstore_transfer::reply::integer;
 
-use crate::command::{Command, Key};
-use crate::connection::{Connection, integer};
+use crate::connection::Connection;
 use crate::definitions::is_definition;
-use crate::records::scratch_file;
 use crate::target::is_final;
 
 /// Hashes in a bucket of [`Written`], and buckets in its first table.

@@ -7,9 +7,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use dstore_transfer::reply::{integer, named};
 
 use crate::client::Client;
-use crate::connection::{integer, named};
 use crate::target::{RETRY_INTERVAL, Target};
 
 const CHANNEL: &str = "dstore:import";

@@ -6,10 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use bytes::Bytes;
 use dstore_resp::{HASH_SLOTS, hash_slot};
+use dstore_transfer::command::shown;
+use dstore_transfer::reply::string;
 
 use crate::client::Client;
-use crate::command::shown;
-use crate::connection::{Connection, Side, field, string};
+use crate::connection::{Connection, Side, field};
 use crate::layout::{Layout, View};
 use crate::slots::Slots;
 use crate::source::Server;

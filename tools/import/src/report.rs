@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use bytes::Bytes;
+use dstore_transfer::command::{Command, Key, shown};
 
-use crate::command::{Command, Key, shown};
 use crate::connection::Connection;
 use crate::counts::{Counts, Unloaded};
 use crate::overwrites::{FirstWrites, Overwrites};

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dstore_rdb::{Entry, Event, FileReader};
+use dstore_transfer::command::{Command, Key};
 
 use crate::applier::Applier;
-use crate::command::{Command, Key};
 use crate::counts::Unloaded;
 use crate::deadlines::Deadlines;
 use crate::indexes::{self, Unread};

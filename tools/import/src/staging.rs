@@ -7,11 +7,11 @@ use std::hash::{BuildHasher, RandomState};
 
 use anyhow::bail;
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::pieces::Sink;
 
-use crate::command::{Command, Key};
 use crate::connection::Connection;
 use crate::guarded::{Attempt, transaction};
-use crate::transfer::pieces::Sink;
 
 /// A temporary key expires this many seconds after its last piece.
 const LIFETIME_S: &[u8] = b"3600";

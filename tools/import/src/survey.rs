@@ -3,11 +3,12 @@
 use std::time::SystemTime;
 
 use anyhow::Context;
+use dstore_transfer::command::{Command, number, shown};
+use dstore_transfer::reply::{array, integer, named, string, strings};
 
 use crate::applier::MARK;
 use crate::client::Client;
-use crate::command::{Command, number, shown};
-use crate::connection::{Connection, array, field, integer, named, string, strings};
+use crate::connection::{Connection, field};
 use crate::report::Report;
 
 /// The channel on which Sentinels find each other, at every server that they watch.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use dstore_resp::Reply;
+use dstore_transfer::command::Command;
 
 use crate::client::{Client, Dial, Login};
-use crate::command::Command;
 
 /// Maximum time for connecting and for a reply: longer than any node takes to give up on a command.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use dstore_rdb::{VectorSetReader, seal_payload};
 use dstore_resp::{CommandFlags, Group, resolve};
+use dstore_transfer::command::{Command, is_any, number};
 
 use crate::applier::Applier;
-use crate::command::{Command, is_any, number};
 use crate::deadlines::Deadlines;
 use crate::definitions;
 
@@ -158,11 +158,11 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::command::shown;
-    use crate::command::tests::command;
     use crate::deadlines::real;
     use crate::progress::Observer;
     use crate::report::Report;
+    use crate::tests::command;
+    use dstore_transfer::command::shown;
 
     struct Nobody;
 

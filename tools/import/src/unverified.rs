@@ -3,7 +3,8 @@
 use std::io;
 use std::path::Path;
 
-use crate::command::Key;
+use dstore_transfer::command::Key;
+
 use crate::key_set::KeySet;
 use crate::moves::Moves;
 

@@ -4,14 +4,14 @@ use std::path::Path;
 
 use anyhow::bail;
 use dstore_rdb::{Element, Event, FileReader, Kind, ModuleName, RdbError, StreamPart, VectorSetReader, seal_payload};
+use dstore_transfer::command::{Command, Key};
+use dstore_transfer::module_value;
+use dstore_transfer::pieces::Pieces;
+use dstore_transfer::types::vector_set::{Batch, Elements};
 
 use crate::applier::{Applier, MARK};
-use crate::command::{Command, Key};
 use crate::counts::Unloaded;
 use crate::deadlines::Deadlines;
-use crate::transfer::module_value;
-use crate::transfer::pieces::Pieces;
-use crate::transfer::types::vector_set::{Batch, Elements};
 
 /// A value whose encoded or decoded size reaches this limit is created piece by piece.
 const LARGE_BYTES: usize = 4 << 20;
@@ -158,7 +158,7 @@ impl Value<'_> {
         output.applier().report().note_vector_set();
         elements.feed(reader.value_bytes());
         loop {
-            let (header, element) = match elements.next() {
+            let (header, element) = match elements.next_element() {
                 Ok(Some(found)) => found,
                 Ok(None) => {
                     match next(reader)? {

@@ -20,9 +20,10 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use dstore_rdb::{FileReader, Kind};
 use dstore_resp::hash_slot;
+use dstore_transfer::command::Key;
+use dstore_transfer::records::scratch_file;
 
 use crate::applier::MARK;
-use crate::command::Key;
 use crate::compare::{Comparison, Difference, Fetched, Sides, version_for};
 use crate::connection::Scan;
 use crate::deadlines::Deadlines;
@@ -30,7 +31,6 @@ use crate::follow::Follower;
 use crate::key_set::{BATCH_KEYS, KeySet};
 use crate::moves::Moves;
 use crate::progress::{Listing, Operator, Progress};
-use crate::records::scratch_file;
 use crate::snapshot::READ_BYTES;
 use crate::value::Value;
 

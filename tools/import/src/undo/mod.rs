@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::Context as _;
+pub use dstore_transfer::old_value::{ElementSink, OldKey, Past};
 
 pub use self::writer::Writer;
 use crate::connection::{Connection, field};
 use crate::survey::cluster_time_ms;
 use crate::target::Target;
-pub use crate::transfer::old_value::{ElementSink, OldKey, Past};
 
 /// The names of all temporary keys begin with this.
 pub const TEMPORARY_PREFIX: &str = "dstore:undo:";

@@ -5,16 +5,17 @@ use std::time::Instant;
 use anyhow::ensure;
 use bytes::Bytes;
 use dstore_resp::Reply;
+use dstore_transfer::command::{Command, Key, number};
+use dstore_transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
+use dstore_transfer::reply::{array, strings};
 
 use super::{Fate, OldKey, Past, Rules, TEMPORARY_PREFIX};
-use crate::command::{Command, Key, number};
 use crate::compare::{Seen, look_at_cluster};
-use crate::connection::{Connection, array, strings};
+use crate::connection::Connection;
 use crate::guarded::{self, Attempt};
 use crate::staging::{Destination, Staging, oversized};
 use crate::survey::cluster_time_ms;
 use crate::target::{PATIENCE, RETRY_INTERVAL, Target, is_final};
-use crate::transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
 
 /// A larger value is written in pieces, so that it does not hold other clients up.
 const PAYLOAD_BYTES_MAX: usize = 4 << 20;

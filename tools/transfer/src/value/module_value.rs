@@ -4,15 +4,15 @@ use dstore_rdb::RdbError;
 use dstore_storage::layout::head;
 
 use crate::command::Key;
-use crate::transfer::digest::Digest;
-use crate::transfer::pieces::Sink;
-use crate::transfer::types;
+use crate::digest::Digest;
+use crate::pieces::Sink;
+use crate::types;
 
 /// An upper bound on the encoding overhead around a JSON document's string.
 const FRAME_BYTES: usize = 64;
 
 /// A decoded value of a module.
-pub(crate) trait ModuleValue {
+pub trait ModuleValue {
     /// Adds the whole value to a digest.
     fn digest(&self, digest: &mut Digest);
 
@@ -21,14 +21,14 @@ pub(crate) trait ModuleValue {
 }
 
 /// The result of decoding a module's value. None for an unknown type or encoding.
-pub(crate) type Decoded = Result<Option<Box<dyn ModuleValue>>, RdbError>;
+pub type Decoded = Result<Option<Box<dyn ModuleValue>>, RdbError>;
 
 /// Decodes the values of one module's type.
-pub(super) struct ModuleDecoder {
+pub(crate) struct ModuleDecoder {
     /// Whether a value that begins with these bytes can have the type.
-    pub(super) may_begin: fn(&[u8]) -> bool,
+    pub(crate) may_begin: fn(&[u8]) -> bool,
     /// Decodes a whole value, with a limit on the length of its strings.
-    pub(super) read: fn(&[u8], usize) -> Decoded,
+    pub(crate) read: fn(&[u8], usize) -> Decoded,
 }
 
 fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
@@ -39,11 +39,11 @@ fn decoder_for(start: &[u8]) -> Option<&'static ModuleDecoder> {
 }
 
 /// Whether a value that begins with these bytes has to be kept for [`read`].
-pub(crate) fn may_begin(start: &[u8], string_bytes_max: usize) -> bool {
+pub fn may_begin(start: &[u8], string_bytes_max: usize) -> bool {
     start.len() <= string_bytes_max + FRAME_BYTES && decoder_for(start).is_some()
 }
 
 /// Decodes a whole value of a module.
-pub(crate) fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
+pub fn read(value: &[u8], string_bytes_max: usize) -> Decoded {
     decoder_for(value).map_or(Ok(None), |decoder| (decoder.read)(value, string_bytes_max))
 }

@@ -5,8 +5,8 @@ use dstore_rdb::{Element, Kind};
 
 use super::Transfer;
 use crate::command::{Key, number};
-use crate::transfer::digest::Digest;
-use crate::transfer::pages::Pages;
+use crate::digest::Digest;
+use crate::pages::Pages;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,

@@ -4,9 +4,9 @@ use dstore_rdb::{Element, Kind};
 
 use super::Transfer;
 use crate::command::Key;
-use crate::connection::strings;
-use crate::transfer::digest::Digest;
-use crate::transfer::pages::{Pages, index_range};
+use crate::digest::Digest;
+use crate::pages::{Pages, index_range};
+use crate::reply::strings;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,

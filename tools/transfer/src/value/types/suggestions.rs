@@ -4,9 +4,9 @@ use dstore_rdb::{ModuleName, ModuleParts, RdbError};
 
 use super::Transfer;
 use crate::command::{Command, Key};
-use crate::transfer::digest::Digest;
-use crate::transfer::module_value::{Decoded, ModuleDecoder, ModuleValue};
-use crate::transfer::pieces::Sink;
+use crate::digest::Digest;
+use crate::module_value::{Decoded, ModuleDecoder, ModuleValue};
+use crate::pieces::Sink;
 
 const MODULE_TYPE: u8 = 7;
 

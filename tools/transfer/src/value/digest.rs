@@ -5,7 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use dstore_rdb::{Element, Kind, RdbError, StreamPart};
 
-use crate::transfer::types::vector_set::Elements;
+use crate::types::vector_set::Elements;
 
 /// Fields that expire within this time of a comparison may be gone on one side only.
 const SOON_MS: i64 = 600_000;
@@ -14,7 +14,7 @@ const STEP_MS: i64 = 100;
 
 /// An incremental hash of a value's elements.
 #[derive(Clone, Debug)]
-pub(crate) struct Digest {
+pub struct Digest {
     /// The value's type; none until an element is added.
     kind: Option<Kind>,
     /// The chained hash of the elements whose order matters.
@@ -36,7 +36,8 @@ pub(crate) struct Digest {
 }
 
 impl Digest {
-    pub(crate) fn new(now_ms: i64, deadline: fn(i64) -> i64) -> Digest {
+    /// An empty digest for a comparison at `now_ms`. `deadline` maps a hash field's stored expiry time to the time that is hashed.
+    pub fn new(now_ms: i64, deadline: fn(i64) -> i64) -> Digest {
         Digest {
             kind: None,
             sequence: 0,
@@ -52,22 +53,23 @@ impl Digest {
     }
 
     /// The type of the value. None if there is no value, or nothing is left of it at `time_ms`.
-    pub(crate) fn kind_at(&self, time_ms: i64) -> Option<Kind> {
+    pub fn kind_at(&self, time_ms: i64) -> Option<Kind> {
         self.kind.filter(|kind| *kind != Kind::Hash || self.content_at(time_ms) != (0, 0))
     }
 
     /// The ordered and the unordered hash, without the fields that have expired at `time_ms`.
-    pub(crate) fn content_at(&self, time_ms: i64) -> (u64, u64) {
+    pub fn content_at(&self, time_ms: i64) -> (u64, u64) {
         let living = self.expiring.range(time_ms.saturating_add(1)..);
         (self.sequence, living.fold(self.sum, |sum, (_, step)| sum.wrapping_add(*step)))
     }
 
     /// Notes that the value has a type that the cluster lacks.
-    pub(crate) fn set_foreign(&mut self) {
+    pub fn set_foreign(&mut self) {
         self.kind = Some(Kind::Module);
     }
 
-    pub(crate) fn add(&mut self, element: Element<'_>) {
+    /// Adds the value's next element to the digest.
+    pub fn add(&mut self, element: Element<'_>) {
         match element {
             Element::String(text) => self.add_next(Kind::String, &*text.text()),
             Element::Item(text) => self.add_next(Kind::List, &*text.text()),
@@ -91,14 +93,14 @@ impl Digest {
     }
 
     /// Adds a part of a module's value, in any order. The value counts as a string, since [`Kind::Module`] stands for the types that the cluster lacks.
-    pub(crate) fn add_module_part(&mut self, part: impl Hash) {
+    pub fn add_module_part(&mut self, part: impl Hash) {
         self.add_any(Kind::String, part);
     }
 
     /// Adds the fully received elements of a vector set, and its header with the first element. The set counts as `Kind::String`, like other module
     /// values.
-    pub(crate) fn add_vectors(&mut self, elements: &mut Elements) -> Result<(), RdbError> {
-        while let Some((header, element)) = elements.next()? {
+    pub fn add_vectors(&mut self, elements: &mut Elements) -> Result<(), RdbError> {
+        while let Some((header, element)) = elements.next_element()? {
             if self.vectors == 0 {
                 self.add_next(Kind::String, header);
                 self.bare_element = Some(element.name.clone());
@@ -114,17 +116,17 @@ impl Digest {
     }
 
     /// The number of elements, if the value is a vector set. Otherwise 0.
-    pub(crate) fn vectors(&self) -> u64 {
+    pub fn vectors(&self) -> u64 {
         self.vectors
     }
 
     /// The name of an element, if the value is a vector set without any attributes.
-    pub(crate) fn bare_element(&self) -> Option<&[u8]> {
+    pub fn bare_element(&self) -> Option<&[u8]> {
         self.bare_element.as_deref()
     }
 
     /// Adds a field of an entry of a stream.
-    pub(crate) fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
+    pub fn add_entry_field(&mut self, id: [u8; 16], name: &[u8], value: &[u8]) {
         self.add_next(Kind::Stream, (id, name, value));
     }
 

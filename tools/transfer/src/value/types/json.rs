@@ -5,11 +5,11 @@ use dstore_rdb::{json_cbor, json_text, may_be_json};
 
 use super::Transfer;
 use crate::command::Key;
-use crate::connection::string;
-use crate::transfer::digest::Digest;
-use crate::transfer::module_value::{Decoded, ModuleDecoder, ModuleValue};
-use crate::transfer::pages::Pages;
-use crate::transfer::pieces::Sink;
+use crate::digest::Digest;
+use crate::module_value::{Decoded, ModuleDecoder, ModuleValue};
+use crate::pages::Pages;
+use crate::pieces::Sink;
+use crate::reply::string;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: Some(ModuleDecoder { may_begin: may_be_json, read }),

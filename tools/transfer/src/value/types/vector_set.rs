@@ -8,10 +8,10 @@ use dstore_resp::Reply;
 
 use super::Transfer;
 use crate::command::Key;
-use crate::transfer::digest::Digest;
-use crate::transfer::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
-use crate::transfer::pages::Pages;
-use crate::transfer::pieces::Sink;
+use crate::digest::Digest;
+use crate::old_value::{OldValue, STRING_BYTES_MAX, VALUE_BYTES_MIN};
+use crate::pages::Pages;
+use crate::pieces::Sink;
 
 /// Limits of one payload. The cluster adds all its elements in one log entry.
 const BATCH_ELEMENTS_MAX: usize = 256;
@@ -66,7 +66,7 @@ fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyh
         batch.get_or_insert_with(|| Batch::new(header, VALUE_BYTES_MIN)).add(element)
     };
     while let Some(mut elements) = vectors_from(value, count)? {
-        while let Some((header, element)) = elements.next()? {
+        while let Some((header, element)) = elements.next_element()? {
             count += 1;
             add(header, element).map_or(Ok(()), &mut send)?;
         }
@@ -76,7 +76,7 @@ fn pieces(value: &OldValue<'_>, to: &Key, _: &Path, sink: &mut Sink<'_>) -> anyh
 }
 
 /// An incremental decoder of the elements of one vector set.
-pub(crate) struct Elements {
+pub struct Elements {
     bytes: Vec<u8>,
     /// The length of the prefix of `bytes` that is decoded.
     read: usize,
@@ -86,18 +86,19 @@ pub(crate) struct Elements {
 }
 
 impl Elements {
-    pub(crate) fn new(string_bytes_max: usize) -> Elements {
+    /// A decoder that rejects strings longer than `string_bytes_max`.
+    pub fn new(string_bytes_max: usize) -> Elements {
         Elements { bytes: Vec::new(), read: 0, reader: None, string_bytes_max }
     }
 
     /// Moves the next bytes of the value into the decoder.
-    pub(crate) fn feed(&mut self, bytes: &mut Vec<u8>) {
+    pub fn feed(&mut self, bytes: &mut Vec<u8>) {
         self.bytes.drain(..std::mem::take(&mut self.read));
         self.bytes.append(bytes);
     }
 
     /// The next element, with the settings of its set. None if more input is needed, and at the end.
-    pub(crate) fn next(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
+    pub fn next_element(&mut self) -> Result<Option<(&VectorSetHeader, VectorSetElement)>, RdbError> {
         let mut rest = &self.bytes[self.read..];
         if self.reader.is_none() {
             self.reader = unless_cut(VectorSetReader::new(&mut rest, self.string_bytes_max))?;
@@ -114,7 +115,7 @@ fn unless_cut<T>(result: Result<T, RdbError>) -> Result<Option<T>, RdbError> {
 }
 
 /// The elements for the next payload.
-pub(crate) struct Batch {
+pub struct Batch {
     /// The set's header. Its projection matrix is removed after the first payload.
     header: VectorSetHeader,
     elements: Vec<VectorSetElement>,
@@ -123,7 +124,8 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    pub(crate) fn new(header: &VectorSetHeader, value_bytes_max: usize) -> Batch {
+    /// An empty batch for a cluster that accepts arguments of up to `value_bytes_max`.
+    pub fn new(header: &VectorSetHeader, value_bytes_max: usize) -> Batch {
         let bytes = header.projection.as_ref().map_or(0, |(_, matrix)| matrix.len());
         Batch {
             header: header.clone(),
@@ -134,7 +136,7 @@ impl Batch {
     }
 
     /// Adds an element. If it does not fit, first finishes the batch and returns its payload.
-    pub(crate) fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
+    pub fn add(&mut self, element: VectorSetElement) -> Option<Vec<u8>> {
         let bytes = element.name.len() + element.attributes.len() + element.vector.len() + ELEMENT_OVERHEAD_BYTES;
         let is_full = self.bytes + bytes > self.bytes_max || self.elements.len() == BATCH_ELEMENTS_MAX;
         let payload = (is_full && !self.elements.is_empty()).then(|| self.take());
@@ -144,7 +146,7 @@ impl Batch {
     }
 
     /// Encodes the collected elements as a payload, and empties the batch.
-    pub(crate) fn take(&mut self) -> Vec<u8> {
+    pub fn take(&mut self) -> Vec<u8> {
         let payload = VectorSetWriter::unlinked(&self.header, &std::mem::take(&mut self.elements));
         self.header.projection = None;
         self.bytes = 0;

@@ -16,10 +16,10 @@ const ARGS_MAX: usize = 1000;
 const BYTES_MAX: usize = 128 << 10;
 
 /// A callback that receives the generated commands.
-pub(crate) type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
+pub type Sink<'a> = dyn FnMut(Command) -> anyhow::Result<()> + 'a;
 
 /// Turns the elements of one value into commands.
-pub(crate) struct Pieces {
+pub struct Pieces {
     key: Key,
     /// The command that may take more elements, and their size.
     open: Command,
@@ -38,7 +38,7 @@ struct Stream {
 
 impl Pieces {
     /// Starts a value. Its first command is a DEL of the key.
-    pub(crate) fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<Pieces> {
+    pub fn new(key: &Key, kind: Kind, directory: &Path, bytes_max: usize) -> anyhow::Result<Pieces> {
         let mut stream = None;
         if kind == Kind::Stream {
             let mut groups = Vec::new();
@@ -49,7 +49,7 @@ impl Pieces {
     }
 
     /// Adds an element of a collection.
-    pub(crate) fn add(&mut self, element: Element<'_>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub fn add(&mut self, element: Element<'_>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         match (element, &mut self.stream) {
             (Element::Item(item), _) => self.extend("RPUSH", &[&item.text()], sink),
             (Element::Member(member), _) => self.extend("SADD", &[&member.text()], sink),
@@ -70,7 +70,7 @@ impl Pieces {
     }
 
     /// Passes on the remaining commands.
-    pub(crate) fn finish(self, extras: Option<StreamExtras>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub fn finish(self, extras: Option<StreamExtras>, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         sink(self.open)?;
         let Some(Stream { entries, writer, mut groups, .. }) = self.stream else { return Ok(()) };
         let version = writer.finish(&mut groups);

@@ -10,38 +10,42 @@ const SHOWN_BYTES_MAX: usize = 100;
 
 /// A command for one of the databases.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Command {
-    pub(crate) database: u64,
+pub struct Command {
+    /// The number of the database that the command runs in.
+    pub database: u64,
     /// The command's name and arguments. Never empty.
-    pub(crate) args: Vec<Bytes>,
+    pub args: Vec<Bytes>,
     /// The sequence number of the source's change (command or transaction) that this command belongs to, if any.
-    pub(crate) change: Option<u64>,
+    pub change: Option<u64>,
 }
 
 /// A key in one of the databases.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
-    pub(crate) database: u64,
-    pub(crate) name: Bytes,
+pub struct Key {
+    /// The number of the key's database.
+    pub database: u64,
+    /// The key's name.
+    pub name: Bytes,
 }
 
 impl Command {
-    pub(crate) fn new(database: u64, args: &[&[u8]]) -> Command {
+    /// Copies `args`, which begin with the command's name.
+    pub fn new(database: u64, args: &[&[u8]]) -> Command {
         Command { database, args: args.iter().map(|arg| Bytes::copy_from_slice(arg)).collect(), change: None }
     }
 
     /// Whether the command has one of these names, ignoring case.
-    pub(crate) fn is(&self, names: &[&str]) -> bool {
+    pub fn is(&self, names: &[&str]) -> bool {
         is_any(&self.args[0], names)
     }
 
     /// The approximate memory size of the command.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.args.iter().map(|arg| arg.len() + ARG_OVERHEAD_BYTES).sum()
     }
 
     /// The keys that the command may change. None if it may change any key.
-    pub(crate) fn written_keys(&self) -> Option<Vec<Key>> {
+    pub fn written_keys(&self) -> Option<Vec<Key>> {
         if self.is(&["SWAPDB", "FLUSHDB", "FLUSHALL", "EVAL", "EVALSHA", "TRIMSLOTS", "SFLUSH", "CLUSTER"]) {
             return None;
         }
@@ -64,7 +68,7 @@ impl Command {
 
 impl Key {
     /// The command `name key args`.
-    pub(crate) fn command(&self, name: &str, args: &[&[u8]]) -> Command {
+    pub fn command(&self, name: &str, args: &[&[u8]]) -> Command {
         Command::new(self.database, &[&[name.as_bytes(), &self.name], args].concat())
     }
 }
@@ -83,25 +87,25 @@ impl fmt::Display for Key {
 }
 
 /// The start of a name, for a message.
-pub(crate) fn shown(name: &[u8]) -> String {
+pub fn shown(name: &[u8]) -> String {
     name[..name.len().min(SHOWN_BYTES_MAX)].escape_ascii().to_string()
 }
 
 /// Whether `arg` is one of the words, ignoring case.
-pub(crate) fn is_any(arg: &[u8], words: &[&str]) -> bool {
+pub fn is_any(arg: &[u8], words: &[&str]) -> bool {
     words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 /// Parses a number from an argument or a reply.
-pub(crate) fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
+pub fn number<T: std::str::FromStr>(text: &[u8]) -> Option<T> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
 
-    pub(crate) fn command(line: &str) -> Command {
+    fn command(line: &str) -> Command {
         Command::new(0, &line.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 

@@ -6,11 +6,11 @@ use dstore_rdb::Element;
 
 use super::Transfer;
 use crate::command::Key;
-use crate::connection::string;
-use crate::transfer::digest::Digest;
-use crate::transfer::old_value::OldValue;
-use crate::transfer::pages::{PAGE_BYTES, Pages, index_range};
-use crate::transfer::pieces::Sink;
+use crate::digest::Digest;
+use crate::old_value::OldValue;
+use crate::pages::{PAGE_BYTES, Pages, index_range};
+use crate::pieces::Sink;
+use crate::reply::string;
 
 /// The size of the pieces of a long string.
 const PIECE_BYTES: usize = 256 << 10;

@@ -5,9 +5,9 @@ use dstore_rdb::{Element, Kind};
 
 use super::Transfer;
 use crate::command::{Command, Key};
-use crate::connection::{array, integer};
-use crate::transfer::digest::Digest;
-use crate::transfer::pages::Pages;
+use crate::digest::Digest;
+use crate::pages::Pages;
+use crate::reply::{array, integer};
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,
@@ -32,7 +32,7 @@ fn digest_pages(pages: &mut Pages<'_>, key: &Key, digest: &mut Digest) -> anyhow
 }
 
 /// The HPEXPIRETIME for the fields in a page of HSCAN.
-pub(crate) fn ask_deadlines(key: &Key, pairs: &[Bytes]) -> Command {
+pub fn ask_deadlines(key: &Key, pairs: &[Bytes]) -> Command {
     let mut command = key.command("HPEXPIRETIME", &[b"FIELDS", (pairs.len() / 2).to_string().as_bytes()]);
     command.args.extend(pairs.iter().step_by(2).cloned());
     command

@@ -9,16 +9,16 @@ use dstore_resp::Reply;
 use dstore_storage::layout::head;
 
 use crate::command::Key;
-use crate::connection::string;
-use crate::transfer::digest::Digest;
-use crate::transfer::module_value::ModuleValue;
-use crate::transfer::pieces::{Pieces, Sink};
-use crate::transfer::{module_value, types};
+use crate::digest::Digest;
+use crate::module_value::ModuleValue;
+use crate::pieces::{Pieces, Sink};
+use crate::reply::string;
+use crate::{module_value, types};
 
 /// Every node accepts arguments of this size.
-pub(crate) const VALUE_BYTES_MIN: usize = 1 << 20;
+pub const VALUE_BYTES_MIN: usize = 1 << 20;
 /// An upper bound on the length of any string that a node stores.
-pub(crate) const STRING_BYTES_MAX: usize = 1 << 30;
+pub const STRING_BYTES_MAX: usize = 1 << 30;
 
 /// A callback that receives the elements of a collection.
 pub type ElementSink<'a> = dyn FnMut(Element<'_>) -> anyhow::Result<()> + 'a;
@@ -62,14 +62,17 @@ pub struct OldKey {
 }
 
 /// Reads one key of the earlier state as a DUMP payload, as commands, or as a digest.
-pub(crate) struct OldValue<'a> {
-    pub(crate) past: &'a dyn Past,
-    pub(crate) key: &'a Key,
-    pub(crate) old: OldKey,
+pub struct OldValue<'a> {
+    /// The backed-up data that holds the key.
+    pub past: &'a dyn Past,
+    /// The key to read.
+    pub key: &'a Key,
+    /// The key's metadata in `past`.
+    pub old: OldKey,
 }
 
 impl OldValue<'_> {
-    pub(super) fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
+    pub(crate) fn ask(&self, name: &str, args: &[&[u8]]) -> anyhow::Result<Option<Bytes>> {
         match self.past.call(self.key.database, &self.key.command(name, args).args)? {
             Reply::Null => Ok(None),
             Reply::Parts(parts) => Ok(Some(parts.concat().into())),
@@ -78,17 +81,17 @@ impl OldValue<'_> {
     }
 
     /// Whether the value is too large for one payload of `payload_bytes_max`, and so needs several commands.
-    pub(crate) fn is_large(&self, payload_bytes_max: usize) -> bool {
+    pub fn is_large(&self, payload_bytes_max: usize) -> bool {
         self.old.bytes > types::transfer_of(self.old.kind).small_bytes_max.unwrap_or(payload_bytes_max as u64)
     }
 
     /// Whether the cluster can return a value of this type without DUMP.
-    pub(crate) fn has_pages(&self) -> bool {
+    pub fn has_pages(&self) -> bool {
         types::transfer_of(self.old.kind).has_pages
     }
 
     /// The RESTORE payload of a small value. None if the value is gone, as when all its fields have expired.
-    pub(crate) fn payload(&self) -> anyhow::Result<Option<Bytes>> {
+    pub fn payload(&self) -> anyhow::Result<Option<Bytes>> {
         (types::transfer_of(self.old.kind).payload)(self)
     }
 
@@ -99,19 +102,20 @@ impl OldValue<'_> {
         module_value::read(value, STRING_BYTES_MAX)?.context("a value has an unknown form").map(Some)
     }
 
-    pub(crate) fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
+    /// Digests the old value for a comparison at `now_ms`.
+    pub fn digest(&self, now_ms: i64) -> anyhow::Result<Digest> {
         let mut digest = Digest::new(now_ms, |ms| ms);
         (types::transfer_of(self.old.kind).digest_old)(self, &mut digest)?;
         Ok(digest)
     }
 
     /// Passes the commands to `sink` that create the value as the new key `to`, without its deadline.
-    pub(crate) fn pieces(&self, to: &Key, directory: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub fn pieces(&self, to: &Key, directory: &Path, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         (types::transfer_of(self.old.kind).pieces)(self, to, directory, sink)
     }
 
     /// Digests a collection, element by element.
-    pub(super) fn digest_elements(&self, digest: &mut Digest) -> anyhow::Result<()> {
+    pub(crate) fn digest_elements(&self, digest: &mut Digest) -> anyhow::Result<()> {
         self.past.each_element(self.key.database, &self.key.name, &mut |element| {
             digest.add(element);
             Ok(())
@@ -120,7 +124,7 @@ impl OldValue<'_> {
     }
 
     /// Makes the commands that create a collection.
-    pub(super) fn element_pieces(
+    pub(crate) fn element_pieces(
         &self,
         kind: Kind,
         to: &Key,
@@ -134,7 +138,7 @@ impl OldValue<'_> {
     }
 
     /// Digests a module's value, which is read as a whole.
-    pub(super) fn digest_module(&self, digest: &mut Digest) -> anyhow::Result<()> {
+    pub(crate) fn digest_module(&self, digest: &mut Digest) -> anyhow::Result<()> {
         if let Some(value) = self.decode_module()? {
             value.digest(digest);
         }
@@ -142,7 +146,7 @@ impl OldValue<'_> {
     }
 
     /// Makes the commands that create a module's value.
-    pub(super) fn module_pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
+    pub(crate) fn module_pieces(&self, to: &Key, sink: &mut Sink<'_>) -> anyhow::Result<()> {
         self.decode_module()?.map_or(Ok(()), |value| value.pieces(to, sink))
     }
 }

@@ -1,13 +1,13 @@
-//! [`Transfer`]: how the tools handle one type, and the table of all types. A type without a row does not compile.
+//! `Transfer`: how the tools handle one type, and the table of all types. A type without a row does not compile.
 
-pub(crate) mod hash;
+pub mod hash;
 mod json;
 mod list;
 mod set;
 mod stream;
 mod string;
 mod suggestions;
-pub(crate) mod vector_set;
+pub mod vector_set;
 mod zset;
 
 use std::path::Path;
@@ -16,34 +16,34 @@ use bytes::Bytes;
 use dstore_storage::layout::head;
 
 use crate::command::Key;
-use crate::transfer::digest::Digest;
-use crate::transfer::module_value::ModuleDecoder;
-use crate::transfer::old_value::OldValue;
-use crate::transfer::pages::Pages;
-use crate::transfer::pieces::Sink;
+use crate::digest::Digest;
+use crate::module_value::ModuleDecoder;
+use crate::old_value::OldValue;
+use crate::pages::Pages;
+use crate::pieces::Sink;
 
 type WritePieces = fn(&OldValue<'_>, &Key, &Path, &mut Sink<'_>) -> anyhow::Result<()>;
 
 /// The operations of the tools on one type. All ways to digest a value must give the same digest.
-pub(super) struct Transfer {
+pub(crate) struct Transfer {
     /// The decoder of a module's value that is read as a whole. None for the types that are decoded as their bytes arrive.
-    pub(super) module: Option<ModuleDecoder>,
+    pub(crate) module: Option<ModuleDecoder>,
     /// Whether commands other than DUMP can read the whole value.
-    pub(super) has_pages: bool,
+    pub(crate) has_pages: bool,
     /// Digests a value of the cluster with those commands.
-    pub(super) digest_pages: fn(&mut Pages<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
+    pub(crate) digest_pages: fn(&mut Pages<'_>, &Key, &mut Digest) -> anyhow::Result<()>,
     /// Digests a value of the earlier state.
-    pub(super) digest_old: fn(&OldValue<'_>, &mut Digest) -> anyhow::Result<()>,
+    pub(crate) digest_old: fn(&OldValue<'_>, &mut Digest) -> anyhow::Result<()>,
     /// The stored size above which a value is large, if that is not the limit of a payload.
-    pub(super) small_bytes_max: Option<u64>,
+    pub(crate) small_bytes_max: Option<u64>,
     /// Reads a small value of the earlier state as a RESTORE payload.
-    pub(super) payload: fn(&OldValue<'_>) -> anyhow::Result<Option<Bytes>>,
+    pub(crate) payload: fn(&OldValue<'_>) -> anyhow::Result<Option<Bytes>>,
     /// Makes the commands that create a large value of the earlier state under a new key. The directory is for temporary files.
-    pub(super) pieces: WritePieces,
+    pub(crate) pieces: WritePieces,
 }
 
 /// The operations on a type.
-pub(super) fn transfer_of(kind: head::Kind) -> &'static Transfer {
+pub(crate) fn transfer_of(kind: head::Kind) -> &'static Transfer {
     match kind {
         head::Kind::String => &string::TRANSFER,
         head::Kind::Hash => &hash::TRANSFER,

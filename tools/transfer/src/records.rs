@@ -9,26 +9,29 @@ use anyhow::Context;
 use crate::command::Command;
 
 /// A list that is written once, and then read.
-pub(crate) struct Records {
+pub struct Records {
     file: BufWriter<File>,
     count: u64,
 }
 
 /// A file that is deleted when it is closed.
-pub(crate) fn scratch_file(directory: &Path) -> anyhow::Result<File> {
+pub fn scratch_file(directory: &Path) -> anyhow::Result<File> {
     tempfile::tempfile_in(directory).with_context(|| format!("cannot write to {}", directory.display()))
 }
 
 impl Records {
-    pub(crate) fn new(directory: &Path) -> anyhow::Result<Records> {
+    /// Creates an empty list with its file in `directory`.
+    pub fn new(directory: &Path) -> anyhow::Result<Records> {
         Ok(Records { file: BufWriter::new(scratch_file(directory)?), count: 0 })
     }
 
-    pub(crate) fn count(&self) -> u64 {
+    /// The number of commands in the list.
+    pub fn count(&self) -> u64 {
         self.count
     }
 
-    pub(crate) fn push(&mut self, command: &Command) -> io::Result<()> {
+    /// Appends a command, without its `change` number.
+    pub fn push(&mut self, command: &Command) -> io::Result<()> {
         self.count += 1;
         self.file.write_all(&command.database.to_le_bytes())?;
         self.file.write_all(&(command.args.len() as u64).to_le_bytes())?;
@@ -39,12 +42,13 @@ impl Records {
     }
 
     /// Another handle of the complete list. The handles share their position, so read one at a time.
-    pub(crate) fn duplicate(&mut self) -> io::Result<Records> {
+    pub fn duplicate(&mut self) -> io::Result<Records> {
         self.file.flush()?;
         Ok(Records { file: BufWriter::new(self.file.get_ref().try_clone()?), count: self.count })
     }
 
-    pub(crate) fn read(self) -> io::Result<impl Iterator<Item = io::Result<Command>>> {
+    /// Reads the commands back in the order in which they were pushed.
+    pub fn read(self) -> io::Result<impl Iterator<Item = io::Result<Command>>> {
         let mut file = BufReader::new(self.file.into_inner()?);
         file.rewind()?;
         Ok((0..self.count).map(move |_| {

@@ -5,17 +5,26 @@ use dstore_resp::Reply;
 use dstore_storage::layout::head;
 
 use crate::command::{Command, Key};
-use crate::connection::{Connection, page, string, unexpected};
-use crate::transfer::digest::Digest;
-use crate::transfer::types;
+use crate::digest::Digest;
+use crate::reply::{page, string};
+use crate::types;
 
 /// Maximum elements in a page. The page size doubles only while replies stay below `PAGE_BYTES`.
 const COUNT_MAX: usize = 1024;
-pub(super) const PAGE_BYTES: usize = 1 << 20;
+pub(crate) const PAGE_BYTES: usize = 1 << 20;
+
+/// A connection to the cluster that reconnects after network failures. It is a trait because the client is in a crate above this one.
+pub trait PageSource {
+    /// Runs a read-only command. Retries after a transient error reply, and fails on a permanent one.
+    fn call(&mut self, command: &Command) -> anyhow::Result<Reply>;
+
+    /// Runs a read-only command, and returns an error reply like any other reply.
+    fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply>;
+}
 
 /// A paginated reader of one value, with an adaptive page size.
-pub(crate) struct Pages<'a> {
-    cluster: &'a mut Connection,
+pub struct Pages<'a> {
+    cluster: &'a mut dyn PageSource,
     key: &'a Key,
     /// Elements in the next page.
     count: usize,
@@ -24,38 +33,39 @@ pub(crate) struct Pages<'a> {
 }
 
 /// The GETRANGE or LRANGE for `count` bytes or items, starting at index `from`.
-pub(super) fn index_range(key: &Key, name: &str, from: usize, count: usize) -> Command {
+pub(crate) fn index_range(key: &Key, name: &str, from: usize, count: usize) -> Command {
     key.command(name, &[from.to_string().as_bytes(), (from + count - 1).to_string().as_bytes()])
 }
 
 impl<'a> Pages<'a> {
-    pub(crate) fn new(cluster: &'a mut Connection, key: &'a Key) -> Pages<'a> {
+    /// A reader at the start of the value of `key`.
+    pub fn new(cluster: &'a mut dyn PageSource, key: &'a Key) -> Pages<'a> {
         Pages { cluster, key, count: 16, cursor: Some("0".into()) }
     }
 
-    pub(crate) fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
-        self.cluster.run(command.database, |client| client.call(&command.args))
+    /// Runs a command whose reply needs no pagination.
+    pub fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+        self.cluster.call(command)
     }
 
     /// Sends the command that `ask` makes for a number of elements. Asks for fewer if the cluster refuses.
-    pub(super) fn read(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
-        let reply = self.cluster.run(self.key.database, |client| {
-            loop {
-                client.put(&ask(self.count).args);
-                match client.reply()? {
-                    Reply::Error(_) if self.count > 1 => self.count /= 2,
-                    reply @ Reply::Error(_) => return Err(unexpected(&reply)),
-                    reply => return Ok(reply),
-                }
+    pub(crate) fn read(&mut self, ask: impl Fn(usize) -> Command) -> anyhow::Result<Reply> {
+        let reply = loop {
+            if self.count == 1 {
+                break self.cluster.call(&ask(1))?;
             }
-        })?;
+            match self.cluster.call_unchecked(&ask(self.count))? {
+                Reply::Error(_) => self.count /= 2,
+                reply => break reply,
+            }
+        };
         self.count =
             if reply.bytes_len() < PAGE_BYTES { COUNT_MAX.min(self.count * 2) } else { self.count.div_ceil(2) };
         Ok(reply)
     }
 
     /// The next page of HSCAN, SSCAN or ZSCAN that is not empty.
-    pub(crate) fn scan(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
+    pub fn scan(&mut self, name: &str) -> anyhow::Result<Option<Vec<Bytes>>> {
         let key = self.key;
         while let Some(cursor) = self.cursor.take() {
             let (next, items) =
@@ -69,7 +79,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Adds the whole value to a digest.
-    pub(crate) fn digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
+    pub fn digest(mut self, digest: &mut Digest) -> anyhow::Result<()> {
         let key = self.key;
         let name = string(&self.call(&key.command("TYPE", &[]))?)?;
         match head::Kind::ALL.iter().find(|kind| name == kind.name()) {

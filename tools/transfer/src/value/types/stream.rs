@@ -6,9 +6,9 @@ use dstore_resp::Reply;
 
 use super::Transfer;
 use crate::command::{Command, Key};
-use crate::connection::{array, integer, named, string, strings};
-use crate::transfer::digest::Digest;
-use crate::transfer::pages::Pages;
+use crate::digest::Digest;
+use crate::pages::Pages;
+use crate::reply::{array, integer, named, string, strings};
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: None,

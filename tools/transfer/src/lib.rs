@@ -1,0 +1,13 @@
+//! Reads, writes and digests one value of any type and size, for `dstore import`, its comparison, and `dstore undo`.
+//!
+//! A value may come from a DUMP payload, from paginated reads of a cluster ([`pages`]), or from a backup ([`old_value`]). Equal values must
+//! have the same [`digest`] whichever way they are read. A value that is too large for one RESTORE is written by several commands ([`pieces`]).
+//!
+//! Start with [`types`], which has one file for each type. The crate opens no connection and no database: callers pass these in.
+
+pub mod command;
+pub mod records;
+pub mod reply;
+mod value;
+
+pub use self::value::{digest, module_value, old_value, pages, pieces, types};
