@@ -15,7 +15,7 @@ use dstore_config::space::{self, Watch, Watcher};
 use dstore_config::terminal::{complain, say};
 use dstore_config::tls::Certificates;
 use dstore_config::{
-    AuthClients, ByteSize, Config, Reads, TlsFiles, descriptors, memory, random, realtime, secrets, socket_file,
+    AuthClients, ByteSize, Config, TlsFiles, descriptors, memory, random, realtime, secrets, socket_file,
 };
 use dstore_console::{Ask, Audience, News, Question, Snapshot, WATCHERS_MAX};
 use dstore_driver::{
@@ -442,18 +442,17 @@ fn open_log(config: &Config, dir: &DataDir) -> anyhow::Result<SegmentLog> {
     Ok(log)
 }
 
+/// Adds the limits that depend on several settings, or on the log, to those that the settings' rows set.
 fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
-    let limits = NodeLimits::default();
+    let limits = config.limits();
     NodeLimits {
         commands: dstore_kv::Limits {
-            value_bytes_max: config.node.value_bytes_max,
             script_memory_bytes_max: script_bytes(config),
             rewritten_page_bytes_max: log.payload_bytes_max() / 4,
             // The client of a larger reply would be disconnected before it could read it.
             reply_bytes_max: limits.commands.reply_bytes_max.min(config.clients_bytes_max()),
             ..limits.commands.clone()
         },
-        multi_bytes_max: config.node.request_bytes_max,
         entry_bytes_max: log.payload_bytes_max(),
         // Clients must wait for the disk before their share of the memory is used up.
         inflight_bytes_max: config.node.inflight_bytes_max.min(config.clients_bytes_max() / 2),
@@ -462,18 +461,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
         cache_bytes_max: cache_bytes(config),
         tracked_bytes_max: tracked_bytes(config),
         write_buffer_bytes_max: write_buffer_bytes(config),
-        write_buffer_written_bytes_max: config.node.log_bytes_max / 4,
-        request_timeout: config.cluster.request_timeout,
-        election_timeout: config.cluster.election_timeout,
-        heartbeat_interval: config.cluster.heartbeat_interval(),
-        lease: config.cluster.lease(),
-        lease_reads: config.cluster.reads == Reads::Lease,
-        follower_reads: config.cluster.follower_reads,
-        allows_sharding: config.cluster.sharding,
-        voters_max: config.cluster.voters_max,
-        place: config.cluster.place.clone(),
         policy: config.cluster.policy.clone(),
-        disk_stall: Duration::from_millis(config.node.disk_stall_ms),
         ..limits
     }
 }

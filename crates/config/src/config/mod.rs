@@ -229,6 +229,15 @@ mod tests {
     }
 
     #[test]
+    fn rows_set_the_limits_of_the_core() {
+        let text = "data_dir = 'x'\nvalue_bytes_max = '2MiB'\nelection_timeout_ms = 1000\nreads = 'read-index'";
+        let limits = parse(text).unwrap().limits();
+        assert_eq!(limits.commands.value_bytes_max, 2 << 20);
+        assert_eq!((limits.election_timeout.as_millis(), limits.lease.as_millis()), (1000, 500));
+        assert!(!limits.lease_reads);
+    }
+
+    #[test]
     fn one_request_takes_half_of_what_clients_may_take_at_most() {
         let config = parse("data_dir = \"x\"\nmemory_bytes_max = \"4GiB\"").unwrap();
         assert_eq!((config.clients_bytes_max(), config.node.request_bytes_max), (1 << 30, 256 << 20));

@@ -5,6 +5,7 @@
 use std::path::Path;
 
 use anyhow::ensure;
+use dstore_kv::Tuning;
 use toml::{Table, Value};
 
 use super::redis_access::Access;
@@ -18,7 +19,8 @@ const NAMES_PER_LINE: usize = 4;
 const TYPICAL: &str = "bind port dir save appendonly maxmemory maxmemory-policy requirepass daemonize include protected-mode \
     tls-port loglevel replicaof cluster-enabled aclfile sentinel unixsocket user rename-command";
 
-/// Settings that keep their names and are set in the running cluster.
+/// Settings that keep their names and are set in the running cluster, in the order of the output. A new row of [`Tuning`] needs no entry:
+/// it follows these.
 const OF_CLUSTER: &str = "maxmemory maxmemory-policy notify-keyspace-events acl-pubsub-default maxmemory-samples lfu-decay-time lfu-log-factor \
     stream-node-max-entries stream-node-max-bytes stream-idmp-duration stream-idmp-maxsize hash-max-listpack-entries \
     hash-max-listpack-value set-max-intset-entries set-max-listpack-entries set-max-listpack-value \
@@ -153,8 +155,10 @@ impl RedisConf {
                 Vec::from_iter(names.split(' ').filter(|name| self.directives.take_text(name).is_some_and(is_on)));
             self.notes.extend((!found.is_empty()).then(|| format!("{}: {advice}", found.join(", "))));
         }
+        let present = Vec::from_iter(self.directives.names().map(str::to_owned));
+        let tuned = present.iter().map(String::as_str).filter(|&name| Tuning::name_of(name) == Some(name));
         let command = |name| Some(format!("  redis-cli CONFIG SET {name} '{}'", self.directives.take_text(name)?));
-        let commands = OF_CLUSTER.split(' ').filter_map(command).collect();
+        let commands = OF_CLUSTER.split(' ').chain(tuned).filter_map(command).collect();
         self.note_list("Run these once the cluster serves, after any import:", commands);
         let entry = |name| Some(format!("{name} {}", self.directives.take_text(name)?));
         let entries: Vec<String> = OF_NODE.split(' ').filter_map(entry).collect();

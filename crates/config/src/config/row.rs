@@ -19,11 +19,12 @@ use anyhow::ensure;
 /// | `name: Type` | the flag, the key of the file, and their merging. A `PathBuf` may begin with `~` |
 /// | `=> Type` | a field of `NodeConfig` with the effective value; needs `default` |
 /// | `default`, `within` | the method `Settings::name`, which applies the default and checks the bounds |
+/// | `limit field = value` | sets a field of `NodeLimits`, through which the core reads the setting. May be repeated |
 /// | `redis` | Redis's name, for the next two parts |
 /// | `get` | the value that CONFIG GET shows |
 /// | `convert` | the function with which `dstore convert` translates the directive |
 ///
-/// Only the first part is required. The line before the rows names the variables that `default` and `get` may read.
+/// Only the first part is required. The line before the rows names the variables that `default`, `limit` and `get` may read.
 macro_rules! settings {
     (
         |$given:ident: &Settings, $config:ident: &Config|
@@ -31,6 +32,7 @@ macro_rules! settings {
             $(#[$($attribute:tt)*])*
             $name:ident: $type:ty $(=> $effective:ty)?
             $(, default $default:expr $(, within $bounds:expr)?)?
+            $(, limit $($limit:ident).+ = $limit_value:expr)*
             $(, redis $redis:literal $(, get $get:expr)? $(, convert $convert:expr)?)?;
         )*
     ) => {
@@ -82,6 +84,14 @@ macro_rules! settings {
         }
 
         impl Config {
+            /// The core's default limits, with those that the rows set. The server adds the limits that depend on several settings.
+            pub fn limits(&self) -> dstore_node::NodeLimits {
+                let $config = self;
+                let mut limits = dstore_node::NodeLimits::default();
+                $($(limits.$($limit).+ = $limit_value;)*)*
+                limits
+            }
+
             /// The names and values with which CONFIG GET shows these settings.
             pub fn redis_settings(&self) -> Vec<(&'static str, String)> {
                 let $config = self;

@@ -5,6 +5,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use serde::Deserialize;
@@ -84,11 +85,13 @@ settings! {
     /// Maximum size of a value, and of a single argument of a command. [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     value_bytes_max: ByteSize => usize, default mib(64), within mib(1)..=mib(512),
+        limit commands.value_bytes_max = config.node.value_bytes_max,
         redis "proto-max-bulk-len", get config.node.value_bytes_max;
 
     /// Maximum size of a request with all its arguments, and of the commands queued by one MULTI. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     request_bytes_max: ByteSize => usize, default default_request(given)?, within mib(1)..=mib(1024),
+        limit multi_bytes_max = config.node.request_bytes_max,
         redis "client-query-buffer-limit", get config.node.request_bytes_max;
 
     /// A client's requests are not read while it has more unsent replies than this. [default: 1MiB]
@@ -105,7 +108,8 @@ settings! {
 
     /// Size at which the data is flushed and the log is cut; bounds the replay at a restart. [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
-    log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64);
+    log_bytes_max: ByteSize => usize, default mib(256), within mib(4)..=tib(64),
+        limit write_buffer_written_bytes_max = config.node.log_bytes_max / 4;
 
     /// Free disk space below which writes that grow the data are refused; 0 for none. [default: 256MiB, or 5 % of a smaller disk]
     #[arg(long, value_name = "SIZE")]
@@ -118,7 +122,8 @@ settings! {
     /// A disk write that takes longer means that the disk is stalled, and another node should lead. [default: 300]
     #[arg(long, value_name = "MS")]
     // With a lower limit, normal pauses of a shared disk would cost a leader.
-    disk_stall_ms: u64 => u64, default 300, within 50..=60_000;
+    disk_stall_ms: u64 => u64, default 300, within 50..=60_000,
+        limit disk_stall = Duration::from_millis(config.node.disk_stall_ms);
 
     /// Threads that serve the sockets of clients and answer simple reads; 0: one thread does everything. [default: 0 with up to three
     /// cores, else half of them, at most 8]
@@ -171,28 +176,36 @@ settings! {
 
     /// Maximum time for a command to wait for a leader and a quorum before it fails. [default: 5000]
     #[arg(long, value_name = "MS", help_heading = CLUSTER)]
-    request_timeout_ms: u64, default 5000, within 100..=600_000;
+    request_timeout_ms: u64, default 5000, within 100..=600_000,
+        limit request_timeout = config.cluster.request_timeout;
 
     /// Time without a leader after which another is elected; the same on all nodes. [default: 700]
     #[arg(long, value_name = "MS", help_heading = CLUSTER)]
     // With a lower timeout, normal pauses of a shared machine would cause elections.
-    election_timeout_ms: u64, default 700, within 100..=60_000;
+    election_timeout_ms: u64, default 700, within 100..=60_000,
+        limit election_timeout = config.cluster.election_timeout,
+        limit heartbeat_interval = config.cluster.heartbeat_interval(),
+        limit lease = config.cluster.lease();
 
     /// How a leader confirms its leadership before it answers a read. [default: lease]
     #[arg(long, value_name = "HOW", ignore_case = true, help_heading = CLUSTER)]
-    reads: Reads, default Reads::Lease;
+    reads: Reads, default Reads::Lease,
+        limit lease_reads = config.cluster.reads == Reads::Lease;
 
     /// Answer reads on followers, after asking the leader for its commit index. [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
-    follower_reads: bool, default false;
+    follower_reads: bool, default false,
+        limit follower_reads = config.cluster.follower_reads;
 
     /// Let a new cluster be split into ranges; with false it needs `dstore cluster enable-sharding` first. [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", help_heading = CLUSTER)]
-    sharding: bool, default true;
+    sharding: bool, default true,
+        limit allows_sharding = config.cluster.sharding;
 
     /// Maximum number of voters in the ranges that every node holds; the same on all nodes. [default: 3]
     #[arg(long, value_name = "N", help_heading = CLUSTER)]
-    voters_max: usize, default 3, within 1..=PEERS_MAX;
+    voters_max: usize, default 3, within 1..=PEERS_MAX,
+        limit voters_max = config.cluster.voters_max;
 
     /// Maximum rate of all snapshots that this node sends, per second; 0 for no limit. [default: 64MiB; with sharding, the
     /// rate of moves]
@@ -202,6 +215,7 @@ settings! {
     /// Where this node is, from the widest place to the narrowest: zone=a,host=m1. Copies of a range avoid sharing a place.
     #[arg(long, value_name = "NAME=VALUE,...", value_delimiter = ',', help_heading = CLUSTER)]
     place: Vec<String>,
+        limit place = config.cluster.place.clone(),
         redis "availability-zone", get config.cluster.zone().unwrap_or_default();
 
     /// Voting copies of each range. [default: voters-max]
