@@ -31,7 +31,7 @@ use dstore_config::{ClusterConfig, PeerAddress, secrets};
 use dstore_node::{Administer, Administered, Join, Remove};
 use dstore_rpc::{ClusterId, NodeId};
 
-use super::founded::{Founded, members};
+use super::bootstrapped::{Founded, members};
 use super::place::{Place, own_address, read_secrets};
 use super::report::Report;
 

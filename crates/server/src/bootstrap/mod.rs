@@ -50,7 +50,7 @@
 
 mod agreement;
 mod asker;
-mod founded;
+mod bootstrapped;
 mod joining;
 mod meeting;
 mod outdated;
@@ -67,8 +67,8 @@ use dstore_config::{ClusterConfig, PeerAddress};
 use dstore_driver::Fatal;
 use dstore_rpc::{ClusterId, NodeId};
 
-pub use self::founded::Founded;
-use self::founded::members;
+pub use self::bootstrapped::Founded;
+use self::bootstrapped::members;
 pub use self::joining::join;
 use self::outdated::Outdated;
 pub use self::outdated::{CannotRejoin, note_lost, note_rollback, set_aside_if_lost};

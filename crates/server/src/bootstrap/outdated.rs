@@ -23,7 +23,7 @@ use dstore_node::{Administer, Remove, RolledBack};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::founded::Founded;
+use super::bootstrapped::Founded;
 use super::joining::{self, Step, Way};
 use super::place::read_secrets;
 use super::report::Report;
