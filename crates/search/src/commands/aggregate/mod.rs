@@ -4,7 +4,7 @@
 //! up for a row. The pipeline takes one row at a time: only a sort keeps rows, and only its best ones; a grouping keeps one state for each
 //! group and reducer.
 
-mod allowance;
+mod row_budget;
 mod collect;
 mod columns;
 mod group;

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use dstore_resp::Reply;
 
-use super::allowance::{Allowance, ROW_WORK_MAX};
+use super::row_budget::{Allowance, ROW_WORK_MAX};
 use super::group::Groups;
 use super::plan::{Formula, Plan, Step};
 use super::reply;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::halves::Ranking;
+use super::subqueries::Ranking;
 use super::request::{Settings, YIELD};
 use crate::arguments::Arguments;
 use crate::budget::Budget;

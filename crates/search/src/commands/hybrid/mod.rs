@@ -9,7 +9,7 @@
 //! each half.
 
 mod fusion;
-mod halves;
+mod subqueries;
 mod request;
 mod vector;
 
@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
-use self::halves::Halves;
+use self::subqueries::Halves;
 use self::request::Request;
 use crate::collector::partial_result::PartialResult;
 use crate::commands::aggregate::{self, CursorOptions, RankedPlan};
