@@ -52,7 +52,7 @@ mod search;
 mod types;
 
 pub use dstore_call::{
-    CallCount, Caller, Erasure, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers,
+    ArgumentReader, CallCount, Caller, Erasure, Limits, Message, ScriptCalls, ScriptOptions, Subscribed, Subscribers,
 };
 pub use dstore_script::{Dialect as LuaDialect, load_elsewhere};
 pub use dstore_search::SegmentCache;

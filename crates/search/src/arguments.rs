@@ -1,6 +1,9 @@
-//! [`Arguments`]: parses the options of a command, with Redis's error messages.
+//! [`Arguments`]: adds RediSearch's number syntax and error messages to the shared [`ArgumentReader`].
+
+use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 
 use crate::error::Error;
 use crate::numbers::{parse_float, parse_integer};
@@ -27,36 +30,35 @@ impl Bad {
     }
 }
 
-/// The arguments that are not yet read.
+/// The unread arguments of a search command.
 #[derive(Clone, Debug)]
-pub(crate) struct Arguments<'a> {
-    rest: &'a [Bytes],
-}
+pub(crate) struct Arguments<'a>(ArgumentReader<'a>);
 
 impl<'a> Iterator for Arguments<'a> {
     type Item = &'a Bytes;
 
     fn next(&mut self) -> Option<&'a Bytes> {
-        self.rest.split_off_first()
+        self.0.next()
+    }
+}
+
+impl<'a> Deref for Arguments<'a> {
+    type Target = ArgumentReader<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for Arguments<'_> {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
     }
 }
 
 impl<'a> Arguments<'a> {
     pub(crate) fn new(args: &'a [Bytes]) -> Arguments<'a> {
-        Arguments { rest: args }
-    }
-
-    pub(crate) fn peek(&self) -> Option<&'a Bytes> {
-        self.rest.first()
-    }
-
-    pub(crate) fn rest(&self) -> &'a [Bytes] {
-        self.rest
-    }
-
-    /// Takes the next argument if it is this word, in any case.
-    pub(crate) fn accept(&mut self, word: &str) -> bool {
-        self.peek().is_some_and(|next| next.eq_ignore_ascii_case(word.as_bytes())) && self.next().is_some()
+        Arguments(ArgumentReader::new(args))
     }
 
     pub(crate) fn value(&mut self) -> Result<&'a Bytes, Bad> {
@@ -82,7 +84,7 @@ impl<'a> Arguments<'a> {
     /// Reads a count, and that many arguments.
     pub(crate) fn counted(&mut self) -> Result<&'a [Bytes], Bad> {
         let count = self.unsigned()?;
-        self.rest.split_off(..count).ok_or(Bad::Missing)
+        self.next_n(count).ok_or(Bad::Missing)
     }
 
     /// Reads the name of one of the choices, in any case.

@@ -1,6 +1,7 @@
 //! Connection commands: PING, HELLO, AUTH, SELECT. None of them reads data.
 
 use bytes::Bytes;
+use dstore_kv::ArgumentReader;
 use dstore_resp::{CommandId, CommandSpec, ProtocolVersion, Reply, parse_i64};
 use dstore_wire::Command;
 
@@ -125,14 +126,12 @@ fn hello(
         };
     }
     let mut name = None;
-    let mut rest = args.get(2..).unwrap_or_default();
-    while let Some(option) = rest.first() {
-        if option.eq_ignore_ascii_case(b"AUTH") && rest.len() >= 3 {
-            log_in(session, &rest[1], &rest[2])?;
-            rest = &rest[3..];
-        } else if option.eq_ignore_ascii_case(b"SETNAME") && rest.len() >= 2 {
-            name = Some(valid_name(&rest[1], "Client names")?);
-            rest = &rest[2..];
+    let mut rest = ArgumentReader::new(args.get(2..).unwrap_or_default());
+    while let Some(option) = rest.peek() {
+        if let Some([user, password]) = rest.accept_with::<2>("AUTH") {
+            log_in(session, user, password)?;
+        } else if let Some([given]) = rest.accept_with::<1>("SETNAME") {
+            name = Some(valid_name(given, "Client names")?);
         } else {
             let option = one_line(option);
             return fail(format!("ERR Syntax error in HELLO option '{option}'"));

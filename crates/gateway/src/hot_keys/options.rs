@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_kv::ArgumentReader;
 use dstore_resp::parse_i64;
 
 use crate::reply::{OrError, SYNTAX, fail};
@@ -28,12 +29,10 @@ fn positive(text: &[u8], max: u32, error: &str) -> OrError<u32> {
 impl Options {
     /// Reads `METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] [SLOTS count slot ...]`.
     pub(super) fn parse(args: &[Bytes]) -> OrError<Options> {
-        let (count, rest) = match args {
-            [word, count, rest @ ..] if word.eq_ignore_ascii_case(b"METRICS") => (count, rest),
-            _ => return fail("ERR METRICS parameter is required"),
-        };
+        let mut rest = ArgumentReader::new(args);
+        let Some([count]) = rest.accept_with::<1>("METRICS") else { return fail("ERR METRICS parameter is required") };
         let count = positive(count, 2, "ERR METRICS count must be > 0 and <= 2")?;
-        let Some((metrics, rest)) = rest.split_at_checked(count as usize) else {
+        let Some(metrics) = rest.next_n(count as usize) else {
             return fail("ERR METRICS count does not match number of metric types provided");
         };
         // Redis ignores an unknown metric beside a known one.
@@ -45,8 +44,8 @@ impl Options {
         if !options.by_time && !options.by_bytes {
             return fail("ERR METRICS no valid metrics passed. Supported: CPU|NET");
         }
-        for pair in rest.chunks(2) {
-            let [name, value] = pair else { return fail(SYNTAX) };
+        while let Some(name) = rest.next() {
+            let Some(value) = rest.next() else { return fail(SYNTAX) };
             match name.to_ascii_uppercase().as_slice() {
                 b"COUNT" => options.count = positive(value, 64, "ERR COUNT must be between 1 and 64")?,
                 b"DURATION" => {

@@ -1,6 +1,7 @@
 //! [`Options`]: what a client wants of CLIENT TRACKING.
 
 use bytes::Bytes;
+use dstore_kv::ArgumentReader;
 use dstore_raft::NodeId;
 use dstore_resp::{Reply, parse_i64};
 
@@ -40,10 +41,10 @@ impl Options {
     /// Parses the options after `CLIENT TRACKING ON`.
     pub(super) fn parse(args: &[Bytes], before: Option<&Options>, exists: impl Fn(i64) -> bool) -> OrError<Options> {
         let (mut tracking, mut prefixes, mut broadcasts) = (Options::default(), Vec::new(), false);
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             match option.to_ascii_lowercase().as_slice() {
-                b"redirect" if !rest.as_slice().is_empty() => {
+                b"redirect" if rest.has_more() => {
                     if tracking.redirect.is_some() {
                         return fail("ERR A client can only redirect to a single other client");
                     }
@@ -55,7 +56,7 @@ impl Options {
                     tracking.redirect = Some(id);
                 }
                 // A copy, so that the prefix does not keep its request in memory.
-                b"prefix" if !rest.as_slice().is_empty() => {
+                b"prefix" if rest.has_more() => {
                     prefixes.extend(rest.next().map(|prefix| Bytes::copy_from_slice(prefix)));
                 }
                 b"bcast" => broadcasts = true,

@@ -1,10 +1,11 @@
 //! What SCAN, HSCAN, SSCAN and ZSCAN have in common: their cursor, options and pattern.
 
 use bytes::Bytes;
-use dstore_call::Limits;
+use dstore_call::{ArgumentReader, Limits};
 use dstore_resp::{CommandId, glob_matches};
 use dstore_storage::layout::head::Kind;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::Evaluation;
 use crate::eval::number::parse_i64;
@@ -24,7 +25,7 @@ pub(crate) struct ScanOptions<'a> {
 impl<'a> ScanOptions<'a> {
     pub(crate) fn parse(id: CommandId, args: &'a [Bytes]) -> Result<ScanOptions<'a>, Stop> {
         let mut options = ScanOptions { pattern: b"*", count: 10, without_values: false, kind: None };
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             let option = option.to_ascii_uppercase();
             if option == b"NOVALUES" && id != CommandId::HScan {
@@ -34,7 +35,7 @@ impl<'a> ScanOptions<'a> {
                 options.without_values = true;
                 continue;
             }
-            let value = rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?;
+            let value = rest.value()?;
             match option.as_slice() {
                 b"MATCH" => options.pattern = value,
                 b"COUNT" => {

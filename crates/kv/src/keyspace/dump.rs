@@ -6,10 +6,12 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_rdb::{Element, StreamExtras};
 use dstore_resp::Reply;
 use dstore_storage::layout::head;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::context::Context;
 use crate::eval::error::ViewError;
 use crate::eval::errors;
@@ -117,19 +119,19 @@ impl Options {
     fn parse(args: &[Bytes]) -> Result<Options, Stop> {
         let mut options = Options::default();
         let (mut idle, mut frequency) = (false, false);
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"REPLACE" => options.replace = true,
                 b"ABSTTL" => options.absolute = true,
                 b"IDLETIME" if !frequency => {
-                    if number(rest.next())? < 0 {
+                    if rest.integer()? < 0 {
                         return Err(Stop::error("ERR Invalid IDLETIME value, must be >= 0"));
                     }
                     idle = true;
                 }
                 b"FREQ" if !idle => {
-                    if !(0..=255).contains(&number(rest.next())?) {
+                    if !(0..=255).contains(&rest.integer()?) {
                         return Err(Stop::error("ERR Invalid FREQ value, must be >= 0 and <= 255"));
                     }
                     frequency = true;
@@ -139,9 +141,4 @@ impl Options {
         }
         Ok(options)
     }
-}
-
-fn number(text: Option<&Bytes>) -> Result<i64, Stop> {
-    let text = text.ok_or_else(|| Stop::error(errors::SYNTAX))?;
-    parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Kind;
@@ -58,13 +59,11 @@ fn rename_to(evaluation: &mut Evaluation<'_>, command: Command<'_>, if_absent: b
 pub(crate) fn copy(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let own_db = evaluation.context.db;
     let (mut db, mut replace) = (own_db, false);
-    let mut rest = command.args[3..].iter();
-    while let Some(option) = rest.next() {
-        if option.eq_ignore_ascii_case(b"REPLACE") {
+    let mut rest = ArgumentReader::new(&command.args[3..]);
+    while rest.has_more() {
+        if rest.accept("REPLACE") {
             replace = true;
-        } else if option.eq_ignore_ascii_case(b"DB")
-            && let Some(index) = rest.next()
-        {
+        } else if let Some([index]) = rest.accept_with::<1>("DB") {
             db = database(evaluation, index)?;
         } else {
             return Err(Stop::error(errors::SYNTAX));

@@ -3,11 +3,13 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::key;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::copies::Copies;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
@@ -212,13 +214,13 @@ struct RangeOptions {
 impl RangeOptions {
     fn parse(args: &[Bytes]) -> Result<RangeOptions, Stop> {
         let mut options = RangeOptions::default();
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"REVERSE" => options.reverse = true,
                 b"KEYSONLY" => options.keys_only = true,
                 b"LIMIT" => {
-                    let limit = rest.next().ok_or_else(|| Stop::error(errors::SYNTAX))?;
+                    let limit = rest.value()?;
                     let limit = parse_i64(limit).and_then(|limit| u64::try_from(limit).ok());
                     options.limit = Some(limit.ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?);
                 }

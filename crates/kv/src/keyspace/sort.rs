@@ -4,11 +4,13 @@ use std::cmp::Ordering;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::{CommandId, Reply};
 use dstore_storage::Direction;
 use dstore_storage::layout::head::Kind;
 use dstore_storage::layout::key;
 
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -114,26 +116,25 @@ enum Weight {
 impl<'a> Options<'a> {
     fn parse(options: &'a [Bytes], stores: bool) -> Result<Options<'a>, Stop> {
         let mut parsed = Options::default();
-        let mut rest = options.iter();
+        let mut rest = ArgumentReader::new(options);
         while let Some(option) = rest.next() {
-            let mut word = || rest.next().ok_or_else(|| Stop::error(errors::SYNTAX));
             match option.to_ascii_lowercase().as_slice() {
                 b"asc" => parsed.descending = false,
                 b"desc" => parsed.descending = true,
                 b"alpha" => parsed.alpha = true,
                 b"limit" => {
-                    let (offset, count) = (word()?, word()?);
+                    let (offset, count) = (rest.value()?, rest.value()?);
                     let number = |text: &[u8]| parse_i64(text).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER));
                     parsed.limit = Some((number(offset)?, number(count)?));
                 }
-                b"store" if stores => parsed.store = Some(word()?),
+                b"store" if stores => parsed.store = Some(rest.value()?),
                 b"by" => {
-                    let pattern = word()?;
+                    let pattern = rest.value()?;
                     parsed.by = Some(pattern);
                     // One such pattern is enough, even if another BY follows.
                     parsed.unsorted |= !pattern.contains(&b'*');
                 }
-                b"get" => parsed.get.push(word()?),
+                b"get" => parsed.get.push(rest.value()?),
                 _ => return Err(Stop::error(errors::SYNTAX)),
             }
         }

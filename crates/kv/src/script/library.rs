@@ -1,6 +1,7 @@
 //! Functions: libraries are loaded once and available on every node.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use dstore_call::ArgumentReader;
 use dstore_rdb::{dump_functions, functions_in};
 use dstore_resp::{CommandId, CommandSpec, Reply, glob_matches_nocase, wrong_subcommand};
 use dstore_script::{Flags, Function, Library, Script};
@@ -229,7 +230,7 @@ pub(crate) fn flush_functions(evaluation: &mut Evaluation<'_>, command: Command<
 /// The options of FUNCTION LIST: a pattern for names, and whether to include the code.
 fn list_options(options: &[Bytes]) -> Result<(Option<&Bytes>, bool), Stop> {
     let (mut pattern, mut with_code) = (None, false);
-    let mut options = options.iter();
+    let mut options = ArgumentReader::new(options);
     while let Some(option) = options.next() {
         if !with_code && option.eq_ignore_ascii_case(b"withcode") {
             with_code = true;

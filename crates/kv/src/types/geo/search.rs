@@ -1,6 +1,7 @@
 //! GEOSEARCH, GEOSEARCHSTORE, and their predecessors GEORADIUS and GEORADIUSBYMEMBER.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::{CommandId, Reply};
 
 use super::cell::{Cell, Point, Shape, point};
@@ -119,14 +120,15 @@ impl<'a> Search<'a> {
         mut self,
         command: Command<'a>,
         set: Option<&SortedSet<'_>>,
-        mut options: &'a [Bytes],
+        options: &'a [Bytes],
     ) -> Result<Search<'a>, Stop> {
         let id = command.spec.id;
         let is_new = matches!(id, CommandId::GeoSearch | CommandId::GeoSearchStore);
         let stores = matches!(id, CommandId::GeoRadius | CommandId::GeoRadiusByMember);
-        while let Some((option, rest)) = options.split_first() {
+        let mut options = ArgumentReader::new(options);
+        while let Some(option) = options.next() {
             let takes_area = is_new && self.polygon.is_none();
-            let taken = match (option.to_ascii_uppercase().as_slice(), rest) {
+            let taken = match (option.to_ascii_uppercase().as_slice(), options.rest()) {
                 (word, _) if self.set_flag(word) => 0,
                 (b"COUNT", [count, ..]) => {
                     let count = parse_i64(count).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
@@ -169,7 +171,7 @@ impl<'a> Search<'a> {
                 }
                 _ => return Err(Stop::error(errors::SYNTAX)),
             };
-            options = &rest[taken..];
+            options.next_n(taken);
         }
         self.check(command, is_new)?;
         Ok(self)

@@ -1,7 +1,7 @@
 //! XADD and XTRIM.
 
 use bytes::Bytes;
-use dstore_call::Limits;
+use dstore_call::{ArgumentReader, Limits};
 use dstore_rdb::StreamId;
 use dstore_resp::Reply;
 
@@ -10,9 +10,9 @@ use super::ids::{self, MAX, MIN, Wanted, next};
 use super::references::Strategy;
 use super::trim::{Keep, Trim};
 use super::{Stream, count_of, id_of};
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation};
-use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
 
 /// Default limit of removed entries for a trim with `~`.
@@ -39,32 +39,29 @@ struct Options {
 impl Options {
     fn parse(args: &[Bytes], adds: bool, limits: &Limits) -> Result<Options, Stop> {
         let mut options = Options { id_at: args.len(), ..Options::default() };
-        let mut at = 2;
-        while let Some(option) = args.get(at) {
-            let more = args.len() - at - 1;
+        let mut rest = ArgumentReader::new(args.get(2..).unwrap_or_default());
+        while let Some(option) = rest.next() {
+            let more = rest.rest().len();
             match option.to_ascii_uppercase().as_slice() {
-                b"MAXLEN" if more > 0 => at = options.parse_keep(args, at, true)?,
-                b"MINID" if more > 0 => at = options.parse_keep(args, at, false)?,
+                b"MAXLEN" if more > 0 => options.parse_keep(&mut rest, true)?,
+                b"MINID" if more > 0 => options.parse_keep(&mut rest, false)?,
                 b"LIMIT" if more > 0 => {
-                    let limit = parse_i64(&args[at + 1]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
-                    let limit = u64::try_from(limit);
+                    let limit = u64::try_from(rest.integer()?);
                     options.limit = Some(limit.map_err(|_| Stop::error("ERR The LIMIT argument must be >= 0."))?);
-                    at += 1;
                 }
                 b"NOMKSTREAM" if adds => options.must_be_there = true,
                 b"REPLAYED" if adds => options.is_replayed = true,
-                b"IDMPAUTO" if adds && more > 0 => at += options.parse_producer(&args[at + 1], None)?,
-                b"IDMP" if adds && more > 1 => at += options.parse_producer(&args[at + 1], Some(&args[at + 2]))?,
+                b"IDMPAUTO" if adds && more > 0 => options.parse_producer(rest.value()?, None)?,
+                b"IDMP" if adds && more > 1 => options.parse_producer(rest.value()?, Some(rest.value()?))?,
                 b"KEEPREF" | b"DELREF" | b"ACKED" if options.strategy.is_none() => {
                     options.strategy = Strategy::named(option)
                 }
                 _ if adds => {
-                    options.id_at = at;
+                    options.id_at = args.len() - more - 1;
                     break;
                 }
                 _ => return Err(Stop::error(errors::SYNTAX)),
             }
-            at += 1;
         }
         // Report an invalid id before invalid options.
         if let Some(id) = args.get(options.id_at).filter(|id| &id[..] != b"*") {
@@ -76,8 +73,8 @@ impl Options {
         options.check(adds, limits)
     }
 
-    /// Takes the arguments of IDMP or IDMPAUTO. Returns their number.
-    fn parse_producer(&mut self, name: &Bytes, message: Option<&Bytes>) -> Result<usize, Stop> {
+    /// Takes the arguments of IDMP or IDMPAUTO.
+    fn parse_producer(&mut self, name: &Bytes, message: Option<&Bytes>) -> Result<(), Stop> {
         let error = match message {
             _ if self.producer.is_some() => "ERR syntax error, IDMP/IDMPAUTO specified multiple times",
             None if name.is_empty() => "ERR syntax error, IDMPAUTO requires a non-empty producer ID",
@@ -85,28 +82,27 @@ impl Options {
             Some(message) if message.is_empty() => "ERR syntax error, IDMP requires a non-empty idempotent ID",
             _ => {
                 self.producer = Some((name.clone(), message.cloned()));
-                return Ok(1 + usize::from(message.is_some()));
+                return Ok(());
             }
         };
         Err(Stop::error(error))
     }
 
-    /// Parses the arguments of MAXLEN or MINID. Returns the index of the last one.
-    fn parse_keep(&mut self, args: &[Bytes], at: usize, is_len: bool) -> Result<usize, Stop> {
+    /// Parses the arguments of MAXLEN or MINID.
+    fn parse_keep(&mut self, rest: &mut ArgumentReader<'_>, is_len: bool) -> Result<(), Stop> {
         if self.keep.is_some() {
             let text = "ERR syntax error, MAXLEN and MINID options at the same time are not compatible";
             return Err(Stop::error(text));
         }
-        let sign = if args.len() > at + 2 { &args[at + 1][..] } else { b"" };
-        self.is_approximate = sign == b"~";
-        let at = if self.is_approximate || sign == b"=" { at + 2 } else { at + 1 };
+        // The last argument is the threshold, even if it looks like a sign.
+        self.is_approximate = rest.rest().len() > 1 && !rest.accept("=") && rest.accept("~");
         self.keep = Some(if is_len {
-            let len = parse_i64(&args[at]).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+            let len = rest.integer()?;
             Keep::Len(u64::try_from(len).map_err(|_| Stop::error("ERR The MAXLEN argument must be >= 0."))?)
         } else {
-            Keep::From(ids::parse(&args[at], 0)?)
+            Keep::From(ids::parse(rest.value()?, 0)?)
         });
-        Ok(at)
+        Ok(())
     }
 
     fn check(mut self, adds: bool, limits: &Limits) -> Result<Options, Stop> {

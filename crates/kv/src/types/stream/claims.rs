@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_rdb::StreamId;
 use dstore_resp::Reply;
 
@@ -88,9 +89,9 @@ struct Options {
 impl Options {
     fn parse(args: &[Bytes], now_ms: i64) -> Result<Options, Stop> {
         let mut options = Options::default();
-        let mut rest = args.iter();
+        let mut rest = ArgumentReader::new(args);
         while let Some(option) = rest.next() {
-            let more = rest.as_slice().first();
+            let more = rest.peek();
             match (option.to_ascii_uppercase().as_slice(), more) {
                 (b"FORCE", _) => options.forces = true,
                 (b"JUSTID", _) => options.id_alone = true,
@@ -161,11 +162,11 @@ pub(crate) fn xautoclaim(evaluation: &mut Evaluation<'_>, command: Command<'_>) 
     let idle_ms = number(&command.args[4], "ERR Invalid min-idle-time argument for XAUTOCLAIM")?;
     let start = parse_start(&command.args[5])?;
     let (mut count, mut id_alone) = (COUNT_USUAL, false);
-    let mut rest = command.args[6..].iter();
+    let mut rest = ArgumentReader::new(&command.args[6..]);
     while let Some(option) = rest.next() {
         match option.to_ascii_uppercase().as_slice() {
             b"JUSTID" => id_alone = true,
-            b"COUNT" if !rest.as_slice().is_empty() => {
+            b"COUNT" if rest.has_more() => {
                 let given = rest.next().and_then(|given| parse_i64(given));
                 let given = given.filter(|given| (1..=COUNT_MAX).contains(given));
                 count = given.ok_or_else(|| Stop::error("ERR COUNT must be > 0"))?.cast_unsigned();

@@ -1,6 +1,7 @@
 //! XDEL, XDELEX and XACKDEL: delete single entries.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_rdb::StreamId;
 use dstore_resp::Reply;
 
@@ -55,24 +56,19 @@ pub(crate) fn xackdel(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
     Ok(answer(fates))
 }
 
-fn parse_options(mut rest: &[Bytes]) -> Result<(Strategy, &[Bytes]), Stop> {
+fn parse_options(args: &[Bytes]) -> Result<(Strategy, &[Bytes]), Stop> {
     let (mut strategy, mut ids) = (None, None);
-    while let [word, more @ ..] = rest {
-        rest = match (Strategy::named(word), more) {
-            (named @ Some(_), _) if strategy.is_none() => {
-                strategy = named;
-                more
-            }
-            (None, [count, more @ ..]) if word.eq_ignore_ascii_case(b"IDS") => {
-                let count = parse_i64(count).filter(|count| *count > 0);
-                let count = count.ok_or_else(|| Stop::error("ERR Number of IDs must be a positive integer"))?;
-                let mismatch = || Stop::error("ERR The `numids` parameter must match the number of arguments");
-                let (given, more) = more.split_at_checked(count as usize).ok_or_else(mismatch)?;
-                ids = Some(given);
-                more
-            }
-            _ => return Err(Stop::error(errors::SYNTAX)),
-        };
+    let mut rest = ArgumentReader::new(args);
+    while rest.has_more() {
+        if let Some([count]) = rest.accept_with::<1>("IDS") {
+            let count = parse_i64(count).filter(|count| *count > 0);
+            let count = count.ok_or_else(|| Stop::error("ERR Number of IDs must be a positive integer"))?;
+            let mismatch = || Stop::error("ERR The `numids` parameter must match the number of arguments");
+            ids = Some(rest.next_n(count as usize).ok_or_else(mismatch)?);
+        } else {
+            let named = rest.next().and_then(|word| Strategy::named(word)).filter(|_| strategy.is_none());
+            strategy = Some(named.ok_or_else(|| Stop::error(errors::SYNTAX))?);
+        }
     }
     Ok((strategy.unwrap_or_default(), ids.ok_or_else(|| Stop::error("ERR IDS option is required"))?))
 }

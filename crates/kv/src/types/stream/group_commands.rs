@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_rdb::StreamId;
 use dstore_resp::{CommandId, Reply, help, wrong_subcommand};
 
@@ -10,6 +11,7 @@ use super::commands::parse_count;
 use super::groups::{Group, Pending};
 use super::ids::{MIN, parse, parse_all, parse_any, parse_end, parse_start};
 use super::{Stream, count_of, id_of};
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -33,13 +35,12 @@ pub(super) fn no_key_or_group(key: &[u8], group: &[u8]) -> Stop {
 /// Parses the options of XGROUP CREATE and SETID: MKSTREAM, and the number of entries that the group has read.
 fn parse_options(command: Command<'_>, creates: bool) -> Result<(bool, Option<u64>), Stop> {
     let (mut makes_stream, mut read) = (false, None);
-    let mut rest = command.args[5..].iter();
+    let mut rest = ArgumentReader::new(&command.args[5..]);
     while let Some(option) = rest.next() {
         match option.to_ascii_uppercase().as_slice() {
             b"MKSTREAM" if creates => makes_stream = true,
-            b"ENTRIESREAD" if !rest.as_slice().is_empty() => {
-                let number = rest.next().and_then(|number| parse_i64(number));
-                read = match number.ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))? {
+            b"ENTRIESREAD" if rest.has_more() => {
+                read = match rest.integer()? {
                     -1 => None,
                     ..0 => return Err(Stop::error("ERR value for ENTRIESREAD must be positive or -1")),
                     number => Some(number.cast_unsigned()),

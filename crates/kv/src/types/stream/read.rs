@@ -4,6 +4,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_rdb::StreamId;
 use dstore_resp::{CommandId, Reply};
 
@@ -12,6 +13,7 @@ use super::group_commands::said;
 use super::groups::{Consumer, Group};
 use super::ids::{MAX, MIN, next, parse};
 use super::{Stream, count_of, id_of};
+use crate::eval::arguments::OptionValues;
 use crate::eval::errors;
 use crate::eval::evaluation::{Command, Evaluation, ReplyRoom};
 use crate::eval::number::parse_i64;
@@ -66,16 +68,16 @@ impl<'a> Request<'a> {
         let is_group = id == CommandId::XReadGroup;
         let mut request =
             Request { keys: &[], ids: &[], count: 0, block: None, group: None, forgets: false, claim_idle_ms: None };
-        let mut rest = &args[1..];
-        while let Some((option, more)) = rest.split_first() {
-            rest = more;
+        let mut rest = ArgumentReader::new(&args[1..]);
+        while let Some(option) = rest.next() {
+            let more = rest.rest();
             match (option.to_ascii_uppercase().as_slice(), more) {
-                (b"BLOCK", [timeout, more @ ..]) => (request.block, rest) = (Some(parse_timeout(timeout)?), more),
-                (b"COUNT", [count, more @ ..]) => (request.count, rest) = (parse_count(count)?, more),
+                (b"BLOCK", [_, ..]) => request.block = Some(parse_timeout(rest.value()?)?),
+                (b"COUNT", [_, ..]) => request.count = parse_count(rest.value()?)?,
                 (b"GROUP", [_, _, ..]) if !is_group => return Err(of_groups_alone("GROUP")),
-                (b"GROUP", [group, consumer, more @ ..]) => (request.group, rest) = (Some((group, consumer)), more),
+                (b"GROUP", [_, _, ..]) => request.group = Some((rest.value()?, rest.value()?)),
                 (b"CLAIM", [_, ..]) if !is_group => return Err(of_groups_alone("CLAIM")),
-                (b"CLAIM", [idle, more @ ..]) => (request.claim_idle_ms, rest) = (Some(parse_idle(idle)?), more),
+                (b"CLAIM", [_, ..]) => request.claim_idle_ms = Some(parse_idle(rest.value()?)?),
                 (b"NOACK", _) if !is_group => return Err(of_groups_alone("NOACK")),
                 (b"NOACK", _) => request.forgets = true,
                 (b"STREAMS", [_, ..]) => {
@@ -83,7 +85,9 @@ impl<'a> Request<'a> {
                     if keys.len() != ids.len() {
                         return Err(unbalanced(is_group));
                     }
-                    (request.keys, request.ids, rest) = (keys, ids, &[]);
+                    request.keys = keys;
+                    request.ids = ids;
+                    break;
                 }
                 _ => return Err(Stop::error(errors::SYNTAX)),
             }

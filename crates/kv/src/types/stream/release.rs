@@ -1,13 +1,14 @@
 //! XNACK: hands pending entries back to their group, so that any consumer can claim them at once.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 
 use super::group_commands::{no_key_or_group, said};
 use super::groups::DELIVERIES_MAX;
 use super::ids::parse_all;
 use super::{Stream, count_of};
-use crate::eval::errors;
+use crate::eval::arguments::OptionValues;
 use crate::eval::evaluation::{Command, Evaluation};
 use crate::eval::number::parse_i64;
 use crate::eval::stop::Stop;
@@ -25,7 +26,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(mode: &[u8], mut rest: &'a [Bytes]) -> Result<Options<'a>, Stop> {
+    fn parse(mode: &[u8], args: &'a [Bytes]) -> Result<Options<'a>, Stop> {
         let mut options = Options::default();
         match mode.to_ascii_uppercase().as_slice() {
             b"SILENT" => options.is_silent = true,
@@ -33,20 +34,21 @@ impl<'a> Options<'a> {
             b"FATAL" => options.deliveries = Some(DELIVERIES_MAX),
             _ => return Err(Stop::error("ERR mode must be SILENT, FAIL, or FATAL")),
         }
-        while let [word, more @ ..] = rest {
-            match (word.to_ascii_uppercase().as_slice(), more) {
-                (b"FORCE", _) => (options.forces, rest) = (true, more),
-                (b"IDS", [count, more @ ..]) => {
-                    let count = parse_i64(count).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
+        let mut rest = ArgumentReader::new(args);
+        while let Some(word) = rest.next() {
+            match word.to_ascii_uppercase().as_slice() {
+                b"FORCE" => options.forces = true,
+                b"IDS" if rest.has_more() => {
+                    let count = parse_i64(rest.value()?).filter(|count| (1..=i64::from(i32::MAX)).contains(count));
                     let count = count.ok_or_else(|| Stop::error("ERR numids must be a positive integer"))?;
                     let mismatch = || Stop::error("ERR number of IDs doesn't match numids");
-                    (options.ids, rest) = more.split_at_checked(count as usize).ok_or_else(mismatch)?;
+                    options.ids = rest.next_n(count as usize).ok_or_else(mismatch)?;
                 }
-                (b"RETRYCOUNT", [count, more @ ..]) => {
-                    let count = parse_i64(count).ok_or_else(|| Stop::error(errors::NOT_AN_INTEGER))?;
+                b"RETRYCOUNT" if rest.has_more() => {
+                    let count = rest.integer()?;
                     let count =
                         u64::try_from(count).map_err(|_| Stop::error("ERR Invalid RETRYCOUNT value, must be >= 0"))?;
-                    (options.deliveries, rest) = (Some(count), more);
+                    options.deliveries = Some(count);
                 }
                 _ => return Err(said(&[b"ERR Unrecognized XNACK option '", word, b"'"])),
             }

@@ -1,6 +1,7 @@
 //! FT.SUGADD, FT.SUGDEL, FT.SUGGET and FT.SUGLEN.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 
 use super::lookup::Best;
@@ -20,7 +21,7 @@ fn excerpt(word: &[u8]) -> impl std::fmt::Display {
 /// `FT.SUGADD key string score [INCR] [PAYLOAD payload]`
 pub(super) fn add(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (mut increments, mut payload) = (false, &Bytes::new());
-    let mut options = command.args[4..].iter();
+    let mut options = ArgumentReader::new(&command.args[4..]);
     while let Some(option) = options.next() {
         if option.eq_ignore_ascii_case(b"INCR") {
             increments = true;
@@ -82,7 +83,7 @@ struct GetOptions {
 impl GetOptions {
     fn parse(args: &[Bytes]) -> Result<GetOptions, Stop> {
         let mut options = GetOptions { count_max: 5, ..GetOptions::default() };
-        let mut args = args.iter();
+        let mut args = ArgumentReader::new(args);
         while let Some(option) = args.next() {
             match option.to_ascii_uppercase().as_slice() {
                 b"FUZZY" => options.is_fuzzy = true,

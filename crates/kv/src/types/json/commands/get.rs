@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_json::{Format, Path, print_string};
 use dstore_resp::Reply;
 
@@ -18,7 +19,7 @@ use crate::types::json::work::Work;
 /// `JSON.GET key [INDENT indent] [NEWLINE newline] [SPACE space] [FORMAT format] [path ...]`
 pub(crate) fn get(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let (mut format, mut style, mut paths) = (Format::default(), None, Vec::new());
-    let mut rest = command.args[2..].iter();
+    let mut rest = ArgumentReader::new(&command.args[2..]);
     while let Some(arg) = rest.next() {
         let is = |word: &str| arg.eq_ignore_ascii_case(word.as_bytes());
         let options = [("INDENT", &mut format.indent), ("NEWLINE", &mut format.newline), ("SPACE", &mut format.space)];

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dstore_call::ArgumentReader;
 use dstore_json::{Path, Precision, Step, Type};
 use dstore_resp::{CommandId, Reply};
 
@@ -25,7 +26,7 @@ struct Options {
 impl Options {
     fn parse(command: Command<'_>) -> Result<Options, Stop> {
         let mut options = Options { merges: command.spec.id == CommandId::JsonMerge, ..Options::default() };
-        let mut rest = command.args[4..].iter().map(|arg| arg.to_ascii_uppercase());
+        let mut rest = ArgumentReader::new(&command.args[4..]).map(|arg| arg.to_ascii_uppercase());
         while let Some(option) = rest.next() {
             let mut value = || rest.next().ok_or_else(|| wrong_count(command));
             match &option[..] {

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 
 use crate::eval::evaluation::{Command, Evaluation};
@@ -42,15 +42,15 @@ pub(super) fn ef(text: &[u8]) -> Result<usize, Stop> {
 }
 
 /// Takes `FP32 blob` or `VALUES count number...` from the start of the arguments.
-pub(super) fn take_vector(evaluation: &Evaluation<'_>, args: &mut &[Bytes]) -> Result<Vec<f32>, Stop> {
-    let numbers = match args.split_off(..2) {
+pub(super) fn take_vector(evaluation: &Evaluation<'_>, args: &mut ArgumentReader<'_>) -> Result<Vec<f32>, Stop> {
+    let numbers = match args.next_n(2) {
         Some([format, blob]) if format.eq_ignore_ascii_case(b"FP32") => {
             (blob.len().is_multiple_of(4) && (1..=DIM_MAX).contains(&(blob.len() / 4))).then(|| floats(blob).collect())
         }
         Some([format, count]) if format.eq_ignore_ascii_case(b"VALUES") => {
             let count = bounded(count, 1..=DIM_MAX as i64, INVALID_VECTOR)?;
             evaluation.spend(count * NUMBER_WORK)?;
-            args.split_off(..count).and_then(|texts| texts.iter().map(|text| Some(parse_score(text)? as f32)).collect())
+            args.next_n(count).and_then(|texts| texts.iter().map(|text| Some(parse_score(text)? as f32)).collect())
         }
         _ => None,
     };

@@ -1,6 +1,7 @@
 //! VADD, VREM and VSETATTR.
 
 use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::Reply;
 
 use super::arguments::{INVALID_VECTOR, bounded, dim_mismatch, ef, embed, named_element, take_vector};
@@ -21,18 +22,16 @@ struct Addition<'c> {
 
 impl<'c> Addition<'c> {
     fn parse(evaluation: &Evaluation<'_>, command: Command<'c>) -> Result<Addition<'c>, Stop> {
-        let (reduced_dim, mut args) = match &command.args[2..] {
-            [word, dim, rest @ ..] if word.eq_ignore_ascii_case(b"REDUCE") => {
-                (Some(bounded(dim, 1..=DIM_MAX as i64, INVALID_VECTOR)?), rest)
-            }
-            rest => (None, rest),
-        };
+        let mut args = ArgumentReader::new(&command.args[2..]);
+        let reduced_dim = args
+            .accept_with::<1>("REDUCE")
+            .map(|[dim]| bounded(dim, 1..=DIM_MAX as i64, INVALID_VECTOR))
+            .transpose()?;
         let numbers = take_vector(evaluation, &mut args)?;
         let (dim, input_dim) = (reduced_dim.unwrap_or(numbers.len()), reduced_dim.map(|_| numbers.len()));
         if dim > numbers.len() {
             return Err(Stop::error(INVALID_VECTOR));
         }
-        let mut args = args.iter();
         let name = args.next().ok_or_else(|| Stop::Reply(command.spec.arity_error()))?;
         let mut settings = Settings { quantization: Quantization::Int8, dim, input_dim, links: DEFAULT_LINKS };
         let mut attributes = None;

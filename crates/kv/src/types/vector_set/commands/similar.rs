@@ -1,6 +1,6 @@
 //! VSIM and VLINKS.
 
-use bytes::Bytes;
+use dstore_call::ArgumentReader;
 use dstore_resp::{ProtocolVersion, Reply};
 
 use super::arguments::{bounded, ef, embed, named_element, round, take_vector};
@@ -26,12 +26,12 @@ struct Shown {
 /// [FILTER expression] [FILTER-EF effort] [TRUTH] [NOTHREAD]`
 pub(crate) fn similar(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> Result<Reply, Stop> {
     let Some(set) = VectorSet::read(evaluation, &command.args[1])? else { return Ok(Reply::Array(Vec::new())) };
-    let mut args = &command.args[2..];
+    let mut args = ArgumentReader::new(&command.args[2..]);
     let mut query = Query::new(take_origin(evaluation, &set, &mut args)?, DEFAULT_COUNT);
     let mut shown = Shown::default();
     let syntax = || Stop::error("ERR syntax error in VSIM command");
-    while let Some(option) = args.split_off_first() {
-        let mut value = || args.split_off_first().ok_or_else(syntax);
+    while let Some(option) = args.next() {
+        let mut value = || args.next().ok_or_else(syntax);
         match option.to_ascii_uppercase().as_slice() {
             b"WITHSCORES" => shown.scores = true,
             b"WITHATTRIBS" => shown.attributes = true,
@@ -66,15 +66,14 @@ pub(crate) fn similar(evaluation: &mut Evaluation<'_>, command: Command<'_>) -> 
 fn take_origin(
     evaluation: &Evaluation<'_>,
     set: &VectorSet<'_>,
-    args: &mut &[Bytes],
+    args: &mut ArgumentReader<'_>,
 ) -> Result<Embedding<'static>, Stop> {
-    let numbers = match *args {
-        [format, name, rest @ ..] if format.eq_ignore_ascii_case(b"ELE") => {
-            *args = rest;
+    let numbers = match args.accept_with::<1>("ELE") {
+        Some([name]) => {
             let id = set.id_of(name)?.ok_or_else(|| Stop::error("ERR element not found in set"))?;
             set.element(id)?.embedding().numbers(set.settings())
         }
-        _ => take_vector(evaluation, args)?,
+        None => take_vector(evaluation, args)?,
     };
     // As in Redis, a vector with the stored dimension counts as reduced already.
     if numbers.len() == set.settings().dim { round(set, &numbers) } else { embed(set, &numbers) }
