@@ -46,9 +46,9 @@ pub enum Silence {
     /// It has only a port for clients.
     #[error("has no port for other nodes: start it with --peer-listen and --cluster-secret-file")]
     Alone,
-    /// It has not been founded or joined a cluster yet.
+    /// It has not been bootstrapped or joined a cluster yet.
     #[error("is not a member of a cluster yet")]
-    Unfounded,
+    NotBootstrapped,
     /// It refuses for another reason.
     #[error("refuses the connection: {0}")]
     Refuses(String),
@@ -80,7 +80,7 @@ impl Silence {
 
     /// Whether a later attempt, or another member, may succeed.
     pub fn may_pass(&self) -> bool {
-        matches!(self, Silence::Unfounded | Silence::Refuses(_) | Silence::Away(_))
+        matches!(self, Silence::NotBootstrapped | Silence::Refuses(_) | Silence::Away(_))
     }
 }
 
@@ -156,7 +156,7 @@ impl NonMember {
     pub fn meet(&self, peer: &PeerAddress) -> Result<ClusterId, Silence> {
         let mut probe = self.client(ClusterId(0), peer)?;
         match probe.connect() {
-            Ok(_) => Err(Silence::Unfounded),
+            Ok(_) => Err(Silence::NotBootstrapped),
             Err(status) => match Silence::of(probe.refused(), &status.to_string()) {
                 Silence::OtherCluster(cluster) => Ok(cluster),
                 silence => Err(silence),

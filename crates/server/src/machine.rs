@@ -12,7 +12,7 @@ use crate::workers::{SharedEngine, Workers};
 
 /// See the [module](self).
 pub struct Machine {
-    /// Answers nodes that try to found another cluster.
+    /// Answers nodes that try to bootstrap another cluster.
     pub founders: Founders,
     /// The threads that block on the disk.
     pub workers: Workers,

@@ -31,7 +31,7 @@ use dstore_storage_rocksdb::{Checked, RocksOptions};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::bootstrap::{self, Founded};
+use crate::bootstrap::{self, Bootstrapped};
 use crate::exit::{EXIT_FATAL, end, exit_code};
 use crate::history::{self, WitnessFile};
 use crate::host::Process;
@@ -73,26 +73,26 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     check_listeners(config)?;
     let certificates = config.tls.as_ref().map(|tls| Certificates::open(&tls.files)).transpose()?;
     let watchers = open_admin(config, certificates.as_ref())?;
-    let (pod, (mut dir, founded)) = become_member(dir, config)?;
-    let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &founded, certificates.clone())?;
-    let (rpc, admission) = open_rpc(config, &founded, &*log)?;
+    let (pod, (mut dir, bootstrapped)) = become_member(dir, config)?;
+    let Opened { engine, log, replay, node } = open(config, shares.tables, &dir, &bootstrapped, certificates.clone())?;
+    let (rpc, admission) = open_rpc(config, &bootstrapped, &*log)?;
 
     let driver = Driver::new(Parts {
         platform: Machine {
-            founders: founded.tells.clone(),
+            founders: bootstrapped.tells.clone(),
             workers: Workers::new(config.node.memory_bytes_max),
-            witness_file: WitnessFile::open(&dir, founded.identity)?,
+            witness_file: WitnessFile::open(&dir, bootstrapped.identity)?,
         },
         node,
         log: log.clone(),
         rpc,
         admission,
-        peer_port: founded.peer_listen.map(|address| address.port()),
+        peer_port: bootstrapped.peer_listen.map(|address| address.port()),
         snapshot_limits: SnapshotLimits {
             bytes_per_second: config.cluster.snapshot_bytes_per_second,
             chunk_bytes_max: log.payload_bytes_max() + BODY_OVERHEAD_BYTES,
         },
-        identity: founded.identity,
+        identity: bootstrapped.identity,
         client_limits: client_limits(config),
         replay: Some(replay),
         unflushed_bytes_max: config.node.log_bytes_max / 2,
@@ -100,29 +100,29 @@ pub fn run(config: &Config) -> anyhow::Result<()> {
     });
     let mut event_loop =
         EventLoop::with_poller(loop_config(config.node.clients_max), driver, Box::new(open_poller(config)?));
-    if let Some(first) = founded.peer_listen {
+    if let Some(first) = bootstrapped.peer_listen {
         let listen = |address| listen_for_peers(&mut event_loop, &Address::Tcp(address));
-        bootstrap::listen_at_name(&founded.peer_address, first, listen)?;
+        bootstrap::listen_at_name(&bootstrapped.peer_address, first, listen)?;
     }
     let open = open_client_ports(&mut event_loop, config, certificates.as_ref())?;
     let reclaimer = Reclaimer::new(engine.clone(), dir.engine_dir(), event_loop.mailbox());
     let watcher = watch_space(config, &dir, log.clone(), reclaimer, huge_pages, event_loop.mailbox())?;
     stop_on_signal(event_loop.mailbox(), pod)?;
-    if let Some(path) = config.cluster.secret_file.clone().filter(|_| founded.peer_listen.is_some()) {
-        secrets::follow(path, founded.secrets.clone())?;
+    if let Some(path) = config.cluster.secret_file.clone().filter(|_| bootstrapped.peer_listen.is_some()) {
+        secrets::follow(path, bootstrapped.secrets.clone())?;
     }
     if let Some((path, password)) = config.requirepass_file.clone().zip(config.requirepass.as_ref()) {
         password_file::follow(path, password.reveal(), event_loop.mailbox())?;
     }
     // Fails only if the admin thread has ended: then there are no requests.
     let _ = watchers.map(|watchers| watchers.post(News::Serves(ways_to_ask(event_loop.mailbox()))));
-    greet(config, &dir, &founded, &open);
+    greet(config, &dir, &bootstrapped, &open);
     detach_lines().context("cannot start the thread of standard error")?;
 
     let (fatal, machine) = event_loop.run().map_err(Fatal::Loop)?.into_end();
     drop(watcher);
     if let Some(Fatal::RolledBack(finding)) = &fatal {
-        bootstrap::note_rollback(&dir, founded.identity, finding)?;
+        bootstrap::note_rollback(&dir, bootstrapped.identity, finding)?;
         return Err(start_again());
     }
     stop(fatal, machine, &engine, &mut dir)
@@ -163,11 +163,11 @@ fn stop(fatal: Option<Fatal>, machine: Machine, engine: &SharedEngine, dir: &mut
     Ok(())
 }
 
-/// Founds, joins or rejoins the cluster.
-fn become_member(dir: DataDir, config: &mut Config) -> anyhow::Result<(Option<Pod>, (DataDir, Founded))> {
+/// Bootstraps, joins or rejoins the cluster.
+fn become_member(dir: DataDir, config: &mut Config) -> anyhow::Result<(Option<Pod>, (DataDir, Bootstrapped))> {
     match Pod::open(config)? {
-        Some(pod) => pod.found(dir, config).map(|member| (Some(pod), member)),
-        None => Ok((None, bootstrap::found(dir, &config.cluster)?)),
+        Some(pod) => pod.establish_membership(dir, config).map(|member| (Some(pod), member)),
+        None => Ok((None, bootstrap::establish_membership(dir, &config.cluster)?)),
     }
 }
 
@@ -297,19 +297,19 @@ fn open(
     config: &Config,
     tables_max: usize,
     dir: &DataDir,
-    founded: &Founded,
+    bootstrapped: &Bootstrapped,
     certificates: Option<Certificates>,
 ) -> anyhow::Result<Opened> {
     let mut phases = Phases::begin();
     let checked = check_engine(config, tables_max, dir)?;
     phases.end("check");
     let log = Arc::new(integrity::open_log(dir, &checked, || open_log(config, dir))?);
-    integrity::check_key(dir, &checked, &*log, founded.identity.node)?;
+    integrity::check_key(dir, &checked, &*log, bootstrapped.identity.node)?;
     phases.end("log");
     let engine: SharedEngine = Arc::new(checked.open()?);
     phases.end("data");
     let replay = Replay::find(&*engine, &log, Instant::now())?;
-    let node = open_node(config, dir, founded, engine.clone(), log.clone(), certificates)?;
+    let node = open_node(config, dir, bootstrapped, engine.clone(), log.clone(), certificates)?;
     phases.end("state");
     let memory = ByteSize(config.node.memory_bytes_max as u64);
     tracing::info!("opened in {}; {}; memory_bytes_max is {memory}", phases.text(), replay.text());
@@ -327,7 +327,7 @@ fn open(
 fn open_node(
     config: &Config,
     dir: &DataDir,
-    founded: &Founded,
+    bootstrapped: &Bootstrapped,
     engine: SharedEngine,
     log: Arc<dyn Log>,
     certificates: Option<Certificates>,
@@ -335,21 +335,21 @@ fn open_node(
     let (disk_bytes, _) = space::measure(&config.data_dir).context("cannot tell how much room there is")?;
     let parts = NodeParts {
         engine,
-        identity: founded.identity,
-        history: history::begin_start(dir, founded.identity, &*log)?,
-        key: founded.key.public(),
-        founders: founded.founders.clone(),
+        identity: bootstrapped.identity,
+        history: history::begin_start(dir, bootstrapped.identity, &*log)?,
+        key: bootstrapped.key.public(),
+        founders: bootstrapped.founders.clone(),
         cuts: Vec::new(),
-        contacts: founded.contacts.clone(),
-        peer_address: founded.peer_address.clone(),
-        pass: founded.pass.clone(),
+        contacts: bootstrapped.contacts.clone(),
+        peer_address: bootstrapped.peer_address.clone(),
+        pass: bootstrapped.pass.clone(),
         limits: NodeLimits { free_bytes_floor: config.space.floor_of(disk_bytes), ..node_limits(config, &*log) },
-        facts: facts(config, dir, founded)?,
+        facts: facts(config, dir, bootstrapped)?,
         host: Box::new(Process::new(
             dir.path().to_owned(),
             log.clone(),
             config.node.log_segment_bytes as u64,
-            founded.secrets.clone(),
+            bootstrapped.secrets.clone(),
             DiskScratch::new(config.data_dir.clone(), config.space.floor_of(disk_bytes)),
             certificates,
         )),
@@ -365,10 +365,11 @@ fn open_node(
 /// Creates the connections to the other members.
 fn open_rpc(
     config: &Config,
-    founded: &Founded,
+    bootstrapped: &Bootstrapped,
     log: &dyn Log,
 ) -> anyhow::Result<(Rpc<Driver<Machine>>, PeerAdmission)> {
-    let mut rpc_config = dstore_rpc::Config::new(founded.identity, founded.secrets.clone(), founded.key.clone());
+    let mut rpc_config =
+        dstore_rpc::Config::new(bootstrapped.identity, bootstrapped.secrets.clone(), bootstrapped.key.clone());
     rpc_config.process = random::nonzero_u64()?;
     // The largest message contains the largest entry. The queue must fit everything that consensus keeps in flight,
     // since dropped messages must be sent again.
@@ -466,7 +467,7 @@ fn node_limits(config: &Config, log: &dyn Log) -> NodeLimits {
     }
 }
 
-fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<ServerInfo> {
+fn facts(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped) -> anyhow::Result<ServerInfo> {
     let mut settings = config.redis_settings();
     // CONFIG GET also shows values that no single setting decides.
     settings.extend([
@@ -480,7 +481,7 @@ fn facts(config: &Config, dir: &DataDir, founded: &Founded) -> anyhow::Result<Se
         ("timeout", "0".to_owned()),
     ]);
     Ok(ServerInfo {
-        node_id: node_text(founded.identity.node),
+        node_id: node_text(bootstrapped.identity.node),
         pid: std::process::id(),
         port: config.client_address().map_or(0, |address| address.port()),
         listeners: listeners(config),
@@ -574,7 +575,7 @@ pub fn stop_with_stdin() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn greet(config: &Config, dir: &DataDir, founded: &Founded, open: &[(&str, SocketAddr)]) {
+fn greet(config: &Config, dir: &DataDir, bootstrapped: &Bootstrapped, open: &[(&str, SocketAddr)]) {
     let shown = |(name, local): &(&str, SocketAddr)| match *name {
         WITH_TLS => format!("{local} (TLS)"),
         _ => local.to_string(),
@@ -595,7 +596,7 @@ fn greet(config: &Config, dir: &DataDir, founded: &Founded, open: &[(&str, Socke
         addresses =
             open.iter().map(shown).chain(socket.map(|path| format!("unix:{path}"))).collect::<Vec<_>>().join(" and "),
         dir = dir.path().display(),
-        node = node_text(founded.identity.node),
+        node = node_text(bootstrapped.identity.node),
         pid = std::process::id(),
     ));
 }

@@ -20,7 +20,7 @@ pub struct Agreement {
 /// The state of a peer.
 #[derive(Clone, Debug, PartialEq)]
 enum Seen {
-    /// Unreachable, or not part of this founding yet; with the reason for people.
+    /// Unreachable, or not part of this bootstrap yet; with the reason for people.
     Away(String),
     /// Reachable with this id; had no plan when last asked.
     New(NodeId),
@@ -59,12 +59,12 @@ pub enum Step {
     /// Store this plan on disk, then call [`Agreement::handle_written`].
     Write(Plan),
     /// All founders have this plan: the node is a member.
-    Found(Plan),
+    Bootstrap(Plan),
 }
 
-/// Why the cluster cannot be founded.
+/// Why the cluster cannot be bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum FoundingError {
+pub enum BootstrapError {
     /// A cluster already exists, and one of its members had this node's address.
     #[error(
         "{own} was node {node} of cluster {cluster}, says its member {peer}, but this data directory is new: the disk of that node \
@@ -91,7 +91,7 @@ pub enum FoundingError {
         /// Its cluster.
         cluster: ClusterId,
     },
-    /// The peer belongs to another cluster than the one being founded.
+    /// The peer belongs to another cluster than the one being bootstrapped.
     #[error("peer {peer} is a member of cluster {theirs}, but this node is already joining cluster {ours}")]
     Foreign {
         /// The peer.
@@ -101,7 +101,7 @@ pub enum FoundingError {
         /// The cluster of our plan.
         ours: ClusterId,
     },
-    /// A node's disk was lost or replaced between the plan and the founding.
+    /// A node's disk was lost or replaced between the plan and the bootstrap.
     #[error(
         "{at} stands in the plan of the new cluster as node {planned}, but it is node {found}: its data directory was lost while \
          the cluster was founded; nothing is stored yet, so remove the data directories of all its nodes and begin anew"
@@ -114,7 +114,7 @@ pub enum FoundingError {
         /// Its current id.
         found: String,
     },
-    /// There are two plans, from two interrupted foundings.
+    /// There are two plans, from two interrupted bootstraps.
     #[error(
         "peer {peer} has another plan for the new cluster than this node; nothing is stored yet, so remove the data directories \
          of all its nodes and begin anew"
@@ -146,8 +146,8 @@ impl Agreement {
     ///
     /// # Errors
     ///
-    /// See [`FoundingError`]: this cluster can never be founded.
-    pub fn handle(&mut self, place: usize, heard: Heard, cluster: ClusterId) -> Result<Step, FoundingError> {
+    /// See [`BootstrapError`]: this cluster can never be bootstrapped.
+    pub fn handle(&mut self, place: usize, heard: Heard, cluster: ClusterId) -> Result<Step, BootstrapError> {
         assert_ne!(place, self.own, "nobody asks itself");
         match heard {
             Heard::Away(why) => self.note_away(place, why),
@@ -197,7 +197,7 @@ impl Agreement {
         }
     }
 
-    fn heard_member(&mut self, place: usize, theirs: ClusterId, founders: &[Founder]) -> Result<(), FoundingError> {
+    fn heard_member(&mut self, place: usize, theirs: ClusterId, founders: &[Founder]) -> Result<(), BootstrapError> {
         let peer = self.peers[place].clone();
         match &self.plan {
             Some(plan) if plan.cluster == theirs => {
@@ -205,20 +205,25 @@ impl Agreement {
                 self.seen.fill(Seen::Holds);
                 Ok(())
             }
-            Some(plan) => Err(FoundingError::Foreign { peer, theirs, ours: plan.cluster }),
+            Some(plan) => Err(BootstrapError::Foreign { peer, theirs, ours: plan.cluster }),
             None => {
                 let own = self.peers[self.own].clone();
                 let lost = founders.iter().find(|founder| founder.address == own.to_string());
                 Err(match lost {
-                    Some(lost) => FoundingError::Lost { peer, cluster: theirs, own, node: node_text(lost.node) },
-                    None => FoundingError::Taken { peer, cluster: theirs },
+                    Some(lost) => BootstrapError::Lost { peer, cluster: theirs, own, node: node_text(lost.node) },
+                    None => BootstrapError::Taken { peer, cluster: theirs },
                 })
             }
         }
     }
 
     /// Handles a founder's answer. Returns the plan to copy from it, if any.
-    fn heard_founder(&mut self, place: usize, node: NodeId, plan: Option<Plan>) -> Result<Option<Plan>, FoundingError> {
+    fn heard_founder(
+        &mut self,
+        place: usize,
+        node: NodeId,
+        plan: Option<Plan>,
+    ) -> Result<Option<Plan>, BootstrapError> {
         match (&self.plan, plan) {
             (None, None) => self.seen[place] = Seen::New(node),
             (Some(ours), None) => {
@@ -227,14 +232,14 @@ impl Agreement {
             }
             (Some(ours), Some(theirs)) => {
                 if *ours != theirs {
-                    return Err(FoundingError::OtherPlan { peer: self.peers[place].clone() });
+                    return Err(BootstrapError::OtherPlan { peer: self.peers[place].clone() });
                 }
                 self.seen[place] = Seen::Holds;
             }
             (None, Some(theirs)) => {
                 let addresses = theirs.founders.iter().map(|founder| founder.address.clone());
                 if !self.peers.iter().map(PeerAddress::to_string).eq(addresses) || theirs.twice().is_some() {
-                    return Err(FoundingError::OtherPlan { peer: self.peers[place].clone() });
+                    return Err(BootstrapError::OtherPlan { peer: self.peers[place].clone() });
                 }
                 check_place(&theirs, &self.peers, self.own, self.node)?;
                 self.seen[place] = Seen::Holds;
@@ -247,7 +252,7 @@ impl Agreement {
     fn step(&mut self, cluster: ClusterId) -> Step {
         let mut others = (0..self.peers.len()).filter(|place| *place != self.own);
         match &self.plan {
-            Some(plan) if others.all(|place| self.seen[place] == Seen::Holds) => Step::Found(plan.clone()),
+            Some(plan) if others.all(|place| self.seen[place] == Seen::Holds) => Step::Bootstrap(plan.clone()),
             Some(_) => Step::Wait,
             None if self.own == 0 => self.draw(cluster).map_or(Step::Wait, Step::Write),
             None => Step::Wait,
@@ -276,13 +281,13 @@ impl Agreement {
 }
 
 /// Checks that the node at `place` has the id from the plan.
-fn check_place(plan: &Plan, peers: &[PeerAddress], place: usize, node: NodeId) -> Result<(), FoundingError> {
+fn check_place(plan: &Plan, peers: &[PeerAddress], place: usize, node: NodeId) -> Result<(), BootstrapError> {
     let planned = plan.founders.get(place).map(|founder| founder.node);
     if planned == Some(node) {
         return Ok(());
     }
     let planned = planned.map_or_else(|| "none".to_owned(), node_text);
-    Err(FoundingError::Replaced { at: peers[place].clone(), planned, found: node_text(node) })
+    Err(BootstrapError::Replaced { at: peers[place].clone(), planned, found: node_text(node) })
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use super::wire::{Tell, founders};
 /// Time for one request, including the connection.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Interval between requests to a peer. A founding takes two or three rounds.
+/// Interval between requests to a peer. A bootstrap takes two or three rounds.
 const ASK_AGAIN: Duration = Duration::from_millis(200);
 
 /// The thread that polls one peer.
@@ -26,14 +26,14 @@ pub(super) struct Asker {
     pub(super) peer: PeerAddress,
     pub(super) config: Config,
     pub(super) mailbox: Mailbox<(usize, Heard)>,
-    /// Receives new information to send at once. Closes with the end of the founding.
+    /// Receives new information to send at once. Closes with the end of the bootstrap.
     pub(super) woken: Receiver<Tell>,
     /// This node's current message.
     pub(super) tell: Tell,
 }
 
 impl Asker {
-    /// Polls the peer until the founding is over.
+    /// Polls the peer until the bootstrap is over.
     pub(super) fn run(mut self) {
         self.config.timeouts.handshake = ASK_TIMEOUT;
         let mut client = None;

@@ -1,4 +1,4 @@
-//! [`Founded`]: a node that belongs to a cluster.
+//! [`Bootstrapped`]: a node that belongs to a cluster.
 
 use std::net::SocketAddr;
 
@@ -14,7 +14,7 @@ use super::wire::Founders;
 
 /// A node that belongs to a cluster.
 #[derive(Debug)]
-pub struct Founded {
+pub struct Bootstrapped {
     /// The ids of the cluster, the node and this start.
     pub identity: dstore_rpc::Identity,
     /// The founders of its cluster, including itself; empty if it joined later.
@@ -31,14 +31,14 @@ pub struct Founded {
     pub key: KeyPair,
     /// The local address to listen on for peers; none in such a cluster.
     pub peer_listen: Option<SocketAddr>,
-    /// Answers nodes that try to found a cluster in place of one of its members.
+    /// Answers nodes that try to bootstrap a cluster in place of one of its members.
     pub tells: Founders,
 }
 
-impl Founded {
+impl Bootstrapped {
     /// The node at its address; the caller fills in the other members.
-    pub(super) fn new(dir: &DataDir, node: NodeId, plan: &Plan, place: Place) -> anyhow::Result<Founded> {
-        Ok(Founded {
+    pub(super) fn new(dir: &DataDir, node: NodeId, plan: &Plan, place: Place) -> anyhow::Result<Bootstrapped> {
+        Ok(Bootstrapped {
             identity: dstore_rpc::Identity { cluster: plan.cluster, node, incarnation: dir.incarnation() },
             founders: Vec::new(),
             contacts: Vec::new(),

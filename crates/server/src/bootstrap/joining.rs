@@ -31,7 +31,7 @@ use dstore_config::{ClusterConfig, PeerAddress, secrets};
 use dstore_node::{Administer, Administered, Join, Remove};
 use dstore_rpc::{ClusterId, NodeId};
 
-use super::bootstrapped::{Founded, members};
+use super::bootstrapped::{Bootstrapped, members};
 use super::place::{Place, own_address, read_secrets};
 use super::report::Report;
 
@@ -59,7 +59,7 @@ pub fn join(
     mut dir: DataDir,
     config: &ClusterConfig,
     expected: Option<ClusterId>,
-) -> anyhow::Result<(DataDir, Founded)> {
+) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let invitation = invitation(config);
     let secrets = match invitation {
         Some((token, _)) => token.secret().into(),
@@ -119,10 +119,10 @@ pub fn join(
     let others = plan.founders.len() - 1;
     tracing::info!("joined cluster {} as node {}, beside {others} others", plan.cluster, node_text(node));
     dir.set_identity(Identity { node, membership: Membership::Joined(plan.clone()) })?;
-    let (dir, founded) = start_joined(dir, plan, config)?;
+    let (dir, bootstrapped) = start_joined(dir, plan, config)?;
     // Clusters of older versions have no pass.
-    let pass = if pass.is_empty() { founded.pass.clone() } else { pass };
-    Ok((dir, Founded { pass, ..founded }))
+    let pass = if pass.is_empty() { bootstrapped.pass.clone() } else { pass };
+    Ok((dir, Bootstrapped { pass, ..bootstrapped }))
 }
 
 /// Has the member removed that had this pod's address: its volume is lost. The removal is never forced, so a refusal means to wait.
@@ -162,7 +162,7 @@ pub(super) fn start_joined(
     mut dir: DataDir,
     contacts: Plan,
     config: &ClusterConfig,
-) -> anyhow::Result<(DataDir, Founded)> {
+) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let node = dir.identity().map(|identity| identity.node).context("a member has an identity")?;
     let own = contacts.place_of(node).context("a node that joined is among the members")?;
     // A founder that has joined again under a new id is still started with the founders' addresses.
@@ -179,8 +179,9 @@ pub(super) fn start_joined(
     if now != contacts {
         dir.set_identity(Identity { node, membership: Membership::Joined(now.clone()) })?;
     }
-    let founded = Founded { contacts: members(&now, node, &contacts), ..Founded::new(&dir, node, &now, place)? };
-    Ok((dir, founded))
+    let bootstrapped =
+        Bootstrapped { contacts: members(&now, node, &contacts), ..Bootstrapped::new(&dir, node, &now, place)? };
+    Ok((dir, bootstrapped))
 }
 
 /// The token by which the node joins, and the file for the secret that it is told. None if it has the secret.
@@ -307,7 +308,7 @@ mod tests {
         assert_eq!(way.judge(&peer("a:1"), away()).unwrap(), Step::Ask);
         assert_eq!(way.next(), peer("b:1"));
         let why = "a:1 does not answer (Connection refused); b:1 is not a member of a cluster yet";
-        assert_eq!(way.judge(&peer("b:1"), Err(Silence::Unfounded)).unwrap(), Step::Wait(why.to_owned()));
+        assert_eq!(way.judge(&peer("b:1"), Err(Silence::NotBootstrapped)).unwrap(), Step::Wait(why.to_owned()));
         assert_eq!(way.next(), peer("a:1"));
     }
 

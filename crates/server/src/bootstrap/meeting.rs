@@ -1,4 +1,4 @@
-//! The network side of a founding: founders poll each other until the cluster is founded.
+//! The network side of a bootstrap: founders poll each other until the cluster is bootstrapped.
 //!
 //! One event loop answers the peers, owns the directory and decides. One thread per peer polls it and posts the answers
 //! to the loop. Nothing else runs in the process yet, so the loop may block on the disk.
@@ -22,9 +22,9 @@ use super::place::listen_at_name;
 use super::wire::{Tell, founders};
 
 /// The cluster id of nodes without a cluster.
-const UNFOUNDED: ClusterId = ClusterId(0);
+const NO_CLUSTER: ClusterId = ClusterId(0);
 
-/// Delay before the first log line about what is missing, so that a quick founding logs nothing.
+/// Delay before the first log line about what is missing, so that a quick bootstrap logs nothing.
 const FIRST_REPORT: Duration = Duration::from_secs(1);
 
 /// Interval between further log lines.
@@ -36,7 +36,7 @@ const DRAIN: Duration = Duration::from_secs(1);
 /// Maximum number of incoming connections. Beyond it, unauthenticated ones are closed first.
 const ASKERS_MAX: usize = 64;
 
-/// The parameters of a founding.
+/// The parameters of a bootstrap.
 #[derive(Debug)]
 pub(super) struct Meeting {
     /// All founders.
@@ -49,12 +49,12 @@ pub(super) struct Meeting {
     pub(super) secrets: Secrets,
 }
 
-/// Polls the other founders until the cluster is founded. Stores each step in `dir`, which already has a node id.
+/// Polls the other founders until the cluster is bootstrapped. Stores each step in `dir`, which already has a node id.
 ///
 /// # Errors
 ///
-/// The address for peers cannot be listened on, a write fails, or the cluster cannot be founded: see
-/// [`super::agreement::FoundingError`].
+/// The address for peers cannot be listened on, a write fails, or the cluster cannot be bootstrapped: see
+/// [`super::agreement::BootstrapError`].
 pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, Plan)> {
     let own = dir.identity().context("a founder has an id")?.clone();
     let planned = match own.membership {
@@ -66,7 +66,7 @@ pub(super) fn meet(dir: DataDir, meeting: Meeting) -> anyhow::Result<(DataDir, P
         | Membership::Expected(_)
         | Membership::Removed(_) => None,
     };
-    let identity = Identity { cluster: UNFOUNDED, node: own.node, incarnation: dir.incarnation() };
+    let identity = Identity { cluster: NO_CLUSTER, node: own.node, incarnation: dir.incarnation() };
     let config = Config::new(identity, meeting.secrets, dir.key().clone());
     let mut table = Table {
         rpc: Rpc::new(config.clone(), Admission::default(), random::bytes()?, Instant::now()),
@@ -119,7 +119,7 @@ struct Table {
 }
 
 impl Table {
-    /// Carries out a step and those that follow. Returns the result when the founding is over.
+    /// Carries out a step and those that follow. Returns the result when the bootstrap is over.
     fn take(&mut self, mut step: Step) -> Option<anyhow::Result<Plan>> {
         loop {
             step = match step {
@@ -137,7 +137,7 @@ impl Table {
                     }
                     next
                 }
-                Step::Found(plan) => return Some(self.note(Membership::Member(plan.clone())).map(|()| plan)),
+                Step::Bootstrap(plan) => return Some(self.note(Membership::Member(plan.clone())).map(|()| plan)),
             };
         }
     }
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn three_new_nodes_found_one_cluster() {
+    fn three_new_nodes_bootstrap_one_cluster() {
         let (_scratch, paths) = rooms(3);
         let peers = free_peers(3);
         let (tell, ended) = channel();
@@ -395,7 +395,7 @@ mod tests {
         let peers = free_peers(2);
         let identity = |node| {
             let incarnation = dstore_rpc::Incarnation(1);
-            Identity { cluster: UNFOUNDED, node: NodeId(node), incarnation }
+            Identity { cluster: NO_CLUSTER, node: NodeId(node), incarnation }
         };
         let ask = |peer: &PeerAddress, node: u64, secret: &[u8]| {
             let (_wake, woken) = channel();
@@ -417,7 +417,7 @@ mod tests {
         });
         assert_eq!(ask(&unrelated, 1, SECRET), Silence::NoNode.to_string());
         talks.join().unwrap();
-        let member = Member::start(&peers[0], 10, plan_of(UNFOUNDED.0, &peers));
+        let member = Member::start(&peers[0], 10, plan_of(NO_CLUSTER.0, &peers));
         assert_eq!(ask(&peers[0], 1, b"another secret of others"), "has another cluster secret");
         assert_eq!(ask(&peers[0], 10, SECRET), "is this node itself");
         member.stop();

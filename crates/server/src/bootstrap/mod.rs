@@ -1,4 +1,4 @@
-//! How a cluster is founded, and how a node rejoins its own after a restart.
+//! How a cluster is bootstrapped, and how a node rejoins its own after a restart.
 //!
 //! At its first start a node creates an id and polls the other nodes of `--peers` until all have answered. Then the
 //! first of the list creates the cluster's id and the plan, and the others copy it. There is no start signal: a node is
@@ -12,7 +12,7 @@
 //! there, and these invariants hold:
 //! * an id in a plan is always stored on its node's disk;
 //! * if one node is a member, every founder has the plan on its disk. So a node without a plan that meets a member was
-//!   not there when that cluster was founded: its disk is new, and it must not found another cluster in place of the
+//!   not there when that cluster was bootstrapped: its disk is new, and it must not bootstrap another cluster in place of the
 //!   lost one.
 //!
 //! Nodes that are not members use the peer protocol as members of cluster 0. A member refuses them like nodes of any
@@ -67,7 +67,7 @@ use dstore_config::{ClusterConfig, PeerAddress};
 use dstore_driver::Fatal;
 use dstore_rpc::{ClusterId, NodeId};
 
-pub use self::bootstrapped::Founded;
+pub use self::bootstrapped::Bootstrapped;
 use self::bootstrapped::members;
 pub use self::joining::join;
 use self::outdated::Outdated;
@@ -84,7 +84,7 @@ pub use self::wire::Founders;
 ///
 /// The settings and the directories of this node or its peers contradict each other; the cluster refuses the node; or
 /// it was removed, then the error is a [`Fatal`].
-pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+pub fn establish_membership(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Bootstrapped)> {
     if let Some((outdated, cluster)) = Outdated::read(&dir)? {
         return outdated.rejoin(dir, cluster, config);
     }
@@ -107,13 +107,13 @@ pub fn found(dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, F
         ),
         Some(Membership::Expected(cluster)) => join(dir, config, Some(cluster)),
         Some(Membership::New) | None if !config.join.is_empty() => join(dir, config, None),
-        None if config.peers.is_empty() => found_alone(dir, config),
+        None if config.peers.is_empty() => bootstrap_alone(dir, config),
         _ if config.peers.is_empty() => bail!(
             "data directory {} belongs to a cluster that is still to be founded, or to be joined: start it with --peers or \
              --join as before, or remove it",
             dir.path().display()
         ),
-        _ => found_together(dir, config),
+        _ => bootstrap_together(dir, config),
     }
 }
 
@@ -127,16 +127,17 @@ pub fn note_removed(dir: &mut DataDir, cluster: ClusterId) -> anyhow::Result<()>
     Ok(dir.set_identity(Identity { node, membership: Membership::Removed(cluster) })?)
 }
 
-/// Founds a single-node cluster. Other nodes can join it if it has an address for them.
-fn found_alone(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+/// Bootstraps a single-node cluster. Other nodes can join it if it has an address for them.
+fn bootstrap_alone(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let place = Place::of(config.peer_listen.as_ref(), "", config)?;
     let (node, plan) = plan_alone(&place.address)?;
     dir.set_identity(Identity { node, membership: Membership::Member(plan.clone()) })?;
-    let founded = Founded { founders: members(&plan, node, &plan), ..Founded::new(&dir, node, &plan, place)? };
-    Ok((dir, founded))
+    let bootstrapped =
+        Bootstrapped { founders: members(&plan, node, &plan), ..Bootstrapped::new(&dir, node, &plan, place)? };
+    Ok((dir, bootstrapped))
 }
 
-fn found_together(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+fn bootstrap_together(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let secrets = read_secrets(config)?;
     let own = own_place(&config.peers, config.peer_listen.as_ref())?;
     let listen = own_address(&config.peers[own], config)?;
@@ -148,11 +149,12 @@ fn found_together(mut dir: DataDir, config: &ClusterConfig) -> anyhow::Result<(D
         meeting::meet(dir, meeting::Meeting { peers: config.peers.clone(), own, listen, secrets: secrets.clone() })?;
     tracing::info!("founded cluster {} with {} nodes", plan.cluster, plan.founders.len());
     let place = Place { address: plan.address_of(node).to_owned(), listen: Some(listen), secrets };
-    let founded = Founded { founders: members(&plan, node, &plan), ..Founded::new(&dir, node, &plan, place)? };
-    Ok((dir, founded))
+    let bootstrapped =
+        Bootstrapped { founders: members(&plan, node, &plan), ..Bootstrapped::new(&dir, node, &plan, place)? };
+    Ok((dir, bootstrapped))
 }
 
-/// Checks that an interrupted founding continues with the same settings.
+/// Checks that an interrupted bootstrap continues with the same settings.
 fn check_plan(plan: &Plan, node: NodeId, own: usize, config: &ClusterConfig, dir: &Path) -> anyhow::Result<()> {
     let planned: Vec<&str> = plan.founders.iter().map(|founder| &*founder.address).collect();
     let given: Vec<String> = config.peers.iter().map(PeerAddress::to_string).collect();
@@ -169,7 +171,7 @@ fn check_plan(plan: &Plan, node: NodeId, own: usize, config: &ClusterConfig, dir
 }
 
 /// Restarts a founder.
-fn rejoin(mut dir: DataDir, plan: Plan, config: &ClusterConfig) -> anyhow::Result<(DataDir, Founded)> {
+fn rejoin(mut dir: DataDir, plan: Plan, config: &ClusterConfig) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let node = dir.identity().map(|identity| identity.node).context("a member has an identity")?;
     let own = plan.place_of(node).context("a member is among the founders")?;
     let mut now = plan.clone();
@@ -204,8 +206,9 @@ fn rejoin(mut dir: DataDir, plan: Plan, config: &ClusterConfig) -> anyhow::Resul
     if kept != plan && config.peers.is_empty() {
         dir.set_identity(Identity { node, membership: Membership::Member(kept) })?;
     }
-    let founded = Founded { founders: members(&now, node, &plan), ..Founded::new(&dir, node, &now, place)? };
-    Ok((dir, founded))
+    let bootstrapped =
+        Bootstrapped { founders: members(&now, node, &plan), ..Bootstrapped::new(&dir, node, &now, place)? };
+    Ok((dir, bootstrapped))
 }
 
 #[cfg(test)]
@@ -226,21 +229,21 @@ mod tests {
         std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     }
 
-    fn reopened(founded: &(DataDir, Founded)) -> std::path::PathBuf {
-        founded.0.path().to_path_buf()
+    fn reopened(bootstrapped: &(DataDir, Bootstrapped)) -> std::path::PathBuf {
+        bootstrapped.0.path().to_path_buf()
     }
 
     #[test]
-    fn a_node_alone_founds_its_cluster_once() {
+    fn a_node_alone_bootstraps_its_cluster_once() {
         let scratch = tempfile::tempdir().unwrap();
-        let first = found(DataDir::open(scratch.path()).unwrap(), &config("")).unwrap();
+        let first = establish_membership(DataDir::open(scratch.path()).unwrap(), &config("")).unwrap();
         let identity = first.1.identity;
         let alone = |address: &str| [Member { node: identity.node, peer_address: address.to_owned(), moved: true }];
         assert_eq!(first.1.founders, alone(""));
         assert_eq!(first.1.peer_listen, None);
         let path = reopened(&first);
         drop(first);
-        let (_dir, again) = found(DataDir::open(&path).unwrap(), &config("")).unwrap();
+        let (_dir, again) = establish_membership(DataDir::open(&path).unwrap(), &config("")).unwrap();
         assert_eq!((again.identity.cluster, again.identity.node), (identity.cluster, identity.node));
         assert_eq!([identity, again.identity].map(|start| dstore_node::start_count(start.incarnation.0)), [1, 2]);
         drop(_dir);
@@ -250,16 +253,17 @@ mod tests {
         let file = elsewhere.path().join("secret");
         write_secret(&file, "0123456789abcdef");
         let text = format!("peer_listen = \"127.0.0.1:7101\"\ncluster_secret_file = {:?}", file.display().to_string());
-        let (held, open) = found(DataDir::open(&path).unwrap(), &config(&text)).unwrap();
+        let (held, open) = establish_membership(DataDir::open(&path).unwrap(), &config(&text)).unwrap();
         drop(held);
         assert_eq!(
             (&*open.peer_address, open.peer_listen),
             ("127.0.0.1:7101", Some("127.0.0.1:7101".parse().unwrap()))
         );
         assert_eq!(open.founders, alone("127.0.0.1:7101"));
-        let error = found(DataDir::open(&path).unwrap(), &config("")).unwrap_err().to_string();
+        let error = establish_membership(DataDir::open(&path).unwrap(), &config("")).unwrap_err().to_string();
         assert!(error.contains("--cluster-secret-file"), "{error}");
-        let (_, later) = found(DataDir::open(&path).unwrap(), &config(text.split_once('\n').unwrap().1)).unwrap();
+        let (_, later) =
+            establish_membership(DataDir::open(&path).unwrap(), &config(text.split_once('\n').unwrap().1)).unwrap();
         assert_eq!((later.peer_address, later.identity.cluster), (open.peer_address, identity.cluster));
     }
 
@@ -269,7 +273,7 @@ mod tests {
         let mut dir = member_of_two(scratch.path());
         note_removed(&mut dir, ClusterId(5)).unwrap();
         drop(dir);
-        let error = found(DataDir::open(scratch.path()).unwrap(), &config("")).unwrap_err();
+        let error = establish_membership(DataDir::open(scratch.path()).unwrap(), &config("")).unwrap_err();
         assert!(matches!(error.downcast_ref(), Some(Fatal::Removed { cluster: ClusterId(5) })), "{error}");
         assert!(error.to_string().contains("new data directory"), "{error}");
     }
@@ -292,18 +296,18 @@ mod tests {
         let secret = format!("cluster_secret_file = {:?}", file.display().to_string());
         let dir = scratch.path().join("data");
         let refused = |text: &str, why: &str| {
-            let error = format!("{:#}", found(member_of_two(&dir), &config(text)).unwrap_err());
+            let error = format!("{:#}", establish_membership(member_of_two(&dir), &config(text)).unwrap_err());
             assert!(error.contains(why) && !error.contains('\n'), "{error}");
         };
 
-        let (held, as_founded) = found(member_of_two(&dir), &config(&secret)).unwrap();
+        let (held, as_bootstrapped) = establish_membership(member_of_two(&dir), &config(&secret)).unwrap();
         drop(held);
         let at = |node, address: &str, moved| Member { node: NodeId(node), peer_address: address.to_owned(), moved };
-        assert_eq!(as_founded.founders[0], at(1, "127.0.0.1:7101", false));
-        assert_eq!(as_founded.peer_listen, Some("127.0.0.1:7102".parse().unwrap()));
+        assert_eq!(as_bootstrapped.founders[0], at(1, "127.0.0.1:7101", false));
+        assert_eq!(as_bootstrapped.peer_listen, Some("127.0.0.1:7102".parse().unwrap()));
 
         let moved = format!("{secret}\npeers = [\"127.0.0.1:7201\", \"127.0.0.1:7202\"]");
-        let (held, now) = found(member_of_two(&dir), &config(&moved)).unwrap();
+        let (held, now) = establish_membership(member_of_two(&dir), &config(&moved)).unwrap();
         drop(held);
         assert_eq!(now.founders, [at(1, "127.0.0.1:7201", true), at(2, "127.0.0.1:7202", true)]);
         assert_eq!(now.identity.cluster, ClusterId(5));
@@ -312,7 +316,7 @@ mod tests {
         let elsewhere = format!("{secret}\npeer_listen = \"127.0.0.1:7302\"");
         for text in [&elsewhere, &secret] {
             let dir = if text == &elsewhere { member_of_two(&dir) } else { DataDir::open(&dir).unwrap() };
-            let (_held, now) = found(dir, &config(text)).unwrap();
+            let (_held, now) = establish_membership(dir, &config(text)).unwrap();
             assert_eq!(now.founders, [at(1, "127.0.0.1:7101", false), at(2, "127.0.0.1:7302", true)]);
             assert_eq!(
                 (&*now.peer_address, now.peer_listen),
@@ -330,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_founding_goes_on_as_it_was_begun() {
+    fn a_bootstrap_goes_on_as_it_was_begun() {
         let scratch = tempfile::tempdir().unwrap();
         let file = scratch.path().join("secret");
         write_secret(&file, "0123456789abcdef");
@@ -346,12 +350,13 @@ mod tests {
         };
         let secret = format!("cluster_secret_file = {:?}", file.display().to_string());
         for membership in [Membership::New, Membership::Planned(plan.clone())] {
-            let error = found(begun(membership), &config("")).unwrap_err().to_string();
+            let error = establish_membership(begun(membership), &config("")).unwrap_err().to_string();
             assert!(error.contains("--peers or --join"), "{error}");
         }
         for (peers, own) in [(["127.0.0.1:7101", "127.0.0.1:7103"], 1), (["127.0.0.1:7101", "127.0.0.1:7102"], 0)] {
             let text = format!("{secret}\npeers = {peers:?}\npeer_listen = {:?}", peers[own]);
-            let error = found(begun(Membership::Planned(plan.clone())), &config(&text)).unwrap_err().to_string();
+            let error =
+                establish_membership(begun(Membership::Planned(plan.clone())), &config(&text)).unwrap_err().to_string();
             assert!(error.contains("127.0.0.1:7101,127.0.0.1:7102, this node being 127.0.0.1:7102"), "{error}");
         }
     }

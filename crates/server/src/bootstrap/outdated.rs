@@ -23,7 +23,7 @@ use dstore_node::{Administer, Remove, RolledBack};
 use dstore_rpc::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::bootstrapped::Founded;
+use super::bootstrapped::Bootstrapped;
 use super::joining::{self, Step, Way};
 use super::place::read_secrets;
 use super::report::Report;
@@ -180,7 +180,7 @@ impl Outdated {
         mut dir: DataDir,
         cluster: ClusterId,
         config: &ClusterConfig,
-    ) -> anyhow::Result<(DataDir, Founded)> {
+    ) -> anyhow::Result<(DataDir, Bootstrapped)> {
         self.check()?;
         let peer_listen = Some(config.peer_listen.clone().map_or_else(|| self.peer_address.parse(), Ok)?);
         let join = self.contacts.iter().filter_map(|address| address.parse().ok()).collect();

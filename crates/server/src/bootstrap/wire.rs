@@ -1,4 +1,4 @@
-//! The messages between founders, and a member's answer to nodes that try to found a cluster in its place.
+//! The messages between founders, and a member's answer to nodes that try to bootstrap a cluster in its place.
 
 use dstore_config::PeerAddress;
 use dstore_config::identity::{Founder, Plan};
@@ -71,12 +71,12 @@ impl Tell {
     }
 }
 
-/// A member's answer to nodes that try to found a cluster.
+/// A member's answer to nodes that try to bootstrap a cluster.
 #[derive(Clone, Debug)]
 pub struct Founders(Tell);
 
 impl Founders {
-    /// Creates the answer for a cluster founded with `plan`.
+    /// Creates the answer for a cluster bootstrapped with `plan`.
     pub fn new(plan: &Plan) -> Founders {
         Founders(Tell::new(&[], 0, Some(plan)))
     }

@@ -1,4 +1,4 @@
-//! A node as a pod of a StatefulSet: it founds, joins and leaves its cluster without an operator.
+//! A node as a pod of a StatefulSet: it bootstraps, joins and leaves its cluster without an operator.
 //!
 //! [`start`] makes the pod a member, and [`supervisor`] runs beside the node until it stops. Their decisions are in [`record`],
 //! [`copies`] and [`repair`], which do no I/O. `docs/internals/kubernetes.md` says why they are safe.
@@ -22,7 +22,7 @@ use dstore_rpc::Identity;
 use self::api::Api;
 pub use self::network::fit_listeners;
 use self::supervisor::Supervisor;
-use crate::bootstrap::Founded;
+use crate::bootstrap::Bootstrapped;
 
 /// See the [module](self).
 pub struct Pod {
@@ -46,21 +46,25 @@ impl Pod {
         Ok(Some(pod))
     }
 
-    /// Founds or joins the cluster, whichever is due, and waits without limit for that. Sets the node's place in `config`.
+    /// Bootstraps or joins the cluster, whichever is due, and waits without limit for that. Sets the node's place in `config`.
     ///
     /// # Errors
     ///
     /// The directory belongs to another cluster or cannot be written, or the cluster refuses the node.
-    pub fn found(&self, mut dir: DataDir, config: &mut Config) -> anyhow::Result<(DataDir, Founded)> {
+    pub fn establish_membership(
+        &self,
+        mut dir: DataDir,
+        config: &mut Config,
+    ) -> anyhow::Result<(DataDir, Bootstrapped)> {
         // The zone comes first: a member that waits for it would be missed.
         if let Some(machine) = self.config.machine() {
             // No other file precedes the directory's identity.
             dir.node_or_new()?;
             config.cluster.place = start::place(&self.api, machine, &dir)?;
         }
-        let (dir, founded) = start::become_member(&self.api, &self.config, dir, &config.cluster)?;
-        self.member.get_or_init(|| founded.identity);
-        Ok((dir, founded))
+        let (dir, bootstrapped) = start::become_member(&self.api, &self.config, dir, &config.cluster)?;
+        self.member.get_or_init(|| bootstrapped.identity);
+        Ok((dir, bootstrapped))
     }
 
     /// The node's loop exists, and is stopped through this mailbox.

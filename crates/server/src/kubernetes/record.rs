@@ -39,7 +39,7 @@ pub(super) enum Step {
     /// Try to swap the record for this one, and read again.
     Write(Record),
     /// Start as one of these founders, which are in the order of their pods.
-    Found(ClusterId, Vec<NodeId>),
+    Bootstrap(ClusterId, Vec<NodeId>),
     Join(ClusterId),
 }
 
@@ -67,7 +67,7 @@ impl Record {
         let nodes = entries.map(|text| node_of(text)).collect::<Result<Vec<_>, _>>()?;
         let (key, own) = (pod_key(pod.ordinal), node_text(pod.node));
         Ok(match self.cluster()? {
-            Some(cluster) if nodes.get(pod.ordinal) == Some(&pod.node) => Step::Found(cluster, nodes),
+            Some(cluster) if nodes.get(pod.ordinal) == Some(&pod.node) => Step::Bootstrap(cluster, nodes),
             _ if pod.ordinal >= pod.replicas => Step::Wait(format!("the StatefulSet has only {} pods", pod.replicas)),
             Some(cluster) => Step::Join(cluster),
             None if self.0.get(&key) != Some(&own) => Step::Write(self.clone().with(&key, own)),
@@ -107,9 +107,9 @@ mod tests {
     /// Any pod may act at any time, with any of its volumes and any belief of `replicas`. That includes every order of starts,
     /// lost volumes, old processes behind a partition, and late writes: a swap succeeds only on the record that it was made from.
     #[test]
-    fn no_order_of_starts_and_lost_volumes_founds_a_second_cluster() {
+    fn no_order_of_starts_and_lost_volumes_bootstraps_a_second_cluster() {
         let volumes = (0..4).flat_map(|ordinal| [1, 2].map(|volume| (ordinal, 10 * ordinal as u64 + volume)));
-        let (mut seen, mut next, mut founded) = (BTreeSet::new(), vec![Record::default()], 0);
+        let (mut seen, mut next, mut bootstrapped) = (BTreeSet::new(), vec![Record::default()], 0);
         while let Some(record) = next.pop() {
             let (cluster, mut founders, mut plans) = (record.cluster().unwrap(), BTreeSet::new(), BTreeSet::new());
             for ((ordinal, node), replicas) in volumes.clone().flat_map(|volume| (0..=4).map(move |n| (volume, n))) {
@@ -120,7 +120,7 @@ mod tests {
                         next.extend(seen.insert(new.clone()).then_some(new));
                     }
                     Step::Join(joined) => assert_eq!(Some(joined), cluster),
-                    Step::Found(id, plan) => {
+                    Step::Bootstrap(id, plan) => {
                         assert_eq!(Some(id), cluster);
                         founders.insert(NodeId(node));
                         plans.insert(plan);
@@ -129,10 +129,10 @@ mod tests {
             }
             if cluster.is_some() {
                 assert_eq!(plans, BTreeSet::from([Vec::from_iter(founders)]), "exactly the founders found");
-                founded += 1;
+                bootstrapped += 1;
             }
         }
-        assert_eq!(founded, 2 + 4 * 2 + 8 * 5);
+        assert_eq!(bootstrapped, 2 + 4 * 2 + 8 * 5);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use dstore_rpc::{ClusterId, NodeId};
 
 use super::api::{Api, ApiError};
 use super::record::{Newcomer, Record, Step};
-use crate::bootstrap::{self, Founded, Report};
+use crate::bootstrap::{self, Bootstrapped, Report};
 
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
@@ -26,7 +26,7 @@ pub(super) fn become_member(
     pod: &PodConfig,
     mut dir: DataDir,
     config: &ClusterConfig,
-) -> anyhow::Result<(DataDir, Founded)> {
+) -> anyhow::Result<(DataDir, Bootstrapped)> {
     bootstrap::set_aside_if_lost(&mut dir)?;
     match dir.identity().map(|identity| identity.membership.clone()) {
         Some(Membership::Member(Plan { cluster, .. }) | Membership::Joined(Plan { cluster, .. })) => {
@@ -34,11 +34,11 @@ pub(super) fn become_member(
                 Err(error) if error.is::<ApiError>() => tracing::warn!("starting as a member all the same: {error}"),
                 other => other?,
             }
-            return bootstrap::found(dir, config);
+            return bootstrap::establish_membership(dir, config);
         }
         Some(Membership::Expected(cluster)) => return join(api, pod, dir, config, cluster),
         Some(Membership::Planned(_) | Membership::Recovering(_) | Membership::Restoring) => {
-            return bootstrap::found(dir, config);
+            return bootstrap::establish_membership(dir, config);
         }
         Some(Membership::Removed(cluster)) => {
             tracing::info!("this volume's node has left cluster {cluster}: deleting its data, to join as a new node");
@@ -54,12 +54,12 @@ pub(super) fn become_member(
             Ok(Step::Write(_)) => continue,
             Ok(Step::Wait(why)) => report.say(why),
             Err(error) => report.say(format!("{error:#}")),
-            Ok(Step::Found(cluster, nodes)) => {
+            Ok(Step::Bootstrap(cluster, nodes)) => {
                 tracing::info!("founded cluster {cluster} with {} nodes", nodes.len());
                 let founder = |(ordinal, node)| Founder { node, address: pod.address(ordinal).to_string() };
                 let plan = Plan { cluster, founders: nodes.into_iter().enumerate().map(founder).collect() };
                 dir.set_identity(Identity { node, membership: Membership::Member(plan) })?;
-                return bootstrap::found(dir, config);
+                return bootstrap::establish_membership(dir, config);
             }
             Ok(Step::Join(cluster)) => {
                 // The cluster may have taken in the id of an interrupted start, and removed it since.
@@ -93,7 +93,7 @@ fn join(
     dir: DataDir,
     config: &ClusterConfig,
     cluster: ClusterId,
-) -> anyhow::Result<(DataDir, Founded)> {
+) -> anyhow::Result<(DataDir, Bootstrapped)> {
     let name = api.record_name();
     tracing::info!(
         "joining cluster {cluster}. If all its volumes are gone and you want an empty cluster, delete the ConfigMap {name}, \

@@ -1,4 +1,4 @@
-//! Foundings in memory: with any order, message loss and crashes; and foundings that must fail.
+//! Bootstraps in memory: with any order, message loss and crashes; and bootstraps that must fail.
 
 use super::*;
 
@@ -32,7 +32,7 @@ fn member(cluster: u128) -> Heard {
 const FRESH: ClusterId = ClusterId(77);
 
 #[test]
-fn the_first_plans_when_all_have_answered_and_founds_when_all_hold_the_plan() {
+fn the_first_plans_when_all_have_answered_and_bootstraps_when_all_hold_the_plan() {
     let mut first = agreement(0, 1, None);
     assert_eq!(first.begin(FRESH), Step::Wait);
     assert_eq!(first.handle(1, says(2, None), FRESH), Ok(Step::Wait));
@@ -47,7 +47,7 @@ fn the_first_plans_when_all_have_answered_and_founds_when_all_hold_the_plan() {
         Ok(Step::Wait),
         "it holds the plan all the same"
     );
-    assert_eq!(first.handle(2, says(3, Some(planned.clone())), FRESH), Ok(Step::Found(planned)));
+    assert_eq!(first.handle(2, says(3, Some(planned.clone())), FRESH), Ok(Step::Bootstrap(planned)));
     assert_eq!(first.missing(), None);
 }
 
@@ -59,7 +59,7 @@ fn the_others_take_the_plan_over_and_believe_a_member() {
     assert_eq!(second.handle(0, says(1, None), FRESH), Ok(Step::Wait));
     assert_eq!(second.handle(0, says(1, Some(planned.clone())), FRESH), Ok(Step::Write(planned.clone())));
     assert_eq!(second.handle_written(planned.clone()), Step::Wait);
-    assert_eq!(second.handle(2, member(9), FRESH), Ok(Step::Found(planned)));
+    assert_eq!(second.handle(2, member(9), FRESH), Ok(Step::Bootstrap(planned)));
 }
 
 #[test]
@@ -67,11 +67,11 @@ fn a_cluster_of_one_peer_has_nobody_to_wait_for() {
     let mut alone = Agreement::new(addresses(1), 0, NodeId(1), None);
     let planned = plan(FRESH.0, &[1]);
     assert_eq!(alone.begin(FRESH), Step::Write(planned.clone()));
-    assert_eq!(alone.handle_written(planned.clone()), Step::Found(planned));
+    assert_eq!(alone.handle_written(planned.clone()), Step::Bootstrap(planned));
 }
 
 #[test]
-fn a_new_node_among_members_founds_nothing() {
+fn a_new_node_among_members_bootstraps_nothing() {
     let told = |heard: Heard| agreement(1, 20, None).handle(0, heard, FRESH).unwrap_err().to_string();
     let lost = told(Heard::Member { cluster: ClusterId(9), founders: plan(9, &[1, 2, 3]).founders });
     for part in ["10.0.0.2:7101 was node 0000000000000002 of cluster 00000000000000000000000000000009", "removed"] {
@@ -87,9 +87,9 @@ fn a_new_node_among_members_founds_nothing() {
 }
 
 #[test]
-fn a_disk_lost_between_plan_and_founding_is_noticed_on_both_sides() {
+fn a_disk_lost_between_plan_and_bootstrap_is_noticed_on_both_sides() {
     let planned = plan(9, &[1, 2, 3]);
-    let replaced = |result: Result<Step, FoundingError>| {
+    let replaced = |result: Result<Step, BootstrapError>| {
         let text = result.unwrap_err().to_string();
         assert!(text.contains("10.0.0.2:7101 stands in the plan") && text.contains("0000000000000014"), "{text}");
     };
@@ -101,10 +101,10 @@ fn a_disk_lost_between_plan_and_founding_is_noticed_on_both_sides() {
 fn two_plans_and_two_clusters_do_not_mix() {
     let ours = plan(9, &[1, 2, 3]);
     let mut node = agreement(1, 2, Some(ours));
-    let other = FoundingError::OtherPlan { peer: addresses(3)[2].clone() };
+    let other = BootstrapError::OtherPlan { peer: addresses(3)[2].clone() };
     assert_eq!(node.handle(2, says(3, Some(plan(10, &[1, 2, 3]))), FRESH), Err(other));
     let error = node.handle(2, member(10), FRESH).unwrap_err();
-    assert!(matches!(error, FoundingError::Foreign { theirs: ClusterId(10), .. }), "{error}");
+    assert!(matches!(error, BootstrapError::Foreign { theirs: ClusterId(10), .. }), "{error}");
 }
 
 #[test]
@@ -138,7 +138,7 @@ impl Choices {
 }
 
 /// Nodes poll each other in any order, answers are lost, and nodes crash and restart from their disks.
-fn random_founding(seed: u64) {
+fn random_bootstrap(seed: u64) {
     let choices = &mut Choices(seed);
     let count = 2 + choices.below(4);
     let peers = addresses(count);
@@ -149,7 +149,7 @@ fn random_founding(seed: u64) {
     let mut asked = 0;
     while disks.iter().any(|disk| !disk.member) {
         asked += 1;
-        assert!(asked < 100_000, "seed {seed}: the founding does not end");
+        assert!(asked < 100_000, "seed {seed}: the bootstrap does not end");
         let asker = choices.below(count);
         if disks[asker].member {
             continue;
@@ -175,7 +175,7 @@ fn random_founding(seed: u64) {
             }
             step = running[asker].handle_written(plan);
         }
-        if let Step::Found(plan) = step {
+        if let Step::Bootstrap(plan) = step {
             assert!(
                 disks.iter().all(|disk| disk.plan.as_ref() == Some(&plan)),
                 "seed {seed}: not everybody holds the plan"
@@ -186,9 +186,9 @@ fn random_founding(seed: u64) {
 }
 
 #[test]
-fn every_founding_ends_with_one_cluster_whatever_is_lost_and_whoever_crashes() {
-    match std::env::var("FOUNDING_SEED") {
-        Ok(seed) => random_founding(seed.parse().unwrap()),
-        Err(_) => (0..2000).for_each(random_founding),
+fn every_bootstrap_ends_with_one_cluster_whatever_is_lost_and_whoever_crashes() {
+    match std::env::var("BOOTSTRAP_SEED") {
+        Ok(seed) => random_bootstrap(seed.parse().unwrap()),
+        Err(_) => (0..2000).for_each(random_bootstrap),
     }
 }
