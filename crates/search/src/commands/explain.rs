@@ -18,7 +18,7 @@ use crate::tokenizer::{Pattern, PatternKind};
 ///
 /// # Errors
 ///
-/// As FT.SEARCH.
+/// If the query or an option is invalid, or if the work or memory budget runs out.
 pub fn explain(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -32,7 +32,7 @@ pub fn explain(
 ///
 /// # Errors
 ///
-/// As FT.SEARCH.
+/// If the query or an option is invalid, or if the work or memory budget runs out.
 pub fn explain_cli(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -105,7 +105,7 @@ impl Printer<'_> {
         Ok(())
     }
 
-    /// The first line of a node.
+    /// Formats the first output line of a query node: its operator or its term.
     fn heading(&self, node: &Node) -> String {
         let name = |field: &usize| excerpt(&self.index.schema.fields[*field].name);
         let text = match &node.condition {

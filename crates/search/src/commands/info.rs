@@ -1,4 +1,4 @@
-//! FT.INFO and FT.TAGVALS: what an index contains.
+//! FT.INFO and FT.TAGVALS: an index's definition and statistics, and the distinct values of a TAG field.
 //!
 //! Clients read FT.INFO partly by position, so it has Redis's entries in Redis's order. Figures about Redis's own structures are zero.
 
@@ -22,9 +22,9 @@ type Entry = (&'static str, Reply);
 
 /// FT.INFO reports `indexing` only above this many unscanned documents. Clients wait on that flag, but results are always complete, so waiting pays
 /// only for a large backlog.
-const AWAITED_DOCUMENTS_MIN: u64 = 1000;
+const REPORTED_BACKLOG_MIN: u64 = 1000;
 
-const SIZES: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
+const SIZE_STATS: &str = "offset_vectors_sz_mb doc_table_size_mb sortable_values_size_mb key_table_size_mb tag_overhead_sz_mb \
     text_overhead_sz_mb total_index_memory_sz_mb geoshapes_sz_mb records_per_doc_avg bytes_per_record_avg offsets_per_term_avg \
     offset_bits_per_record_avg";
 const GC_STATS: &str = "bytes_collected total_ms_run total_cycles average_cycle_time_ms last_run_time_ms gc_numeric_trees_missed gc_blocks_denied";
@@ -69,7 +69,7 @@ impl Failures {
 
 /// The statistics of an index for FT.INFO: document count, size, failures and backlog.
 #[derive(prost::Message)]
-pub(crate) struct Census {
+pub(crate) struct IndexStats {
     #[prost(int64, tag = 1)]
     count: i64,
     #[prost(message, required, tag = 2)]
@@ -79,7 +79,7 @@ pub(crate) struct Census {
     /// The size of the segments, prorated by their share of live, indexed rows.
     #[prost(uint64, tag = 4)]
     bytes: u64,
-    /// `changed` and `unscanned` are the counts of [`Backlog`].
+    /// `changed` and `unscanned` count the documents that wait to be indexed, as in [`Backlog`].
     #[prost(uint64, tag = 5)]
     changed: u64,
     #[prost(uint64, tag = 6)]
@@ -89,39 +89,41 @@ pub(crate) struct Census {
     oversized: Failures,
 }
 
-impl Census {
-    pub(crate) fn take(index: &IndexDefinition, documents: &dyn Documents) -> Result<Census, Error> {
-        let mut census =
-            Census { field_failures: vec![Failures::default(); index.schema.fields.len()], ..Census::default() };
+impl IndexStats {
+    pub(crate) fn collect(index: &IndexDefinition, documents: &dyn Documents) -> Result<IndexStats, Error> {
+        let mut stats = IndexStats {
+            field_failures: vec![Failures::default(); index.schema.fields.len()],
+            ..IndexStats::default()
+        };
         for segment in documents.segments()? {
             let (listed, stored) = (segment.listed(documents)?.len(), segment.stored());
-            census.count += listed as i64;
-            census.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
+            stats.count += listed as i64;
+            stats.bytes += stored.tables.bytes * listed / u64::from(stored.rows.max(1));
             let exceeding = segment.marked(TermKind::Failed, ALL_FIELDS, documents)?;
             if let Some(last) = exceeding.max() {
                 let mut keys = segment.column(KEYS, documents)?;
-                census.failures.add(Failures::new(exceeding.len() as i64, keys.get(last)?, EXCEEDS_LIMITS));
+                stats.failures.add(Failures::new(exceeding.len() as i64, keys.get(last)?, EXCEEDS_LIMITS));
             }
             for field in 0..index.schema.fields.len() {
                 let failed = segment.marked(TermKind::Failed, field, documents)?;
                 if let Some(last) = failed.max() {
-                    let mut add = |document: Document<'_>| census.add(index, document, failed.len() as i64, documents);
+                    let mut add = |document: Document<'_>| stats.add(index, document, failed.len() as i64, documents);
                     documents.load(segment.column(KEYS, documents)?.get(last)?, &mut add)?;
                 }
             }
         }
-        documents.visit(&mut |document| census.add(index, document, 1, documents))?;
+        documents.visit(&mut |document| stats.add(index, document, 1, documents))?;
         let Backlog { changed, unscanned } = documents.backlog();
-        census.changed = changed as u64;
-        census.unscanned = unscanned as u64;
+        stats.changed = changed as u64;
+        stats.unscanned = unscanned as u64;
         for other in listed_elsewhere(documents)? {
-            census.join(Census::decode(other).map_err(|_| damaged())?);
+            stats.merge(IndexStats::decode(other).map_err(|_| damaged())?);
         }
-        Ok(census)
+        Ok(stats)
     }
 
     /// Adds the statistics of another range. Its figures are capped, so that no sum overflows.
-    fn join(&mut self, other: Census) {
+    fn merge(&mut self, other: IndexStats) {
         const FIGURE_MAX: u64 = 1 << 44;
         self.count += other.count.clamp(0, FIGURE_MAX as i64);
         self.bytes += other.bytes.min(FIGURE_MAX);
@@ -134,7 +136,7 @@ impl Census {
         }
     }
 
-    /// Adds `count` documents like this one.
+    /// Classifies `document` as indexed, filtered out or failed, and counts that outcome `count` times.
     fn add(
         &mut self,
         index: &IndexDefinition,
@@ -161,11 +163,11 @@ impl Census {
     }
 }
 
-/// FT.INFO.
+/// FT.INFO: the index's definition and statistics.
 ///
 /// # Errors
 ///
-/// If the budget runs out.
+/// If the work or memory budget runs out.
 pub fn info(
     index: &IndexDefinition,
     _args: &[Bytes],
@@ -174,10 +176,10 @@ pub fn info(
 ) -> Result<Reply, Error> {
     let IndexDefinition { schema, options, .. } = index;
     documents.spend(1000 * schema.fields.len())?;
-    let Census { count, failures, field_failures, bytes, changed, unscanned, oversized } =
-        Census::take(index, documents)?;
+    let IndexStats { count, failures, field_failures, bytes, changed, unscanned, oversized } =
+        IndexStats::collect(index, documents)?;
 
-    let awaited = if unscanned > AWAITED_DOCUMENTS_MIN { unscanned as f64 } else { 0.0 };
+    let awaited = if unscanned > REPORTED_BACKLOG_MIN { unscanned as f64 } else { 0.0 };
     let integers = |names: &'static str| names.split(' ').map(|name| (name, Reply::Integer(0)));
     let doubles = |names: &'static str| names.split(' ').map(|name| (name, Reply::Double(0.0)));
     let index_options = flags([
@@ -197,7 +199,7 @@ pub fn info(
     ];
     let size = ("inverted_sz_mb", Reply::Double(bytes as f64 / f64::from(1 << 20)));
     entries.extend(integers("num_terms num_records").chain([size]).chain(doubles("vector_index_sz_mb")));
-    entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZES)));
+    entries.extend(integers("total_inverted_index_blocks").chain(doubles(SIZE_STATS)));
     entries.push(("hash_indexing_failures", Reply::Integer(failures.count)));
     entries.extend(doubles("total_indexing_time").chain([("indexing", Reply::Integer((awaited > 0.0).into()))]));
     entries.push(("percent_indexed", Reply::Double(1.0 - awaited / awaited.max(count.max(1) as f64))));
@@ -289,11 +291,11 @@ fn attribute(field: &Field, protocol: ProtocolVersion) -> Reply {
     }
 }
 
-/// FT.TAGVALS.
+/// FT.TAGVALS: the distinct values of a TAG field.
 ///
 /// # Errors
 ///
-/// If the argument names no TAG field, or if the budget ends.
+/// If the argument names no TAG field, or if the work or memory budget runs out.
 pub fn tag_values(
     index: &IndexDefinition,
     args: &[Bytes],

@@ -17,22 +17,22 @@ use crate::tokenizer::Language;
 /// The parsed arguments of FT.ADD.
 #[derive(Debug, Default)]
 pub struct Addition {
-    /// REPLACE: the hash may exist.
+    /// REPLACE: an existing document may be overwritten.
     pub replaces: bool,
     /// PARTIAL: the hash keeps its other fields.
     pub is_partial: bool,
-    /// NOCREATE.
+    /// NOCREATE: the document must exist already.
     pub must_exist: bool,
-    /// Names and values, also those of the score, language and payload.
+    /// The hash's field-value pairs, including the fields that store the score, language and payload.
     pub fields: Vec<[Bytes; 2]>,
 }
 
 impl Addition {
-    /// Reads the arguments behind the key.
+    /// Parses the arguments of FT.ADD that follow the document's key.
     ///
     /// # Errors
     ///
-    /// If they are invalid, or if the index has no field for one of them.
+    /// If an argument is invalid, or if the index has no field to store the given score, language or payload.
     pub fn parse(index: &IndexDefinition, args: &[Bytes]) -> Result<Addition, Error> {
         if index.source() != Source::Hash {
             return refuse("FT.ADD needs an index of hashes");
@@ -84,7 +84,7 @@ impl Addition {
 ///
 /// # Errors
 ///
-/// If the budget runs out.
+/// If the work or memory budget runs out.
 pub fn indexed_fields(index: &IndexDefinition, key: &[u8], documents: &dyn Documents) -> Result<Reply, Error> {
     let (mut reply, mut is_indexed) = (Reply::Null, false);
     documents.load(key, &mut |document| {

@@ -1,4 +1,7 @@
 //! The commands that read an index. Each parses its arguments, executes its query and builds its reply. No other stage imports them.
+//!
+//! A *range* is a shard of the key space, with its own segments. Every command charges its work (`spend`) and its memory (`hold`) to a `Budget`,
+//! which can abort it.
 
 pub(crate) mod aggregate;
 pub(crate) mod explain;

@@ -15,19 +15,19 @@ use crate::error::{Error, refuse};
 use crate::index::IndexDefinition;
 use crate::segment::{Pages, Segment, SegmentCache};
 
-/// FT.PROFILE, in the shape of Redis 8.
+/// FT.PROFILE, with Redis 8's reply format.
 ///
 /// # Errors
 ///
-/// As the command that it runs.
+/// If the arguments are invalid, or the profiled command fails.
 pub fn profile(
     index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    let (id, args) = profiled(args)?;
-    let counted = Counted::new(documents);
+    let (id, args) = profiled_command(args)?;
+    let counted = ProfiledDocuments::new(documents);
     let command = match id {
         CommandId::FtSearch => crate::commands::search::search,
         CommandId::FtHybrid if hybrid::hybrid_cursor_options(args).is_none() => hybrid::hybrid,
@@ -63,7 +63,7 @@ pub fn profile(
 }
 
 /// The command that FT.PROFILE runs, with its arguments.
-pub(crate) fn profiled(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
+pub(crate) fn profiled_command(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
     let mut args = Arguments::new(args);
     let command = if args.accept("SEARCH") {
         CommandId::FtSearch
@@ -79,7 +79,7 @@ pub(crate) fn profiled(args: &[Bytes]) -> Result<(CommandId, &[Bytes]), Error> {
 }
 
 /// Counts the documents that a command reads.
-pub(crate) struct Counted<'a> {
+pub(crate) struct ProfiledDocuments<'a> {
     documents: &'a dyn Documents,
     visited: Cell<i64>,
     loaded: Cell<i64>,
@@ -89,10 +89,10 @@ pub(crate) struct Counted<'a> {
     other_vectors: Cell<Option<VectorWork>>,
 }
 
-impl<'a> Counted<'a> {
-    pub(crate) fn new(documents: &'a dyn Documents) -> Counted<'a> {
+impl<'a> ProfiledDocuments<'a> {
+    pub(crate) fn new(documents: &'a dyn Documents) -> ProfiledDocuments<'a> {
         let (visited, loaded, other_segments, vectors, other_vectors) = Default::default();
-        Counted { documents, visited, loaded, other_segments, vectors, other_vectors }
+        ProfiledDocuments { documents, visited, loaded, other_segments, vectors, other_vectors }
     }
 
     /// The vector search counters, summed over all nodes.
@@ -101,7 +101,7 @@ impl<'a> Counted<'a> {
     }
 }
 
-impl Budget for Counted<'_> {
+impl Budget for ProfiledDocuments<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         self.documents.spend(work)
     }
@@ -115,7 +115,7 @@ impl Budget for Counted<'_> {
     }
 }
 
-impl Pages for Counted<'_> {
+impl Pages for ProfiledDocuments<'_> {
     fn cache(&self) -> &SegmentCache {
         self.documents.cache()
     }
@@ -125,7 +125,7 @@ impl Pages for Counted<'_> {
     }
 }
 
-impl Documents for Counted<'_> {
+impl Documents for ProfiledDocuments<'_> {
     fn segments(&self) -> Result<&[Segment], Error> {
         self.documents.segments()
     }

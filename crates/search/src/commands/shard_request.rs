@@ -12,27 +12,27 @@ use crate::error::{Error, refuse};
 use crate::execute::{indexed_keys, list_matches};
 use crate::index::IndexDefinition;
 
-/// Computes a command's partial result over `documents`. Their scoring statistics go to [`Documents::exchange`]; `has_sums` says whether that call
-/// returns the statistics of the whole index.
+/// Computes a command's partial result over `documents`. Their scoring statistics go to [`Documents::exchange`];
+/// `has_global_stats` says whether that call returns the statistics of the whole index.
 ///
 /// # Errors
 ///
-/// As the command itself.
+/// If the command reads no index, if its arguments are invalid, or if the work or memory budget runs out.
 pub fn execute_shard_request(
     command: CommandId,
     index: &IndexDefinition,
     args: &[Bytes],
-    has_sums: bool,
+    has_global_stats: bool,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     if command == CommandId::FtProfile {
-        let ((command, args), counted) = (profile::profiled(args)?, profile::Counted::new(documents));
-        let partial_result = execute_shard_request(command, index, args, has_sums, &counted)?;
+        let ((command, args), counted) = (profile::profiled_command(args)?, profile::ProfiledDocuments::new(documents));
+        let partial_result = execute_shard_request(command, index, args, has_global_stats, &counted)?;
         return Ok(PartialResult { vectors: counted.vectors(), ..partial_result });
     }
     let partial_result = match command {
-        CommandId::FtSearch => search::shortlist(index, args, has_sums, documents)?,
-        CommandId::FtHybrid => hybrid::shortlist(index, args, has_sums, documents)?,
+        CommandId::FtSearch => search::shard_top_keys(index, args, has_global_stats, documents)?,
+        CommandId::FtHybrid => hybrid::shard_top_keys(index, args, has_global_stats, documents)?,
         CommandId::FtAggregate => {
             let (query, with_scores) = aggregate::query_of(index, args, documents)?;
             list_matches(index, &query, with_scores, documents)?
@@ -40,7 +40,7 @@ pub fn execute_shard_request(
         CommandId::FtSpellCheck => {
             spelling::count_similar(index, args, documents).map(|()| PartialResult::default())?
         }
-        CommandId::FtInfo => PartialResult::of([info::Census::take(index, documents)?.encode_to_vec().into()]),
+        CommandId::FtInfo => PartialResult::of([info::IndexStats::collect(index, documents)?.encode_to_vec().into()]),
         CommandId::FtTagVals => PartialResult::of(info::tags(index, args, documents)?),
         CommandId::FtDrop | CommandId::FtDropIndex => PartialResult::of(indexed_keys(index, documents)?),
         _ => return refuse("ERR the command reads no index"),

@@ -1,4 +1,4 @@
-//! FT.SPELLCHECK: for each word of a query that no document has, the similar words that documents have.
+//! FT.SPELLCHECK: for each query term that is not in the index, suggests indexed terms within an edit distance.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::tokenizer::{PATTERN_BYTES_MAX, PatternKind, SOUND_MARK, STEM_MARK, SY
 ///
 /// # Errors
 ///
-/// If the query or an option is invalid, or if the budget ends.
+/// If the query or an option is invalid, or if the work or memory budget runs out.
 pub fn spell_check(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -64,7 +64,7 @@ pub fn spell_check(
     })
 }
 
-/// The remote half of FT.SPELLCHECK: passes the document frequencies of similar words to [`Documents::exchange`].
+/// FT.SPELLCHECK on a remote shard: passes the document frequencies of similar words to [`Documents::exchange`].
 pub(crate) fn count_similar(index: &IndexDefinition, args: &[Bytes], documents: &dyn Documents) -> Result<(), Error> {
     let skip_terms = |args: &mut Arguments<'_>| {
         let (_operation, _dictionary) = (args.next(), args.next());
@@ -74,7 +74,7 @@ pub(crate) fn count_similar(index: &IndexDefinition, args: &[Bytes], documents: 
     count_terms(index, &query, documents).map(drop)
 }
 
-/// The query with each of its words made fuzzy, and the probes of these words. `take_terms` reads what follows TERMS.
+/// Parses the query and makes its exact terms fuzzy. Also returns these terms' indexes in the query. `take_terms` parses a TERMS clause.
 fn fuzzy_query(
     index: &IndexDefinition,
     args: &[Bytes],

@@ -1,11 +1,11 @@
-//! The reducer COLLECT: some properties of the best rows of each group.
+//! The reducer COLLECT: lists selected fields of each group's top rows, like a `top_hits` aggregation.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
 use super::columns::Columns;
-use super::request::bare;
+use super::request::strip_at_sign;
 use super::row::{Row, Slot};
 use super::sort::{Direction, Sorter, Window, parse_order};
 use crate::arguments::Arguments;
@@ -43,7 +43,7 @@ impl Collect {
             }
         }
         if let Some(names) = names.filter(|&names| names != ["*"]) {
-            for name in names.iter().map(bare) {
+            for name in names.iter().map(strip_at_sign) {
                 let slot = columns.require(&name, "not present in document or pipeline")?;
                 collect.fields.push((name, slot));
             }
@@ -56,20 +56,20 @@ impl Collect {
         Ok(collect)
     }
 
-    pub(super) fn start(&self) -> Collected<'_> {
+    pub(super) fn start(&self) -> CollectState<'_> {
         // With DISTINCT all rows are kept, since any number of duplicates may precede the LIMIT window.
         let count = if self.is_distinct { usize::MAX } else { self.window.end() };
-        Collected { collect: self, sorter: Sorter::new(&self.order, Window { offset: 0, count }) }
+        CollectState { collect: self, sorter: Sorter::new(&self.order, Window { offset: 0, count }) }
     }
 }
 
-/// The entries of one group so far. Each is a row with one map.
-pub(super) struct Collected<'p> {
+/// COLLECT's state for one group: its top entries so far. Each entry is a one-slot row that holds a map of the selected fields.
+pub(super) struct CollectState<'p> {
     collect: &'p Collect,
     sorter: Sorter<'p>,
 }
 
-impl Collected<'_> {
+impl CollectState<'_> {
     pub(super) fn add(&mut self, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
         let entry = Value::Map(row.project(&self.collect.fields, &Scope::new(budget))?);
         self.sorter.push(self.sorter.keys_of(row), Row::from(vec![entry]), budget)

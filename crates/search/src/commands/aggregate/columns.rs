@@ -1,4 +1,4 @@
-//! [`Columns`]: the properties that rows have at one point of the pipeline, and their slots.
+//! [`Columns`]: the row layout at one step of an aggregation. It maps each property (a named value) to its slot (an index in the row).
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(super) struct Columns<'s> {
     /// The properties that hold the normalized value of a SORTABLE field. A LOAD replaces it with the document's original value.
     sortables: BTreeMap<Bytes, &'s Field>,
     inputs: Vec<(Slot, Input<'s>)>,
-    /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `Subject::numbers`.
+    /// The named scores of FT.HYBRID, which can be loaded like fields, each with its index in `RowSource::numbers`.
     pub(super) scores: BTreeMap<Bytes, usize>,
     loads_whole_hash: bool,
     /// Whether KNN or SORTBY has ordered the rows.
@@ -85,7 +85,7 @@ impl<'s> Columns<'s> {
     }
 
     /// A sort key that reproduces Redis's default row order, by last write. `None` if the rows are explicitly ordered.
-    pub(super) fn order_of_writes(&mut self) -> Option<(Slot, Direction)> {
+    pub(super) fn write_order_key(&mut self) -> Option<(Slot, Direction)> {
         (!self.is_ordered).then(|| (self.hidden_input(Input::Version), Direction::Ascending))
     }
 
@@ -104,7 +104,7 @@ impl<'s> Columns<'s> {
         self.define_input(name, input);
     }
 
-    /// `LOAD *`.
+    /// Handles `LOAD *`: replies include the whole JSON document, or all fields of the hash.
     pub(super) fn load_all(&mut self) {
         if self.schema.is_some_and(|schema| schema.source == Source::Json) {
             let root = Bytes::from_static(b"$");
@@ -116,7 +116,7 @@ impl<'s> Columns<'s> {
         }
     }
 
-    /// A slot with all fields of the hash, if replies show them.
+    /// Allocates a slot for all fields of the Redis hash, if the request has `LOAD *`.
     pub(super) fn whole_hash(&mut self) -> Option<Slot> {
         self.loads_whole_hash.then(|| self.hidden_input(Input::Hash))
     }
@@ -141,9 +141,9 @@ impl<'s> Columns<'s> {
         Some(self.define_input(name, input))
     }
 
-    /// Like `resolve`, but fails for an unknown property, with a message that ends in `complaint`.
-    pub(super) fn require(&mut self, name: &Bytes, complaint: &str) -> Result<Slot, Error> {
-        self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {complaint}", excerpt(name))), Ok)
+    /// Like `resolve`, but fails for an unknown property, with a message that ends in `error_suffix`.
+    pub(super) fn require(&mut self, name: &Bytes, error_suffix: &str) -> Result<Slot, Error> {
+        self.resolve(name).map_or_else(|| refuse(format!("Property `{}` {error_suffix}", excerpt(name))), Ok)
     }
 
     pub(super) fn resolve_order(&mut self, order: &[(Bytes, Direction)]) -> Result<Vec<(Slot, Direction)>, Error> {

@@ -1,4 +1,4 @@
-//! GROUPBY: one row for each combination of values.
+//! GROUPBY: buckets rows by the values of the group keys, and reduces each bucket to one row.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::columns::Columns;
 use super::reducer::{Accumulator, Reducer};
-use super::request::{Reduce, bare};
+use super::request::{ReduceClause, strip_at_sign};
 use super::row::{Row, Slot};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
 use crate::expression::Value;
 
-/// The memory of a group's entry in the tree.
+/// The estimated memory overhead of one group in the `BTreeMap` of groups.
 const GROUP_BYTES: usize = 128;
 
 /// A GROUPBY clause with its reducers.
@@ -26,20 +26,20 @@ impl Grouping {
     /// Resolves a GROUPBY clause. Also returns its output columns: first the group keys, then the reducers.
     pub(super) fn new<'s>(
         properties: &[Bytes],
-        reducers: &[Reduce<'_>],
+        reducers: &[ReduceClause<'_>],
         columns: &mut Columns<'s>,
         budget: &dyn Budget,
     ) -> Result<(Grouping, Columns<'s>), Error> {
-        let mut of_groups = Columns::default();
+        let mut group_columns = Columns::default();
         let mut define = |name: Bytes| {
-            if of_groups.has(&name) {
+            if group_columns.has(&name) {
                 return refuse(format!("Property `{}` specified more than once", excerpt(&name)));
             }
-            of_groups.define(&name);
+            group_columns.define(&name);
             budget.hold(size_of::<Reducer>() + name.len())
         };
         let mut grouping = Grouping { keys: Vec::new(), reducers: Vec::new() };
-        for name in properties.iter().map(bare) {
+        for name in properties.iter().map(strip_at_sign) {
             let Some(slot) = columns.resolve(&name) else {
                 return refuse(format!("No such property `{}`", excerpt(&name)));
             };
@@ -50,13 +50,13 @@ impl Grouping {
             grouping.reducers.push(Reducer::new(reduce, columns, budget)?);
             define(reduce.name.cloned().unwrap_or_else(|| generated_name(reduce)))?;
         }
-        Ok((grouping, of_groups))
+        Ok((grouping, group_columns))
     }
 }
 
 /// The name that Redis gives to a reducer without AS.
-fn generated_name(reduce: &Reduce<'_>) -> Bytes {
-    let args = reduce.args.iter().map(bare).collect::<Vec<_>>().join(&b',');
+fn generated_name(reduce: &ReduceClause<'_>) -> Bytes {
+    let args = reduce.args.iter().map(strip_at_sign).collect::<Vec<_>>().join(&b',');
     [b"__generated_alias", &reduce.function[..], &args].concat().to_ascii_lowercase().into()
 }
 

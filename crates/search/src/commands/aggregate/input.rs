@@ -1,4 +1,4 @@
-//! Makes the row of a matching document.
+//! Converts a matching document to an input row of the aggregation pipeline.
 //!
 //! Every value that any step needs is read here, wherever its LOAD appears in the pipeline. So no document stays in memory.
 
@@ -20,26 +20,26 @@ const MATCHED_TERMS_MAX: usize = 100;
 /// Where the value of a slot comes from.
 pub(super) enum Input<'s> {
     Key,
-    /// A text that sorts like the version of the last write.
+    /// The document's write version as fixed-width hex, so that it sorts in write order.
     Version,
     Score,
     MatchedTerms,
-    /// A distance or score, by its index in `Subject::numbers`.
+    /// A distance or score, by its index in `RowSource::numbers`.
     Number(usize),
     /// A field of the schema.
     Field(&'s Field),
     /// A field of the schema whose numeric value keeps its original text, as after `LOAD *`.
     Verbatim(&'s Field),
-    /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF.
+    /// A SORTABLE field that is not loaded. It is in lower case, unless the field is UNF (unnormalized).
     Sortable(&'s Field),
-    /// A field or path outside the schema.
+    /// A hash field or JSONPath that the schema does not declare.
     Other(Locator),
     /// All fields of a hash, as a map.
     Hash,
 }
 
 /// The source of a row: a matching document with its distances or scores.
-pub(super) struct Subject<'a> {
+pub(super) struct RowSource<'a> {
     pub(super) document: Document<'a>,
     /// The vector distances of a query, or the scores of FT.HYBRID.
     pub(super) numbers: &'a [Option<f64>],
@@ -64,7 +64,7 @@ pub(super) fn fields_of(inputs: &[(Slot, Input<'_>)]) -> Fields {
 /// Builds the row for a document, and charges its memory to `budget`.
 pub(super) fn read_row(
     inputs: &[(Slot, Input<'_>)],
-    subject: &Subject<'_>,
+    source: &RowSource<'_>,
     dialect: u8,
     budget: &dyn Budget,
 ) -> Result<Row, Error> {
@@ -72,7 +72,7 @@ pub(super) fn read_row(
     let mut row = Row::default();
     // The last slot comes first, so that the row grows once.
     for (slot, input) in inputs.iter().rev() {
-        if let Some(value) = input.read(subject, dialect, budget)? {
+        if let Some(value) = input.read(source, dialect, budget)? {
             row.set(*slot, value.held(budget)?);
         }
     }
@@ -80,8 +80,8 @@ pub(super) fn read_row(
 }
 
 impl Input<'_> {
-    fn read(&self, subject: &Subject<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
-        let &Subject { document, numbers, found } = subject;
+    fn read(&self, source: &RowSource<'_>, dialect: u8, budget: &dyn Budget) -> Result<Option<Value>, Error> {
+        let &RowSource { document, numbers, found } = source;
         let load = |locator| Value::load(locator, document, dialect, budget);
         Ok(match (self, document.content) {
             (Input::Key, _) => Some(Value::from_text(document.key)),
@@ -96,12 +96,14 @@ impl Input<'_> {
             }
             (Input::Field(field), Content::Json(_)) => load(&field.locator)?,
             (Input::Field(field), Content::Hash(_)) => {
-                load(&field.locator)?.map(|text| number_in(field, &text).unwrap_or(text))
+                load(&field.locator)?.map(|text| numeric_value(field, &text).unwrap_or(text))
             }
-            (Input::Verbatim(field), _) => load(&field.locator)?.map(|value| match (number_in(field, &value), value) {
-                (Some(number), Value::Text(text)) => Value::Printed(Box::new(number), text),
-                (_, value) => value,
-            }),
+            (Input::Verbatim(field), _) => {
+                load(&field.locator)?.map(|value| match (numeric_value(field, &value), value) {
+                    (Some(number), Value::Text(text)) => Value::Printed(Box::new(number), text),
+                    (_, value) => value,
+                })
+            }
             (Input::Sortable(field), _) => sortable(field, document, dialect, budget)?,
             (Input::Other(locator), _) => load(locator)?,
             (Input::Hash, Content::Hash(pairs)) => Some(Value::Map(
@@ -112,7 +114,7 @@ impl Input<'_> {
     }
 }
 
-fn number_in(field: &Field, text: &Value) -> Option<Value> {
+fn numeric_value(field: &Field, text: &Value) -> Option<Value> {
     if matches!(field.kind, Kind::Numeric) { text.to_number().map(Value::Number) } else { None }
 }
 

@@ -4,7 +4,6 @@
 //! up for a row. The pipeline takes one row at a time: only a sort keeps rows, and only its best ones; a grouping keeps one state for each
 //! group and reducer.
 
-mod row_budget;
 mod collect;
 mod columns;
 mod group;
@@ -16,6 +15,7 @@ mod reducer;
 mod reply;
 mod request;
 mod row;
+mod row_budget;
 mod sort;
 #[cfg(test)]
 mod tests;
@@ -25,10 +25,10 @@ use dstore_resp::{ProtocolVersion, Reply};
 
 use pipeline::Pipeline;
 use plan::Plan;
-pub(crate) use ranked::{Ranked, RankedPlan, ScoreNames};
-pub(crate) use reply::of_rows;
+pub(crate) use ranked::{HybridHit, HybridPlan, ScoreNames};
+pub(crate) use reply::rows_reply;
 pub use request::{AGGREGATION_ARGUMENTS_MAX, CursorOptions, GROUPINGS_MAX};
-pub(crate) use request::{Request, check_count};
+pub(crate) use request::{Request, check_argument_count};
 
 use crate::budget::Scope;
 use crate::documents::Documents;
@@ -41,7 +41,7 @@ use crate::query::Query;
 /// [`cursor_options`].
 ///
 /// # Errors
-/// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
+/// If the request is invalid, if an expression fails for any row, or if the work or memory budget runs out.
 pub fn aggregate(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -60,7 +60,7 @@ pub fn cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
     Request::parse(args).ok()?.cursor
 }
 
-/// The query of an aggregation, and whether it needs scores.
+/// Parses the query of FT.AGGREGATE. Also returns whether ADDSCORES asks for scores.
 pub(crate) fn query_of(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -82,13 +82,13 @@ fn run(
     let fields = input::fields_of(&plan.inputs);
     let visited = for_each_match(index, &query, request.adds_scores, &fields, documents, &mut |found| {
         let scope = Scope::new(documents);
-        let subject = input::Subject { document: found.document, numbers: found.distances, found: Some(&found) };
-        pipeline.push(input::read_row(&plan.inputs, &subject, request.options.dialect, &scope)?)?;
-        if pipeline.is_satisfied() { Err(Error::Stopped) } else { Ok(()) }
+        let source = input::RowSource { document: found.document, numbers: found.distances, found: Some(&found) };
+        pipeline.push(input::read_row(&plan.inputs, &source, request.options.dialect, &scope)?)?;
+        if pipeline.limit_reached() { Err(Error::Stopped) } else { Ok(()) }
     });
-    if !pipeline.is_satisfied() {
+    if !pipeline.limit_reached() {
         visited?;
     }
     let (total, rows) = pipeline.finish()?;
-    Ok(of_rows(total, rows, protocol))
+    Ok(rows_reply(total, rows, protocol))
 }

@@ -5,19 +5,19 @@ use std::collections::VecDeque;
 
 use dstore_resp::Reply;
 
-use super::row_budget::{Allowance, ROW_WORK_MAX};
 use super::group::Groups;
-use super::plan::{Formula, Plan, Step};
+use super::plan::{BoundExpression, Plan, Step};
 use super::reply;
 use super::row::{Row, Slot};
+use super::row_budget::{ROW_WORK_MAX, RowBudget};
 use super::sort::{Sorter, Window};
 use crate::budget::{Budget, Scope};
 use crate::error::Error;
 
 /// A pipeline step with its runtime state. The state's memory is charged to the stage's `Scope`.
 enum Stage<'p> {
-    Apply(&'p Formula, Slot),
-    Filter(&'p Formula),
+    Apply(&'p BoundExpression, Slot),
+    Filter(&'p BoundExpression),
     Limit { window: Window, seen: usize },
     Sort(Sorter<'p>, Scope<'p>),
     Group(Groups<'p>, Scope<'p>),
@@ -26,11 +26,11 @@ enum Stage<'p> {
 pub(super) struct Pipeline<'p> {
     plan: &'p Plan<'p>,
     budget: &'p dyn Budget,
-    /// The stages that can still get rows.
+    /// The stages that `finish` has not flushed yet.
     stages: VecDeque<Stage<'p>>,
-    /// The matches so far, or the groups of the last grouping, less the rows that a filter has dropped since.
+    /// The reply's total: the number of matches, or of groups after a GROUPBY, minus the rows that a later FILTER dropped.
     total: usize,
-    is_satisfied: bool,
+    limit_reached: bool,
     output: Vec<Reply>,
 }
 
@@ -43,31 +43,31 @@ impl<'p> Pipeline<'p> {
             Step::Sort(order, window) => Stage::Sort(Sorter::new(order, *window), Scope::new(budget)),
             Step::Group(grouping) => Stage::Group(Groups::new(grouping), Scope::new(budget)),
         });
-        Pipeline { plan, budget, stages: stages.collect(), total: 0, is_satisfied: false, output: Vec::new() }
+        Pipeline { plan, budget, stages: stages.collect(), total: 0, limit_reached: false, output: Vec::new() }
     }
 
-    /// Whether a LIMIT has all its rows, so that further ones change nothing. A row that fails never makes this true.
-    pub(super) fn is_satisfied(&self) -> bool {
-        self.is_satisfied
+    /// Whether a LIMIT has all its rows, so that the search can terminate early. An error in `push` never sets this flag.
+    pub(super) fn limit_reached(&self) -> bool {
+        self.limit_reached
     }
 
-    /// Takes the row of a matching document.
+    /// Feeds the row of a matching document into the first stage.
     pub(super) fn push(&mut self, row: Row) -> Result<(), Error> {
         self.total += 1;
-        self.is_satisfied = self.pass(row)?;
+        self.limit_reached = self.run_stages(row)?;
         Ok(())
     }
 
     /// Sends a row through the stages, until one keeps or drops it. Returns whether it was the last one that a LIMIT needs.
-    fn pass(&mut self, mut row: Row) -> Result<bool, Error> {
+    fn run_stages(&mut self, mut row: Row) -> Result<bool, Error> {
         let scope = Scope::new(self.budget);
-        let allowance = Allowance { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
+        let row_budget = RowBudget { budget: self.budget, work_left: &Cell::new(ROW_WORK_MAX) };
         let mut is_last = false;
         for stage in &mut self.stages {
             match stage {
-                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &allowance)?.held(&scope)?),
+                Stage::Apply(formula, slot) => row.set(*slot, formula.evaluate(&row, &row_budget)?.held(&scope)?),
                 Stage::Filter(formula) => {
-                    if !formula.evaluate(&row, &allowance)?.is_true() {
+                    if !formula.evaluate(&row, &row_budget)?.is_true() {
                         self.total -= 1;
                         return Ok(is_last);
                     }
@@ -81,11 +81,11 @@ impl<'p> Pipeline<'p> {
                 }
                 Stage::Sort(sorter, memory) => return sorter.push(sorter.keys_of(&row), row, memory).map(|()| is_last),
                 Stage::Group(groups, memory) => {
-                    return groups.push(&row, &Allowance { budget: memory, ..allowance }).map(|()| is_last);
+                    return groups.push(&row, &RowBudget { budget: memory, ..row_budget }).map(|()| is_last);
                 }
             }
         }
-        self.output.push(reply::of_row(&row, self.plan, self.budget)?);
+        self.output.push(reply::row_reply(&row, self.plan, self.budget)?);
         Ok(is_last)
     }
 
@@ -94,20 +94,20 @@ impl<'p> Pipeline<'p> {
         while let Some(stage) = self.stages.pop_front() {
             match stage {
                 Stage::Apply(..) | Stage::Filter(_) | Stage::Limit { .. } => {}
-                Stage::Sort(sorter, _memory) => self.pass_all(sorter.into_rows().map(Ok))?,
+                Stage::Sort(sorter, _memory) => self.run_stages_on_all(sorter.into_rows().map(Ok))?,
                 Stage::Group(groups, memory) => {
                     let rows = groups.into_rows(&memory);
                     self.total = rows.len();
-                    self.pass_all(rows)?;
+                    self.run_stages_on_all(rows)?;
                 }
             }
         }
         Ok((self.total, self.output))
     }
 
-    fn pass_all(&mut self, rows: impl Iterator<Item = Result<Row, Error>>) -> Result<(), Error> {
+    fn run_stages_on_all(&mut self, rows: impl Iterator<Item = Result<Row, Error>>) -> Result<(), Error> {
         for row in rows {
-            if self.pass(row?)? {
+            if self.run_stages(row?)? {
                 break;
             }
         }

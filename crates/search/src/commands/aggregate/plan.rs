@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::columns::Columns;
 use super::group::Grouping;
 use super::input::Input;
-use super::request::{Arrangement, Clause, Request};
+use super::request::{Clause, Request, SortLimit};
 use super::row::{Row, Slot};
 use super::sort::{Direction, Window};
 use crate::budget::Budget;
@@ -17,7 +17,7 @@ use crate::schema::Schema;
 /// The work and the memory to parse one byte of an expression or a path, at worst.
 const COST_OF_PARSED_BYTE: usize = 64;
 
-/// The property with the score.
+/// The name under which a row exposes its relevance score.
 pub(super) const SCORE: &[u8] = b"__score";
 
 pub(super) struct Plan<'s> {
@@ -31,25 +31,25 @@ pub(super) struct Plan<'s> {
 }
 
 pub(super) enum Step {
-    Apply(Formula, Slot),
-    Filter(Formula),
+    Apply(BoundExpression, Slot),
+    Filter(BoundExpression),
     Limit(Window),
     Sort(Vec<(Slot, Direction)>, Window),
     Group(Grouping),
 }
 
 /// An expression, with the slot of each of its properties.
-pub(super) struct Formula {
+pub(super) struct BoundExpression {
     expression: Expression,
     slots: Vec<Slot>,
 }
 
-impl Formula {
-    fn new(text: &[u8], columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<Formula, Error> {
-        pay_for_parsing(text, budget)?;
+impl BoundExpression {
+    fn new(text: &[u8], columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<BoundExpression, Error> {
+        charge_parsing(text, budget)?;
         let expression = Expression::parse(text)?;
         let slots = expression.properties.iter().map(|name| columns.require(name, "not loaded nor in pipeline"));
-        Ok(Formula { slots: slots.collect::<Result<_, _>>()?, expression })
+        Ok(BoundExpression { slots: slots.collect::<Result<_, _>>()?, expression })
     }
 
     pub(super) fn evaluate(&self, row: &Row, budget: &dyn Budget) -> Result<Value, Error> {
@@ -57,7 +57,7 @@ impl Formula {
     }
 }
 
-fn pay_for_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
+fn charge_parsing(text: &[u8], budget: &dyn Budget) -> Result<(), Error> {
     // The parsers refuse longer texts at once.
     let cost = COST_OF_PARSED_BYTE * (4 + text.len().min(EXPRESSION_BYTES_MAX));
     budget.spend(cost)?;
@@ -82,7 +82,7 @@ impl<'s> Plan<'s> {
         Plan::with_columns(columns, request, budget)
     }
 
-    /// The plan for rows that begin with these columns.
+    /// Plans the request's clauses for input rows that already have `columns`.
     pub(super) fn with_columns(
         mut columns: Columns<'s>,
         request: &Request<'_>,
@@ -94,23 +94,28 @@ impl<'s> Plan<'s> {
             match clause {
                 Clause::LoadAll => columns.load_all(),
                 Clause::Load { identifier, name } => {
-                    pay_for_parsing(identifier, budget)?;
+                    charge_parsing(identifier, budget)?;
                     columns.load(identifier, name);
                 }
                 Clause::Apply { expression, name } => {
-                    steps.push(Step::Apply(Formula::new(expression, &mut columns, budget)?, columns.define(name)));
+                    steps.push(Step::Apply(
+                        BoundExpression::new(expression, &mut columns, budget)?,
+                        columns.define(name),
+                    ));
                 }
-                Clause::Filter(expression) => steps.push(Step::Filter(Formula::new(expression, &mut columns, budget)?)),
-                Clause::Arrange(Arrangement { order: Some(order), window }) => {
+                Clause::Filter(expression) => {
+                    steps.push(Step::Filter(BoundExpression::new(expression, &mut columns, budget)?))
+                }
+                Clause::SortLimit(SortLimit { order: Some(order), window }) => {
                     columns.is_ordered = true;
-                    steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(Window::OF_SORT)));
+                    steps.push(Step::Sort(columns.resolve_order(order)?, window.unwrap_or(Window::SORT_DEFAULT)));
                 }
-                Clause::Arrange(Arrangement { order: None, window }) => steps.extend(window.map(Step::Limit)),
+                Clause::SortLimit(SortLimit { order: None, window }) => steps.extend(window.map(Step::Limit)),
                 Clause::Group { properties, reducers } => {
-                    let (grouping, of_groups) = Grouping::new(properties, reducers, &mut columns, budget)?;
+                    let (grouping, group_columns) = Grouping::new(properties, reducers, &mut columns, budget)?;
                     steps.push(Step::Group(grouping));
                     inputs.extend(columns.take_inputs());
-                    columns = of_groups;
+                    columns = group_columns;
                 }
             }
         }

@@ -1,10 +1,10 @@
-//! [`RankedPlan`]: runs the steps of an aggregation on the documents that FT.HYBRID has ranked.
+//! [`HybridPlan`]: runs the steps of an aggregation on the documents that FT.HYBRID has ranked.
 
 use bytes::Bytes;
 use dstore_resp::Reply;
 
 use super::columns::Columns;
-use super::input::{Input, Subject, fields_of, read_row};
+use super::input::{Input, RowSource, fields_of, read_row};
 use super::pipeline::Pipeline;
 use super::plan::{Plan, SCORE, Step};
 use super::request::{Clause, Request};
@@ -14,34 +14,34 @@ use crate::error::{Error, excerpt, refuse};
 use crate::expression::KEY;
 use crate::schema::Schema;
 
-/// A document in a ranking.
-pub(crate) struct Ranked<'a> {
+/// A hit of FT.HYBRID, with its fused score.
+pub(crate) struct HybridHit<'a> {
     pub(crate) key: &'a [u8],
     pub(crate) score: f64,
     /// The document's scores in the text and the vector ranking; `None` where it is absent.
-    pub(crate) parts: [Option<f64>; 2],
+    pub(crate) subscores: [Option<f64>; 2],
 }
 
-/// The names that a client has given to the scores of a [`Ranked`].
+/// The names that a client has given to the scores of a [`HybridHit`].
 #[derive(Clone, Copy)]
 pub(crate) struct ScoreNames<'a> {
-    pub(crate) whole: Option<&'a Bytes>,
-    pub(crate) parts: [Option<&'a Bytes>; 2],
+    pub(crate) fused: Option<&'a Bytes>,
+    pub(crate) subscores: [Option<&'a Bytes>; 2],
 }
 
-pub(crate) struct RankedPlan<'s> {
+pub(crate) struct HybridPlan<'s> {
     plan: Plan<'s>,
     dialect: u8,
 }
 
-impl<'s> RankedPlan<'s> {
+impl<'s> HybridPlan<'s> {
     /// Plans the steps. Scores named by YIELD_SCORE_AS are always properties. Without LOAD, so are the key and the fused score.
     pub(crate) fn new(
         schema: &'s Schema,
         request: &Request<'_>,
         names: ScoreNames<'_>,
         budget: &dyn Budget,
-    ) -> Result<RankedPlan<'s>, Error> {
+    ) -> Result<HybridPlan<'s>, Error> {
         let (mut columns, score) = (Columns::of_documents(schema), Bytes::from_static(SCORE));
         columns.is_ordered = true;
         columns.scores.insert(score.clone(), 0);
@@ -49,8 +49,8 @@ impl<'s> RankedPlan<'s> {
         if !loads {
             columns.define_input(&KEY.into(), Input::Key);
         }
-        let whole = names.whole.or((!loads).then_some(&score));
-        for (at, name) in [whole].into_iter().chain(names.parts).enumerate() {
+        let fused = names.fused.or((!loads).then_some(&score));
+        for (at, name) in [fused].into_iter().chain(names.subscores).enumerate() {
             let Some(name) = name else { continue };
             if name != SCORE && schema.field(name).is_some() {
                 return refuse(format!("Property `{}` already exists in schema", excerpt(name)));
@@ -66,31 +66,31 @@ impl<'s> RankedPlan<'s> {
         }
         // Without FILTER or GROUPBY the total is known in advance, so no document after the requested page is read.
         plan.counts_all = plan.steps.iter().any(|step| matches!(step, Step::Filter(_) | Step::Group(_)));
-        Ok(RankedPlan { plan, dialect: request.options.dialect })
+        Ok(HybridPlan { plan, dialect: request.options.dialect })
     }
 
-    /// Returns the total, and a map for each row.
+    /// Runs the pipeline over the ranked hits. Returns the total count, and one reply map for each output row.
     pub(crate) fn run<'r>(
         &self,
-        ranking: impl ExactSizeIterator<Item = Ranked<'r>>,
+        ranking: impl ExactSizeIterator<Item = HybridHit<'r>>,
         documents: &dyn Documents,
     ) -> Result<(usize, Vec<Reply>), Error> {
         let (plan, count) = (&self.plan, ranking.len());
         let needs_content = plan.inputs.iter().any(|(_, input)| !matches!(input, Input::Key | Input::Number(_)));
         let fields = fields_of(&plan.inputs);
         let mut pipeline = Pipeline::new(plan, documents);
-        for Ranked { key, score, parts: [first, second] } in ranking {
+        for HybridHit { key, score, subscores: [first, second] } in ranking {
             let mut push = |document: Document<'_>| {
-                let subject = Subject { document, numbers: &[Some(score), first, second], found: None };
+                let source = RowSource { document, numbers: &[Some(score), first, second], found: None };
                 let scope = Scope::new(documents);
-                pipeline.push(read_row(&plan.inputs, &subject, self.dialect, &scope)?)
+                pipeline.push(read_row(&plan.inputs, &source, self.dialect, &scope)?)
             };
             if needs_content {
                 documents.load_fields(key, &fields, &mut push)?;
             } else {
                 push(Document::unread(key))?;
             }
-            if pipeline.is_satisfied() {
+            if pipeline.limit_reached() {
                 break;
             }
         }

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::collect::{Collect, Collected};
+use dstore_numbers::SplitMix64;
+
+use super::collect::{Collect, CollectState};
 use super::columns::Columns;
-use super::request::{Reduce, bare, unknown_argument};
+use super::request::{ReduceClause, strip_at_sign, unknown_argument};
 use super::row::{Row, Slot};
 use super::sort::{Direction, SortKey};
 use crate::arguments::{Arguments, Bad, keyword};
@@ -15,22 +17,22 @@ use crate::expression::Value;
 
 /// The largest RANDOM_SAMPLE, as in Redis.
 const SAMPLE_SIZE_MAX: usize = 1000;
-/// The memory of the first node of a set.
+/// The estimated memory of a `BTreeSet`'s first node.
 const SET_BYTES: usize = 12 * size_of::<Value>();
 
 /// A REDUCE clause.
 pub(super) struct Reducer {
     function: Function,
-    /// The property that it reduces. COUNT and COLLECT have none.
+    /// The row slot of the reducer's input. COUNT and COLLECT have none.
     slot: Option<Slot>,
 }
 
 enum Function {
     Count,
-    /// A function of the values that are numbers.
+    /// SUM, AVG, MIN, MAX or STDDEV, over a group's numeric values.
     Statistic(fn(&Statistics) -> f64),
     Quantile(f64),
-    /// A function of the distinct values.
+    /// COUNT_DISTINCT or TOLIST, over a group's distinct values.
     Distinct(fn(BTreeSet<Value>) -> Value),
     First(Option<(Slot, Direction)>),
     Sample(usize),
@@ -38,11 +40,15 @@ enum Function {
 }
 
 impl Reducer {
-    pub(super) fn new(reduce: &Reduce<'_>, columns: &mut Columns<'_>, budget: &dyn Budget) -> Result<Reducer, Error> {
+    pub(super) fn new(
+        reduce: &ReduceClause<'_>,
+        columns: &mut Columns<'_>,
+        budget: &dyn Budget,
+    ) -> Result<Reducer, Error> {
         let name = excerpt(reduce.function);
         let args = &mut Arguments::new(reduce.args);
         let mut property = |args: &mut Arguments<'_>| match args.next() {
-            Some(property) => columns.require(&bare(property), "not present in document or pipeline"),
+            Some(property) => columns.require(&strip_at_sign(property), "not present in document or pipeline"),
             None => refuse(format!("Missing arguments for {name}")),
         };
         let (slot, function) = match keyword(reduce.function).as_str() {
@@ -62,7 +68,7 @@ impl Reducer {
             "FIRST_VALUE" => {
                 let slot = property(args)?;
                 let by = if args.accept("BY") { Some((property(args)?, parse_direction(args))) } else { None };
-                (Some(slot), Function::First(by.or_else(|| columns.order_of_writes())))
+                (Some(slot), Function::First(by.or_else(|| columns.write_order_key())))
             }
             "COLLECT" => (None, Function::Collect(Collect::new(args, columns, budget)?)),
             _ => return refuse(format!("No such reducer: {name}")),
@@ -119,11 +125,11 @@ pub(super) enum Accumulator<'p> {
     Distinct(BTreeSet<Value>, fn(BTreeSet<Value>) -> Value),
     First { by: Option<(Slot, Direction)>, best: Option<Box<(SortKey, Value)>> },
     Sample { size: usize, seen: usize, sample: Vec<Value> },
-    Collect(Collected<'p>),
+    Collect(CollectState<'p>),
 }
 
 impl Accumulator<'_> {
-    /// Adds a row, whose reduced property has this value.
+    /// Accumulates one row. `value` is the reducer's input in that row.
     pub(super) fn add(&mut self, value: Option<&Value>, row: &Row, budget: &dyn Budget) -> Result<(), Error> {
         let bytes = value.map_or(0, Value::bytes_len);
         budget.spend(10 + bytes)?;
@@ -191,10 +197,7 @@ impl Accumulator<'_> {
 /// A deterministic number below `bound`: SplitMix64's output number `bound`, modulo `bound`. A command may be evaluated twice, so a sample must
 /// depend only on the rows.
 fn pseudorandom_below(bound: usize) -> usize {
-    let mut bits = (bound as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    bits = (bits ^ bits >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    bits = (bits ^ bits >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (bits ^ bits >> 31) as usize % bound
+    SplitMix64::at(0, bound as u64) as usize % bound
 }
 
 pub(super) struct Statistics {

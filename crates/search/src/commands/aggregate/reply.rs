@@ -1,4 +1,4 @@
-//! The reply of an aggregation, in both protocols.
+//! Encodes an aggregation's rows as a RESP2 or RESP3 reply.
 
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
@@ -14,7 +14,7 @@ use crate::numbers::shown;
 const ROW_BYTES: usize = 6 * size_of::<Reply>();
 
 /// Converts a row to a map of its properties, and charges the memory to `budget`.
-pub(super) fn of_row(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
+pub(super) fn row_reply(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<Reply, Error> {
     let mut pairs = row.project(plan.columns.properties(), budget)?;
     if let Some(Value::Map(fields)) = plan.whole_hash.and_then(|slot| row.get(slot)) {
         for (name, value) in fields.iter().filter(|(name, _)| !plan.columns.has(name)) {
@@ -23,19 +23,19 @@ pub(super) fn of_row(row: &Row, plan: &Plan<'_>, budget: &dyn Budget) -> Result<
         }
     }
     budget.hold(ROW_BYTES)?;
-    of_pairs(pairs, budget)
+    map_reply(pairs, budget)
 }
 
-fn of_pairs(pairs: Vec<(Bytes, Value)>, budget: &dyn Budget) -> Result<Reply, Error> {
+fn map_reply(pairs: Vec<(Bytes, Value)>, budget: &dyn Budget) -> Result<Reply, Error> {
     budget.spend(50)?;
     let mut map = Vec::with_capacity(pairs.len());
     for (name, value) in pairs {
-        map.push((Reply::Bulk(name), of_value(value, budget)?));
+        map.push((Reply::Bulk(name), value_reply(value, budget)?));
     }
     Ok(Reply::Map(map))
 }
 
-fn of_value(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
+fn value_reply(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
     Ok(match value {
         Value::Null => Reply::Null,
         Value::Number(number) => {
@@ -46,13 +46,13 @@ fn of_value(value: Value, budget: &dyn Budget) -> Result<Reply, Error> {
         }
         Value::Text(text) | Value::Printed(_, text) => Reply::Bulk(text),
         Value::List(items) => {
-            Reply::Array(items.into_iter().map(|item| of_value(item, budget)).collect::<Result<_, _>>()?)
+            Reply::Array(items.into_iter().map(|item| value_reply(item, budget)).collect::<Result<_, _>>()?)
         }
-        Value::Map(pairs) => of_pairs(pairs, budget)?,
+        Value::Map(pairs) => map_reply(pairs, budget)?,
     })
 }
 
-pub(crate) fn of_rows(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
+pub(crate) fn rows_reply(total: usize, mut rows: Vec<Reply>, protocol: ProtocolVersion) -> Reply {
     let total = Reply::Integer(total as i64);
     if protocol == ProtocolVersion::Resp2 {
         rows.insert(0, total);

@@ -1,4 +1,4 @@
-//! [`Request`]: the arguments of FT.AGGREGATE, split into clauses. This needs no index.
+//! [`Request`]: the arguments of FT.AGGREGATE, split into clauses. Parsing does not consult the schema.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ pub(crate) struct Request<'a> {
     /// WITHCOUNT: the total also counts the rows after a LIMIT.
     pub(super) counts_all: bool,
     /// The index in `clauses` of the SORTBY/LIMIT step that follows the last GROUPBY.
-    arrangement_at: Option<usize>,
+    sort_limit_at: Option<usize>,
     groupings: usize,
 }
 
@@ -42,11 +42,11 @@ pub(super) enum Clause<'a> {
     Load { identifier: Bytes, name: Bytes },
     Apply { expression: &'a Bytes, name: &'a Bytes },
     Filter(&'a Bytes),
-    Group { properties: &'a [Bytes], reducers: Vec<Reduce<'a>> },
-    Arrange(Arrangement),
+    Group { properties: &'a [Bytes], reducers: Vec<ReduceClause<'a>> },
+    SortLimit(SortLimit),
 }
 
-pub(super) struct Reduce<'a> {
+pub(super) struct ReduceClause<'a> {
     pub(super) function: &'a Bytes,
     pub(super) args: &'a [Bytes],
     pub(super) name: Option<&'a Bytes>,
@@ -54,13 +54,13 @@ pub(super) struct Reduce<'a> {
 
 /// As in Redis, all SORTBY and LIMIT clauses between two groupings are one step, at the place of the first.
 #[derive(Default)]
-pub(super) struct Arrangement {
+pub(super) struct SortLimit {
     pub(super) order: Option<Vec<(Bytes, Direction)>>,
     pub(super) window: Option<Window>,
 }
 
 /// The name of a property without its optional `@`.
-pub(super) fn bare(property: &Bytes) -> Bytes {
+pub(super) fn strip_at_sign(property: &Bytes) -> Bytes {
     property.slice(usize::from(property.starts_with(b"@"))..)
 }
 
@@ -68,7 +68,7 @@ pub(super) fn unknown_argument<T>(word: &[u8], position: usize, clause: &str) ->
     refuse(format!("Unknown argument `{}` at position {position} for {clause}", excerpt(word)))
 }
 
-pub(crate) fn check_count(all: &[Bytes]) -> Result<(), Error> {
+pub(crate) fn check_argument_count(all: &[Bytes]) -> Result<(), Error> {
     if all.len() > AGGREGATION_ARGUMENTS_MAX {
         return refuse(format!("An aggregation is limited to {AGGREGATION_ARGUMENTS_MAX} arguments"));
     }
@@ -77,7 +77,7 @@ pub(crate) fn check_count(all: &[Bytes]) -> Result<(), Error> {
 
 impl<'a> Request<'a> {
     pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
-        check_count(all)?;
+        check_argument_count(all)?;
         let args = &mut Arguments::new(all);
         let Some(query) = args.next() else { return refuse("No query string provided") };
         let mut request = Request { query, ..Request::default() };
@@ -97,7 +97,7 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Reads the last clauses of FT.HYBRID, which has `count` arguments in all.
+    /// Parses the aggregation clauses that end FT.HYBRID. `count` is the command's total number of arguments, for positions in errors.
     pub(crate) fn parse_for_ranking(
         args: &mut Arguments<'a>,
         count: usize,
@@ -126,7 +126,7 @@ impl<'a> Request<'a> {
             return refuse("NOSORT is not allowed with SORTBY");
         }
         if request.cursor.is_none() {
-            request.arrangement().window.get_or_insert(Window::OF_SORT);
+            request.sort_limit().window.get_or_insert(Window::SORT_DEFAULT);
         }
         Ok(request)
     }
@@ -144,7 +144,7 @@ impl<'a> Request<'a> {
             "APPLY" => self.apply(args)?,
             "FILTER" => self.clauses.push(Clause::Filter(args.value().map_err(|bad| bad.of("APPLY/FILTER"))?)),
             "GROUPBY" => self.group(args)?,
-            "LIMIT" => self.arrangement().window = Some(Window::parse(args)?),
+            "LIMIT" => self.sort_limit().window = Some(Window::parse(args)?),
             "WITHCURSOR" => self.cursor = Some(parse_cursor(args)?),
             "FORMAT" if args.accept("STRING") => {}
             "FORMAT" => return refuse(format!("{command} supports only FORMAT STRING")),
@@ -162,7 +162,7 @@ impl<'a> Request<'a> {
             return Ok(());
         }
         let mut fields = Arguments::new(args.counted().map_err(|bad| bad.of("LOAD"))?);
-        while let Some(identifier) = fields.next().map(bare) {
+        while let Some(identifier) = fields.next().map(strip_at_sign) {
             let name = if fields.accept("AS") { fields.next().cloned() } else { Some(identifier.clone()) };
             let Some(name) = name else { return refuse("LOAD path AS name - must be accompanied with NAME") };
             self.clauses.push(Clause::Load { identifier, name });
@@ -193,35 +193,35 @@ impl<'a> Request<'a> {
             let function = args.value().map_err(|bad| bad.of("REDUCE"))?;
             let counted = args.counted().map_err(|bad| bad.of(&excerpt(function)))?;
             let name = args.accept("AS").then(|| args.value()).transpose().map_err(|bad| bad.of("AS"))?;
-            reducers.push(Reduce { function, args: counted, name });
+            reducers.push(ReduceClause { function, args: counted, name });
         }
         self.clauses.push(Clause::Group { properties, reducers });
         self.groupings += 1;
-        self.arrangement_at = None;
+        self.sort_limit_at = None;
         Ok(())
     }
 
     fn sort(&mut self, args: &mut Arguments<'a>, takes_bare_names: bool) -> Result<(), Error> {
-        let arrangement = self.arrangement();
-        if arrangement.order.is_some() {
+        let sort_limit = self.sort_limit();
+        if sort_limit.order.is_some() {
             return refuse("Multiple SORTBY steps are not allowed. Sort multiple fields in a single step");
         }
-        arrangement.order = Some(parse_order(args, takes_bare_names)?);
+        sort_limit.order = Some(parse_order(args, takes_bare_names)?);
         if args.accept("MAX") {
             let max = args.unsigned().map_err(|_| Bad::Type.of("MAX"))?;
-            arrangement.window.get_or_insert(Window::OF_SORT).count =
-                if max == 0 { Window::OF_SORT.count } else { max };
+            sort_limit.window.get_or_insert(Window::SORT_DEFAULT).count =
+                if max == 0 { Window::SORT_DEFAULT.count } else { max };
         }
         Ok(())
     }
 
-    fn arrangement(&mut self) -> &mut Arrangement {
-        let at = *self.arrangement_at.get_or_insert_with(|| {
-            self.clauses.push(Clause::Arrange(Arrangement::default()));
+    fn sort_limit(&mut self) -> &mut SortLimit {
+        let at = *self.sort_limit_at.get_or_insert_with(|| {
+            self.clauses.push(Clause::SortLimit(SortLimit::default()));
             self.clauses.len() - 1
         });
-        let Clause::Arrange(arrangement) = &mut self.clauses[at] else { unreachable!("clauses do not move") };
-        arrangement
+        let Clause::SortLimit(sort_limit) = &mut self.clauses[at] else { unreachable!("clauses do not move") };
+        sort_limit
     }
 }
 

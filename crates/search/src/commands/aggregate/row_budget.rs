@@ -1,4 +1,4 @@
-//! [`Allowance`]: the limit on the work for one row.
+//! [`RowBudget`]: caps the CPU work that an aggregation may spend on one row.
 
 use std::cell::Cell;
 
@@ -10,12 +10,12 @@ use crate::error::{Error, refuse};
 pub(super) const ROW_WORK_MAX: usize = 1 << 30;
 
 /// A budget that also counts down the work that is left for a row.
-pub(super) struct Allowance<'b> {
+pub(super) struct RowBudget<'b> {
     pub(super) budget: &'b dyn Budget,
     pub(super) work_left: &'b Cell<usize>,
 }
 
-impl Budget for Allowance<'_> {
+impl Budget for RowBudget<'_> {
     fn spend(&self, work: usize) -> Result<(), Error> {
         let Some(left) = self.work_left.get().checked_sub(work) else {
             return refuse("The aggregation takes too much work for one row");

@@ -1,4 +1,4 @@
-//! SORTBY and LIMIT: an order of rows, and a window in it.
+//! SORTBY and LIMIT: top-k sorting and pagination of an aggregation's rows.
 
 use std::cmp::Reverse;
 
@@ -20,7 +20,7 @@ pub(super) enum Direction {
     Descending,
 }
 
-/// Reads the counted arguments of SORTBY. A *bare* name has no `@`.
+/// Parses SORTBY's argument count and sort keys. With `takes_bare_names`, a property may lack its `@` prefix.
 pub(super) fn parse_order(args: &mut Arguments<'_>, takes_bare_names: bool) -> Result<Vec<(Bytes, Direction)>, Error> {
     let mut order = Vec::new();
     for word in args.counted().map_err(|bad| bad.of("SORTBY"))? {
@@ -47,8 +47,8 @@ pub(super) struct Window {
 
 impl Window {
     pub(super) const ALL: Window = Window { offset: 0, count: usize::MAX };
-    /// The rows that Redis keeps of a SORTBY without MAX and LIMIT.
-    pub(super) const OF_SORT: Window = Window { offset: 0, count: 10 };
+    /// Redis's default for a SORTBY without MAX or LIMIT: the first ten rows.
+    pub(super) const SORT_DEFAULT: Window = Window { offset: 0, count: 10 };
 
     pub(super) fn parse(args: &mut Arguments<'_>) -> Result<Window, Error> {
         if args.rest().len() < 2 {
@@ -66,7 +66,7 @@ impl Window {
     }
 }
 
-/// A value as it sorts. A missing one is last in both directions.
+/// A value with its sort direction. A missing value is last in both directions.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SortKey {
     Ascending(Value),
@@ -91,7 +91,7 @@ impl SortKey {
     }
 }
 
-/// Keeps the rows up to the end of a window. Equal rows keep their order, or reverse it if the last direction is descending.
+/// A top-k collector for the first `offset + count` rows. Equal rows keep their order, or reverse it if the last direction is descending.
 pub(super) struct Sorter<'p> {
     order: &'p [(Slot, Direction)],
     offset: usize,

@@ -1,25 +1,25 @@
-//! [`Fusion`]: the clause COMBINE, which makes one ranking from two.
+//! [`Fusion`]: the clause COMBINE, which merges the text and vector rankings by reciprocal rank fusion or a weighted sum.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::request::{ClauseOptions, YIELD_SCORE_AS};
 use super::subqueries::Ranking;
-use super::request::{Settings, YIELD};
 use crate::arguments::Arguments;
 use crate::budget::Budget;
 use crate::collector::top_k::rank_of;
-use crate::commands::aggregate::Ranked;
+use crate::commands::aggregate::HybridHit;
 use crate::error::{Error, refuse};
 
 // Redis's defaults.
-const WINDOW: usize = 20;
-const CONSTANT: f64 = 60.0;
-const WEIGHTS: [f64; 2] = [0.3, 0.7];
+const WINDOW_DEFAULT: usize = 20;
+const RRF_CONSTANT_DEFAULT: f64 = 60.0;
+const LINEAR_WEIGHTS_DEFAULT: [f64; 2] = [0.3, 0.7];
 
 pub(super) struct Fusion<'a> {
     method: Method,
-    /// How many keys of each ranking take part.
+    /// WINDOW: the number of top hits of each ranking that are fused.
     pub(super) window: usize,
     pub(super) score_name: Option<&'a Bytes>,
 }
@@ -40,43 +40,55 @@ impl<'a> Fusion<'a> {
     pub(super) fn parse(args: &mut Arguments<'a>) -> Result<Fusion<'a>, Error> {
         if !args.accept("COMBINE") {
             return Ok(Fusion {
-                method: Method::ReciprocalRank { constant: CONSTANT },
-                window: WINDOW,
+                method: Method::ReciprocalRank { constant: RRF_CONSTANT_DEFAULT },
+                window: WINDOW_DEFAULT,
                 score_name: None,
             });
         }
-        let mut settings = Settings::default();
+        let mut settings = ClauseOptions::default();
         let method = if args.accept("RRF") {
-            settings.read("RRF", args.counted().map_err(|bad| bad.of("RRF"))?, &["CONSTANT", "WINDOW", YIELD])?;
-            Method::ReciprocalRank { constant: settings.number("CONSTANT", 0.0)?.unwrap_or(CONSTANT) }
+            settings.read(
+                "RRF",
+                args.counted().map_err(|bad| bad.of("RRF"))?,
+                &["CONSTANT", "WINDOW", YIELD_SCORE_AS],
+            )?;
+            Method::ReciprocalRank { constant: settings.number("CONSTANT", 0.0)?.unwrap_or(RRF_CONSTANT_DEFAULT) }
         } else if args.accept("LINEAR") {
             let words = args.counted().map_err(|bad| bad.of("LINEAR"))?;
-            settings.read("LINEAR", words, &["ALPHA", "BETA", "WINDOW", YIELD])?;
+            settings.read("LINEAR", words, &["ALPHA", "BETA", "WINDOW", YIELD_SCORE_AS])?;
             match (settings.number("ALPHA", f64::MIN)?, settings.number("BETA", f64::MIN)?) {
                 (Some(alpha), Some(beta)) => Method::Linear { weights: [alpha, beta] },
-                (None, None) => Method::Linear { weights: WEIGHTS },
+                (None, None) => Method::Linear { weights: LINEAR_WEIGHTS_DEFAULT },
                 _ => return refuse("LINEAR requires both ALPHA and BETA, or neither"),
             }
         } else {
             return refuse("COMBINE requires RRF or LINEAR");
         };
-        settings.accept(args, &[YIELD])?;
-        Ok(Fusion { method, window: settings.count("WINDOW")?.unwrap_or(WINDOW), score_name: settings.get(YIELD) })
+        settings.accept(args, &[YIELD_SCORE_AS])?;
+        Ok(Fusion {
+            method,
+            window: settings.count("WINDOW")?.unwrap_or(WINDOW_DEFAULT),
+            score_name: settings.get(YIELD_SCORE_AS),
+        })
     }
 
     /// The keys of both rankings, with the highest fused score first.
-    pub(super) fn fuse<'r>(&self, rankings: &'r [Ranking; 2], budget: &dyn Budget) -> Result<Vec<Ranked<'r>>, Error> {
+    pub(super) fn fuse<'r>(
+        &self,
+        rankings: &'r [Ranking; 2],
+        budget: &dyn Budget,
+    ) -> Result<Vec<HybridHit<'r>>, Error> {
         let mut by_key = BTreeMap::new();
-        for (half, ranking) in rankings.iter().enumerate() {
+        for (subquery, ranking) in rankings.iter().enumerate() {
             for (place, (key, score)) in (1u32..).zip(ranking) {
-                // This pays for the key's share of the sorting too.
+                // The charge includes this key's share of the final sort.
                 budget.spend((40 + key.len() / 8) * (by_key.len() + 2).ilog2() as usize)?;
-                budget.hold(4 * size_of::<Ranked<'_>>())?;
-                let fused = by_key.entry(key).or_insert(Ranked { key, score: 0.0, parts: [None; 2] });
-                fused.parts[half] = Some(*score);
+                budget.hold(4 * size_of::<HybridHit<'_>>())?;
+                let fused = by_key.entry(key).or_insert(HybridHit { key, score: 0.0, subscores: [None; 2] });
+                fused.subscores[subquery] = Some(*score);
                 fused.score += match self.method {
                     Method::ReciprocalRank { constant } => 1.0 / (constant + f64::from(place)),
-                    Method::Linear { weights } => weights[half] * score,
+                    Method::Linear { weights } => weights[subquery] * score,
                 };
             }
         }
@@ -86,11 +98,11 @@ impl<'a> Fusion<'a> {
     }
 }
 
-/// One of the rankings, with its own scores.
-pub(super) fn unfused(rankings: &[Ranking; 2], half: usize) -> impl ExactSizeIterator<Item = Ranked<'_>> {
-    rankings[half].iter().map(move |(key, score)| Ranked {
+/// The text (0) or vector (1) ranking with its original scores. WITHCURSOR returns the two separately.
+pub(super) fn unfused(rankings: &[Ranking; 2], subquery: usize) -> impl ExactSizeIterator<Item = HybridHit<'_>> {
+    rankings[subquery].iter().map(move |(key, score)| HybridHit {
         key,
         score: *score,
-        parts: [0, 1].map(|part| (part == half).then_some(*score)),
+        subscores: [0, 1].map(|part| (part == subquery).then_some(*score)),
     })
 }

@@ -5,12 +5,12 @@
 //!  VSIM ────> nearest vectors ───┴──> fusion ──> the steps of an aggregation
 //! ```
 //!
-//! Both *halves* (the text and the vector query) read the same documents. A remote range answers one shard request for both, with its top keys of
-//! each half.
+//! The text and the vector subquery read the same documents. A remote range answers one shard request for both, with its top keys of
+//! each subquery.
 
 mod fusion;
-mod subqueries;
 mod request;
+mod subqueries;
 mod vector;
 
 use std::collections::BTreeSet;
@@ -18,10 +18,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use dstore_resp::{ProtocolVersion, Reply};
 
-use self::subqueries::Halves;
 use self::request::Request;
+use self::subqueries::Subqueries;
 use crate::collector::partial_result::PartialResult;
-use crate::commands::aggregate::{self, CursorOptions, RankedPlan};
+use crate::commands::aggregate::{self, CursorOptions, HybridPlan};
 use crate::documents::Documents;
 use crate::error::Error;
 use crate::execute::count_terms;
@@ -32,25 +32,25 @@ use crate::index::IndexDefinition;
 /// The constant reported as `execution_time`. This crate has no clock, but clients expect a positive time.
 const EXECUTION_MS: f64 = 0.001;
 
-/// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that half, and the cursor 0.
+/// FT.HYBRID. After WITHCURSOR the reply maps `SEARCH` and `VSIM` each to one page with all rows of that subquery, and the cursor 0.
 /// The caller may replace these by cursors with the [`hybrid_cursor_options`].
 ///
 /// # Errors
-/// If the request is invalid, if an expression fails for any row, or if `documents` stops the work.
+/// If the request is invalid, if an expression fails for any row, or if the work or memory budget runs out.
 pub fn hybrid(
     index: &IndexDefinition,
     args: &[Bytes],
     protocol: ProtocolVersion,
     documents: &dyn Documents,
 ) -> Result<Reply, Error> {
-    let (request, halves) = parse(index, args, documents)?;
-    let plan = RankedPlan::new(&index.schema, &request.steps, request.score_names(), documents)?;
-    let rankings = halves.rank(index, documents)?;
+    let (request, subqueries) = parse(index, args, documents)?;
+    let plan = HybridPlan::new(&index.schema, &request.steps, request.score_names(), documents)?;
+    let rankings = subqueries.rank(index, documents)?;
     let entry = |(name, value)| (Reply::Simple(name), value);
     if request.steps.cursor.is_some() {
-        let page = |half: usize| -> Result<Reply, Error> {
-            let (total, rows) = plan.run(fusion::unfused(&rankings, half), documents)?;
-            Ok(Reply::Array(vec![aggregate::of_rows(total, rows, protocol), Reply::Integer(0)]))
+        let page = |subquery: usize| -> Result<Reply, Error> {
+            let (total, rows) = plan.run(fusion::unfused(&rankings, subquery), documents)?;
+            Ok(Reply::Array(vec![aggregate::rows_reply(total, rows, protocol), Reply::Integer(0)]))
         };
         return Ok(Reply::Map([("SEARCH", page(0)?), ("VSIM", page(1)?)].map(entry).into()));
     }
@@ -71,18 +71,18 @@ pub fn hybrid_cursor_options(args: &[Bytes]) -> Option<CursorOptions> {
 }
 
 /// One range's partial result for FT.HYBRID: the keys that may be in either ranking of the whole index.
-pub(crate) fn shortlist(
+pub(crate) fn shard_top_keys(
     index: &IndexDefinition,
     args: &[Bytes],
-    has_sums: bool,
+    has_global_stats: bool,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
-    let (_, halves) = parse(index, args, documents)?;
-    if !has_sums && score::detail(&halves.text) > Detail::Verdict {
-        count_terms(index, &halves.text, documents)?;
+    let (_, subqueries) = parse(index, args, documents)?;
+    if !has_global_stats && score::detail(&subqueries.text) > Detail::Verdict {
+        count_terms(index, &subqueries.text, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
-    let keys = halves.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
+    let keys = subqueries.rank(index, documents)?.into_iter().flatten().map(|(key, _)| key);
     Ok(PartialResult::of(BTreeSet::from_iter(keys)))
 }
 
@@ -90,9 +90,9 @@ fn parse<'a>(
     index: &IndexDefinition,
     args: &'a [Bytes],
     documents: &dyn Documents,
-) -> Result<(Request<'a>, Halves), Error> {
+) -> Result<(Request<'a>, Subqueries), Error> {
     documents.spend(args.iter().map(|word| 100 + word.len()).sum())?;
     let request = Request::parse(args)?;
-    let halves = Halves::new(index, &request, documents)?;
-    Ok((request, halves))
+    let subqueries = Subqueries::new(index, &request, documents)?;
+    Ok((request, subqueries))
 }

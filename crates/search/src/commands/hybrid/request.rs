@@ -1,22 +1,22 @@
-//! [`Request`]: the arguments of FT.HYBRID, split into clauses. This needs no index.
+//! [`Request`]: the arguments of FT.HYBRID, split into clauses. Parsing does not consult the schema.
 
 use bytes::Bytes;
 
 use super::fusion::Fusion;
-use super::vector::VectorHalf;
+use super::vector::VectorSubquery;
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::commands::aggregate::{self, ScoreNames};
 use crate::commands::search::RESULTS_MAX;
 use crate::error::{Error, excerpt, refuse};
 use crate::query::QueryOptions;
 
-pub(super) const YIELD: &str = "YIELD_SCORE_AS";
+pub(super) const YIELD_SCORE_AS: &str = "YIELD_SCORE_AS";
 
 pub(super) struct Request<'a> {
     /// The query of SEARCH.
     pub(super) text: &'a Bytes,
     text_score_name: Option<&'a Bytes>,
-    pub(super) vector: VectorHalf<'a>,
+    pub(super) vector: VectorSubquery<'a>,
     pub(super) fusion: Fusion<'a>,
     /// The clauses after COMBINE, and the options of the queries.
     pub(super) steps: aggregate::Request<'a>,
@@ -24,33 +24,33 @@ pub(super) struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub(super) fn parse(all: &'a [Bytes]) -> Result<Request<'a>, Error> {
-        aggregate::check_count(all)?;
+        aggregate::check_argument_count(all)?;
         let args = &mut Arguments::new(all);
         if !args.accept("SEARCH") {
             return refuse("SEARCH argument is required");
         }
         let text = args.value().map_err(|bad| bad.of("SEARCH"))?;
-        let (mut options, mut search) = (QueryOptions::default(), Settings::default());
+        let (mut options, mut search) = (QueryOptions::default(), ClauseOptions::default());
         options.dialect = 2;
         options.prefers_short_keys = true;
         while !args.accept("VSIM") {
             let Some(word) = args.peek() else { return refuse("VSIM argument is required") };
             if matches!(keyword(word).as_str(), "SCORER" | "BM25STD_TANH_FACTOR") {
                 options.accept(args)?;
-            } else if !search.accept(args, &[YIELD])? {
+            } else if !search.accept(args, &[YIELD_SCORE_AS])? {
                 return unknown(word, "SEARCH");
             }
         }
-        let (vector, fusion) = (VectorHalf::parse(args)?, Fusion::parse(args)?);
+        let (vector, fusion) = (VectorSubquery::parse(args)?, Fusion::parse(args)?);
         let steps = aggregate::Request::parse_for_ranking(args, all.len(), options)?;
         if steps.options.dialect == 1 {
             return refuse("FT.HYBRID requires DIALECT 2 or higher");
         }
-        Ok(Request { text, text_score_name: search.get(YIELD), vector, fusion, steps })
+        Ok(Request { text, text_score_name: search.get(YIELD_SCORE_AS), vector, fusion, steps })
     }
 
     pub(super) fn score_names(&self) -> ScoreNames<'a> {
-        ScoreNames { whole: self.fusion.score_name, parts: [self.text_score_name, self.vector.score_name()] }
+        ScoreNames { fused: self.fusion.score_name, subscores: [self.text_score_name, self.vector.score_name()] }
     }
 }
 
@@ -58,12 +58,12 @@ fn unknown<T>(word: &[u8], clause: &str) -> Result<T, Error> {
     refuse(format!("Unknown argument `{}` in {clause}", excerpt(word)))
 }
 
-/// The names and values in a clause. Each name comes at most once.
+/// The `NAME value` options of one FT.HYBRID clause. A repeated name is an error.
 #[derive(Default)]
-pub(super) struct Settings<'a>(Vec<(&'static str, &'a Bytes)>);
+pub(super) struct ClauseOptions<'a>(Vec<(&'static str, &'a Bytes)>);
 
-impl<'a> Settings<'a> {
-    /// Reads one of these names with its value, if one is next.
+impl<'a> ClauseOptions<'a> {
+    /// Consumes the next option and its value if it is among `names`. Returns whether it did.
     pub(super) fn accept(&mut self, args: &mut Arguments<'a>, names: &[&'static str]) -> Result<bool, Error> {
         let Some(&name) = names.iter().find(|name| args.accept(name)) else { return Ok(false) };
         if self.get(name).is_some() {
@@ -73,7 +73,7 @@ impl<'a> Settings<'a> {
         Ok(true)
     }
 
-    /// Reads all the words of a clause, which may have only these names.
+    /// Parses all of `words` as options of `clause`. Fails for an option that is not among `names`.
     pub(super) fn read(&mut self, clause: &str, words: &'a [Bytes], names: &[&'static str]) -> Result<(), Error> {
         let args = &mut Arguments::new(words);
         while self.accept(args, names)? {}
@@ -89,7 +89,7 @@ impl<'a> Settings<'a> {
         parsed.transpose().map_err(|bad| bad.of(name))
     }
 
-    /// A number of documents, from 1 to [`RESULTS_MAX`].
+    /// Parses the option `name` as a document count, from 1 to [`RESULTS_MAX`].
     pub(super) fn count(&self, name: &str) -> Result<Option<usize>, Error> {
         match self.parsed(name, Arguments::positive)? {
             Some(count) if count > RESULTS_MAX => refuse(format!("{name} exceeds maximum of {RESULTS_MAX}")),
@@ -97,7 +97,7 @@ impl<'a> Settings<'a> {
         }
     }
 
-    /// A finite number that is not below `min`.
+    /// Parses the option `name` as a finite number of at least `min`.
     pub(super) fn number(&self, name: &str, min: f64) -> Result<Option<f64>, Error> {
         self.parsed(name, |args| {
             Some(args.float()?).filter(|number| (min..=f64::MAX).contains(number)).ok_or(Bad::Bounds)

@@ -1,4 +1,4 @@
-//! [`Halves`]: the two queries of a hybrid search, and their rankings.
+//! [`Subqueries`]: builds and runs the text query and the vector query of FT.HYBRID.
 
 use bytes::Bytes;
 use dstore_vectors::Metric;
@@ -15,7 +15,7 @@ use crate::query::{Condition, Node, Probe, Query};
 /// Keys with their scores, the highest first. Among equal scores, shorter keys come first.
 pub(super) type Ranking = Vec<(Bytes, f64)>;
 
-pub(super) struct Halves {
+pub(super) struct Subqueries {
     pub(super) text: Query,
     vector: Query,
     metric: Metric,
@@ -23,8 +23,12 @@ pub(super) struct Halves {
     window: usize,
 }
 
-impl Halves {
-    pub(super) fn new(index: &IndexDefinition, request: &Request<'_>, budget: &dyn Budget) -> Result<Halves, Error> {
+impl Subqueries {
+    pub(super) fn new(
+        index: &IndexDefinition,
+        request: &Request<'_>,
+        budget: &dyn Budget,
+    ) -> Result<Subqueries, Error> {
         let (options, window) = (&request.steps.options, request.fusion.window);
         let parse = |text: &Bytes, clause| {
             let query = Query::parse(index, text, options, budget)?;
@@ -40,10 +44,10 @@ impl Halves {
         clear_weights_of_tags(&mut text.root, &text.probes);
         let metric = request.vector.metric(index)?;
         let filter = request.vector.filter.map(|filter| parse(filter, "FILTER")).transpose()?;
-        Ok(Halves { text, vector: request.vector.query(index, filter, window, options, budget)?, metric, window })
+        Ok(Subqueries { text, vector: request.vector.query(index, filter, window, options, budget)?, metric, window })
     }
 
-    /// The rankings of SEARCH and of VSIM.
+    /// Runs the text query (SEARCH) and the vector query (VSIM), and returns the top hits of each.
     pub(super) fn rank(&self, index: &IndexDefinition, documents: &dyn Documents) -> Result<[Ranking; 2], Error> {
         let lowest = |query, wanted, cost_of: fn(&MatchedKey<'_>) -> f64| {
             let mut best = TopK::<((u64, usize), Bytes), f64>::new(self.window);

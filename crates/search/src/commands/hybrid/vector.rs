@@ -1,9 +1,11 @@
-//! [`VectorHalf`]: the clause VSIM. It becomes a query with KNN or VECTOR_RANGE, so that it is checked and run as in FT.SEARCH.
+//! [`VectorSubquery`]: FT.HYBRID's vector similarity clause, VSIM.
+//!
+//! The clause becomes a query with KNN or VECTOR_RANGE, so that it is checked and run as in FT.SEARCH.
 
 use bytes::Bytes;
 use dstore_vectors::Metric;
 
-use super::request::{Settings, YIELD};
+use super::request::{ClauseOptions, YIELD_SCORE_AS};
 use crate::arguments::{Arguments, Bad, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
@@ -13,43 +15,47 @@ use crate::query::{Condition, Proximity, Query, QueryOptions};
 use crate::schema::Kind;
 
 /// Redis's default for K.
-const NEIGHBOURS: usize = 10;
+const K_DEFAULT: usize = 10;
 const FILTER_SETTINGS: [&str; 2] = ["POLICY", "BATCH_SIZE"];
 
-pub(super) struct VectorHalf<'a> {
+pub(super) struct VectorSubquery<'a> {
     field: &'a [u8],
     parameter: &'a [u8],
     /// The query of FILTER.
     pub(super) filter: Option<&'a Bytes>,
     /// The clause's options. They contain RADIUS if and only if the clause uses RANGE.
-    settings: Settings<'a>,
+    settings: ClauseOptions<'a>,
 }
 
-impl<'a> VectorHalf<'a> {
-    /// Reads what follows the word VSIM. A second FILTER is left to the later steps.
-    pub(super) fn parse(args: &mut Arguments<'a>) -> Result<VectorHalf<'a>, Error> {
+impl<'a> VectorSubquery<'a> {
+    /// Parses the arguments after VSIM. Only the first FILTER is a pre-filter; a second one belongs to the aggregation pipeline.
+    pub(super) fn parse(args: &mut Arguments<'a>) -> Result<VectorSubquery<'a>, Error> {
         let Some(field) = args.next().and_then(|word| word.strip_prefix(b"@")) else {
             return refuse("VSIM requires the name of a field, with `@` before it");
         };
         let Some(parameter) = args.next().and_then(|word| word.strip_prefix(b"$")) else {
             return refuse("VSIM requires the name of a parameter, with `$` before it");
         };
-        let mut settings = Settings::default();
+        let mut settings = ClauseOptions::default();
         if args.accept("KNN") {
             let words = args.counted().map_err(|bad| bad.of("KNN"))?;
-            settings.read("KNN", words, &["K", "EF_RUNTIME", "SHARD_K_RATIO", YIELD])?;
+            settings.read("KNN", words, &["K", "EF_RUNTIME", "SHARD_K_RATIO", YIELD_SCORE_AS])?;
         } else if args.accept("RANGE") {
-            settings.read("RANGE", args.counted().map_err(|bad| bad.of("RANGE"))?, &["RADIUS", "EPSILON", YIELD])?;
+            settings.read(
+                "RANGE",
+                args.counted().map_err(|bad| bad.of("RANGE"))?,
+                &["RADIUS", "EPSILON", YIELD_SCORE_AS],
+            )?;
             settings.get("RADIUS").ok_or_else(|| Bad::Missing.of("RADIUS"))?;
         }
-        while settings.accept(args, &["SHARD_K_RATIO", YIELD])? {}
+        while settings.accept(args, &["SHARD_K_RATIO", YIELD_SCORE_AS])? {}
         let filter = args.accept("FILTER").then(|| parse_filter(args, &mut settings)).transpose()?;
-        settings.accept(args, &[YIELD])?;
-        Ok(VectorHalf { field, parameter, filter, settings })
+        settings.accept(args, &[YIELD_SCORE_AS])?;
+        Ok(VectorSubquery { field, parameter, filter, settings })
     }
 
     pub(super) fn score_name(&self) -> Option<&'a Bytes> {
-        self.settings.get(YIELD)
+        self.settings.get(YIELD_SCORE_AS)
     }
 
     pub(super) fn metric(&self, index: &IndexDefinition) -> Result<Metric, Error> {
@@ -87,7 +93,8 @@ impl<'a> VectorHalf<'a> {
         Ok(query)
     }
 
-    /// The query without its filter. Values are printed anew, so that no argument can change the query's structure.
+    /// Builds the vector query's text, without its filter. Values are parsed and formatted again,
+    /// so that no argument can change the query's structure.
     fn text(&self, window: usize) -> Result<Vec<u8>, Error> {
         let mut field = vec![b'@'];
         for &byte in self.field {
@@ -103,7 +110,7 @@ impl<'a> VectorHalf<'a> {
         }
         // The parser allows HYBRID_POLICY only with a filter, so a placeholder stands in until `query` substitutes the real filter.
         let stand_in = if self.filter.is_some() { "'filter'" } else { "*" };
-        let count = self.settings.count("K")?.unwrap_or(NEIGHBOURS).min(window);
+        let count = self.settings.count("K")?.unwrap_or(K_DEFAULT).min(window);
         Ok([format!("{stand_in}=>[KNN {count} ").into(), field, format!(" $vector]=>{{{attributes}}}").into()].concat())
     }
 
@@ -122,8 +129,8 @@ impl<'a> VectorHalf<'a> {
     }
 }
 
-/// Reads the query of FILTER and its settings. Clients send them with or without a count.
-fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut Settings<'a>) -> Result<&'a Bytes, Error> {
+/// Parses FILTER's query and options, with or without a leading argument count.
+fn parse_filter<'a>(args: &mut Arguments<'a>, settings: &mut ClauseOptions<'a>) -> Result<&'a Bytes, Error> {
     let is_counted = args.peek().is_some_and(|word| parse_integer(word).is_some());
     let words = if is_counted { args.counted() } else { args.value().map(std::slice::from_ref) };
     let (query, rest) =

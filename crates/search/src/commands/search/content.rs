@@ -1,4 +1,4 @@
-//! [`Projection`]: the names and values that a reply shows of each document.
+//! [`Projection`]: selects and formats the fields that FT.SEARCH returns for each hit.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use dstore_json::Value;
 use dstore_resp::Reply;
 
 use super::highlight::Highlighter;
-use super::request::{Request, Returned};
+use super::request::{Request, ReturnField};
 use crate::budget::Budget;
 use crate::documents::fields::Fields;
 use crate::documents::{Content, Document, Selected};
@@ -19,12 +19,12 @@ use crate::query::Query;
 use crate::schema::values::{load, show_json};
 use crate::schema::{Field, Kind, Locator, Source};
 
-/// Where a value comes from.
+/// The source of one returned field.
 enum Column<'a> {
     Key,
     Distance(usize),
     Field(&'a Field),
-    /// A field or path outside the schema.
+    /// A hash field or JSONPath that the schema does not declare.
     Other(Locator),
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Projection<'a> {
     budget: &'a dyn Budget,
     columns: Vec<(Bytes, Column<'a>)>,
     /// Without RETURN: all other fields of a hash follow the columns.
-    is_whole: bool,
+    returns_all_fields: bool,
     highlighter: Option<Highlighter<'a>>,
 }
 
@@ -45,17 +45,17 @@ impl<'a> Projection<'a> {
         query: &'a Query,
         budget: &'a dyn Budget,
     ) -> Result<Projection<'a>, Error> {
-        let is_whole = request.returned.is_empty();
+        let returns_all_fields = request.returned.is_empty();
         // As in Redis, the distances and the field of SORTBY come first.
         let leading: Vec<&Bytes> = query.distance_names().iter().chain(request.sort_by).collect();
         let root = (index.source() == Source::Json).then(|| Bytes::from_static(b"$"));
         let mut returned = request.returned.clone();
-        if is_whole {
-            returned.extend(leading.iter().copied().chain(&root).map(|name| Returned { identifier: name, name }));
+        if returns_all_fields {
+            returned.extend(leading.iter().copied().chain(&root).map(|name| ReturnField { identifier: name, name }));
         }
         returned.sort_by_cached_key(|entry| leading.iter().position(|&name| name == entry.name).unwrap_or(usize::MAX));
         let (mut columns, mut names) = (Vec::new(), BTreeSet::new());
-        for Returned { identifier, name } in returned.into_iter().filter(|entry| names.insert(entry.name)) {
+        for ReturnField { identifier, name } in returned.into_iter().filter(|entry| names.insert(entry.name)) {
             budget.spend(200 + 30 * identifier.len())?;
             budget.hold(200 + 30 * identifier.len())?;
             let distance = query.distance_names().iter().position(|distance| distance == identifier);
@@ -69,13 +69,13 @@ impl<'a> Projection<'a> {
             columns.push((name.clone(), column));
         }
         let highlighter = Highlighter::new(index, &request.markup, &names, query, budget)?;
-        Ok(Projection { index, dialect: query.options.dialect, budget, columns, is_whole, highlighter })
+        Ok(Projection { index, dialect: query.options.dialect, budget, columns, returns_all_fields, highlighter })
     }
 
     /// The fields that [`Projection::content`] needs of a document.
     pub(super) fn fields(&self) -> Fields {
         let mut fields = if self.highlighter.is_some() { covered_fields(self.index) } else { Fields::default() };
-        if self.is_whole {
+        if self.returns_all_fields {
             fields.add_whole_hash();
         }
         for (_, column) in &self.columns {
@@ -113,7 +113,7 @@ impl<'a> Projection<'a> {
                 add(name, if let Column::Field(field) = column { &field.name } else { b"" }, value)?;
             }
         }
-        if let (true, Content::Hash(pairs)) = (self.is_whole, document.content) {
+        if let (true, Content::Hash(pairs)) = (self.returns_all_fields, document.content) {
             for (name, value) in pairs {
                 if !self.index.options.hides(name) && self.columns.iter().all(|(column, _)| column != name) {
                     add(name, name, Reply::Bulk(value.clone()))?;
@@ -150,7 +150,9 @@ impl<'a> Projection<'a> {
                 };
                 Ok(Some(show_json(selected, dialect, self.budget)?.map_or(Reply::Null, Reply::Bulk)))
             }
-            Content::Hash(_) if !self.is_whole && field.is_some_and(|field| matches!(field.kind, Kind::Numeric)) => {
+            Content::Hash(_)
+                if !self.returns_all_fields && field.is_some_and(|field| matches!(field.kind, Kind::Numeric)) =>
+            {
                 Ok(locator.text(document, self.budget)?.and_then(parse_float).map(number))
             }
             _ => Ok(load(locator, document, self.dialect, self.budget)?.map(Reply::Bulk)),

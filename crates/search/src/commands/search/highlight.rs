@@ -17,19 +17,19 @@ use crate::query::Query;
 use crate::schema::{Field, Kind, TextOptions};
 use crate::tokenizer::{Language, is_separator, words};
 
-/// LEN counts words of this length, as in Redis.
+/// The assumed word length with which SUMMARIZE converts LEN from words to bytes, as in Redis.
 const WORD_BYTES: usize = 6;
 /// Matches that are at most this many words apart are in one fragment.
 const FRAGMENT_GAP_MAX: usize = 8;
 
 /// The options HIGHLIGHT and SUMMARIZE. Each may be repeated for other fields.
 #[derive(Default)]
-pub(super) struct Markup<'a> {
+pub(super) struct HighlightOptions<'a> {
     highlights: Vec<ForFields<'a, Tags<'a>>>,
-    summaries: Vec<ForFields<'a, Fragments<'a>>>,
+    summaries: Vec<ForFields<'a, SummarizeOptions<'a>>>,
 }
 
-/// A setting with the names of its fields, or with none for all fields.
+/// The field names and options of one HIGHLIGHT or SUMMARIZE clause. An empty list means all fields.
 type ForFields<'a, T> = (&'a [Bytes], T);
 
 #[derive(Clone, Copy, Default)]
@@ -39,13 +39,13 @@ struct Tags<'a> {
 }
 
 #[derive(Clone, Copy)]
-struct Fragments<'a> {
+struct SummarizeOptions<'a> {
     count: usize,
     words: usize,
     separator: &'a [u8],
 }
 
-impl<'a> Markup<'a> {
+impl<'a> HighlightOptions<'a> {
     pub(super) fn take_highlight(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
         let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
         let tags = if args.accept("TAGS") {
@@ -59,7 +59,7 @@ impl<'a> Markup<'a> {
 
     pub(super) fn take_summarize(&mut self, args: &mut Arguments<'a>) -> Result<(), Bad> {
         let fields = if args.accept("FIELDS") { args.counted()? } else { &[] };
-        let mut fragments = Fragments { count: 3, words: 20, separator: b"... " };
+        let mut fragments = SummarizeOptions { count: 3, words: 20, separator: b"... " };
         loop {
             if args.accept("FRAGS") {
                 fragments.count = args.unsigned()?;
@@ -75,7 +75,7 @@ impl<'a> Markup<'a> {
     }
 }
 
-/// The last setting for a field.
+/// Returns the options of the last clause that applies to the field `name`.
 fn setting<T: Copy>(settings: &[ForFields<'_, T>], name: &Bytes, budget: &dyn Budget) -> Result<Option<T>, Error> {
     for (fields, setting) in settings.iter().rev() {
         budget.spend((5 + name.len() / 16) * fields.len())?;
@@ -86,17 +86,17 @@ fn setting<T: Copy>(settings: &[ForFields<'_, T>], name: &Bytes, budget: &dyn Bu
     Ok(None)
 }
 
-/// A word of a text that matched.
+/// A token in a field's text that matches a query term.
 struct Occurrence {
     bytes: Range<usize>,
-    /// The number of words before it, without stop words.
+    /// The token's position, not counting stop words.
     position: usize,
     term: TermId,
 }
 
 pub(super) struct Highlighter<'a> {
     index: &'a IndexDefinition,
-    markup: &'a Markup<'a>,
+    markup: &'a HighlightOptions<'a>,
     budget: &'a dyn Budget,
     matcher: Matcher<'a>,
     /// The language of the current document, and the terms by which it matches.
@@ -108,12 +108,12 @@ impl<'a> Highlighter<'a> {
     /// Returns `None` if the request has neither HIGHLIGHT nor SUMMARIZE. `returned` are the names of RETURN.
     pub(super) fn new(
         index: &'a IndexDefinition,
-        markup: &'a Markup<'a>,
+        markup: &'a HighlightOptions<'a>,
         returned: &BTreeSet<&Bytes>,
         query: &'a Query,
         budget: &'a dyn Budget,
     ) -> Result<Option<Highlighter<'a>>, Error> {
-        let Markup { highlights, summaries } = markup;
+        let HighlightOptions { highlights, summaries } = markup;
         if highlights.is_empty() && summaries.is_empty() {
             return Ok(None);
         }
@@ -136,7 +136,7 @@ impl<'a> Highlighter<'a> {
         }))
     }
 
-    /// Makes a document the current one.
+    /// Finds the query terms that `document` matches, for the following calls of `mark`.
     pub(super) fn read(&mut self, document: Document<'_>) -> Result<(), Error> {
         self.matched.clear();
         let scope = Scope::new(self.budget);
@@ -149,7 +149,7 @@ impl<'a> Highlighter<'a> {
         Ok(())
     }
 
-    /// Rewrites a value that the reply shows under `name`, if it is from a TEXT field.
+    /// Highlights or summarizes `text` in place, if it comes from an indexed TEXT field. `name` is the field's alias in the reply.
     pub(super) fn mark(&mut self, name: &Bytes, field_name: &[u8], text: &mut Bytes) -> Result<(), Error> {
         let Some(&Field { kind: Kind::Text(options), indexed: true, .. }) = self.index.schema.field(field_name) else {
             return Ok(());
@@ -161,12 +161,17 @@ impl<'a> Highlighter<'a> {
         }
         let scope = Scope::new(self.budget);
         let occurrences = self.occurrences(text, options, &scope)?;
-        let mut writer =
-            Writer { text, language: self.language, tags: tags.unwrap_or_default(), budget: &scope, out: Vec::new() };
+        let mut writer = SnippetWriter {
+            text,
+            language: self.language,
+            tags: tags.unwrap_or_default(),
+            budget: &scope,
+            out: Vec::new(),
+        };
         match fragments {
             Some(fragments) if !occurrences.is_empty() => writer.fragments(&occurrences, fragments)?,
-            Some(fragments) if tags.is_none() => writer.beginning(fragments)?,
-            _ => writer.tagged(0..text.len(), &occurrences)?,
+            Some(fragments) if tags.is_none() => writer.write_first_words(fragments)?,
+            _ => writer.write_tagged(0..text.len(), &occurrences)?,
         }
         *text = writer.out.into();
         Ok(())
@@ -193,7 +198,7 @@ impl<'a> Highlighter<'a> {
     }
 }
 
-struct Writer<'a> {
+struct SnippetWriter<'a> {
     language: Language,
     text: &'a [u8],
     tags: Tags<'a>,
@@ -201,7 +206,7 @@ struct Writer<'a> {
     out: Vec<u8>,
 }
 
-impl Writer<'_> {
+impl SnippetWriter<'_> {
     fn push(&mut self, piece: &[u8]) -> Result<(), Error> {
         self.budget.spend(10 + piece.len())?;
         self.budget.hold(piece.len())?;
@@ -210,7 +215,7 @@ impl Writer<'_> {
     }
 
     /// Writes a part of the text, with tags around the occurrences in it.
-    fn tagged(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
+    fn write_tagged(&mut self, mut part: Range<usize>, occurrences: &[Occurrence]) -> Result<(), Error> {
         for Occurrence { bytes, .. } in occurrences {
             for piece in
                 [&self.text[part.start..bytes.start], self.tags.open, &self.text[bytes.clone()], self.tags.close]
@@ -223,7 +228,7 @@ impl Writer<'_> {
     }
 
     /// Writes the fragments with the most different terms, in the order of the text.
-    fn fragments(&mut self, occurrences: &[Occurrence], options: Fragments<'_>) -> Result<(), Error> {
+    fn fragments(&mut self, occurrences: &[Occurrence], options: SummarizeOptions<'_>) -> Result<(), Error> {
         let mut chosen: Vec<&[Occurrence]> =
             occurrences.chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP_MAX).collect();
         chosen.sort_by_cached_key(|fragment| Reverse(BTreeSet::from_iter(fragment.iter().map(|word| word.term)).len()));
@@ -246,7 +251,7 @@ impl Writer<'_> {
             }
             previous_end = last.bytes.end;
             let start = self.out.len();
-            self.tagged(part, fragment)?;
+            self.write_tagged(part, fragment)?;
             self.squeeze_spaces(start);
             self.push(options.separator)?;
         }
@@ -254,7 +259,7 @@ impl Writer<'_> {
     }
 
     /// Writes the first words of a text without matches.
-    fn beginning(&mut self, options: Fragments<'_>) -> Result<(), Error> {
+    fn write_first_words(&mut self, options: SummarizeOptions<'_>) -> Result<(), Error> {
         let limit = options.count.saturating_mul(options.words).saturating_add(1).saturating_mul(WORD_BYTES);
         let end = (limit < self.text.len()).then(|| self.last_word_end(0..limit)).flatten();
         self.push(&self.text[..end.unwrap_or(self.text.len())])?;
@@ -262,7 +267,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    /// Whether a character of several bytes begins here in a Chinese text. It may be cut there without a separator.
+    /// Whether the text is Chinese and a multi-byte character starts at `at`. A fragment may start or end there without a separator.
     fn is_chinese_at(&self, at: usize) -> bool {
         self.language == Language::Chinese && self.text[at] >= 0xC0
     }

@@ -29,11 +29,11 @@ use crate::schema::Field;
 use crate::schema::values::{Loaded, sort_value};
 use crate::segment::format::SortValue;
 
-/// FT.SEARCH.
+/// FT.SEARCH: the number of matches, and the requested page of hits.
 ///
 /// # Errors
 ///
-/// If the query or an option is invalid, or if the budget ends.
+/// If the query or an option is invalid, or if the work or memory budget runs out.
 pub fn search(
     index: &IndexDefinition,
     args: &[Bytes],
@@ -53,11 +53,11 @@ pub fn search(
     for row in page {
         documents.spend(200)?;
         documents.hold(12 * size_of::<Reply>())?;
-        let parts = parts(index, &request, &mut projection, &fields, row, documents)?.into_iter().flatten();
+        let reply_parts = reply_parts(index, &request, &mut projection, &fields, row, documents)?.into_iter().flatten();
         match protocol {
-            ProtocolVersion::Resp2 => results.extend(parts.map(|(_, value)| value)),
+            ProtocolVersion::Resp2 => results.extend(reply_parts.map(|(_, value)| value)),
             ProtocolVersion::Resp3 => {
-                results.push(Reply::Map(parts.chain([("values", Reply::Array(Vec::new()))]).map(entry).collect()))
+                results.push(Reply::Map(reply_parts.chain([("values", Reply::Array(Vec::new()))]).map(entry).collect()))
             }
         }
     }
@@ -76,10 +76,10 @@ pub fn search(
 }
 
 /// One range's partial result for FT.SEARCH: the keys that may be among the first `offset + count` matches of the whole index.
-pub(crate) fn shortlist(
+pub(crate) fn shard_top_keys(
     index: &IndexDefinition,
     args: &[Bytes],
-    has_sums: bool,
+    has_global_stats: bool,
     documents: &dyn Documents,
 ) -> Result<PartialResult, Error> {
     let (request, query) = Request::parse(index, args, documents)?;
@@ -92,7 +92,7 @@ pub(crate) fn shortlist(
     let needs_counts = with_scores && score::detail(&query) > Detail::Verdict;
     // BM25STD.NORM divides by the highest score, so the best-scoring document is needed even if SORTBY leaves it off the page.
     let needs_highest = needs_counts && !is_by_score && query.options.scorer == Scorer::Bm25StdNorm;
-    if !has_sums && ((needs_counts && is_by_score) || needs_highest) {
+    if !has_global_stats && ((needs_counts && is_by_score) || needs_highest) {
         count_terms(index, &query, documents)?;
         return Ok(PartialResult { needs_sums: true, ..PartialResult::default() });
     }
@@ -124,7 +124,7 @@ impl<'a> Order<'a> {
     }
 }
 
-/// A match that may be on the page.
+/// A hit on the result page, before its document is loaded.
 struct Row {
     key: Bytes,
     score: f64,
@@ -223,17 +223,17 @@ fn rank(
     Ok((unlisted.saturating_add(total) as i64, page.collect()))
 }
 
-/// A part of a row in the reply, with its name in RESP3. None if the request does not ask for it.
-type Part = Option<(&'static str, Reply)>;
+/// One element of a hit's reply (id, score, payload, sort key or fields), with its RESP3 map key. None if the request does not ask for it.
+type ReplyPart = Option<(&'static str, Reply)>;
 
-fn parts(
+fn reply_parts(
     index: &IndexDefinition,
     request: &Request<'_>,
     projection: &mut Projection<'_>,
     fields: &Fields,
     row: Row,
     documents: &dyn Documents,
-) -> Result<[Part; 5], Error> {
+) -> Result<[ReplyPart; 5], Error> {
     let (mut payload, mut content) = (Reply::Null, Vec::new());
     let payload_field = index.options.payload_field.as_ref().filter(|_| request.with_payloads);
     if !fields.is_empty() {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::highlight::Markup;
+use super::highlight::HighlightOptions;
 use crate::arguments::{Arguments, keyword};
 use crate::budget::Budget;
 use crate::error::{Error, excerpt, refuse};
@@ -14,7 +14,7 @@ pub const RESULTS_MAX: usize = 1_000_000;
 
 /// An entry of RETURN.
 #[derive(Clone, Copy)]
-pub(super) struct Returned<'a> {
+pub(super) struct ReturnField<'a> {
     pub(super) identifier: &'a Bytes,
     pub(super) name: &'a Bytes,
 }
@@ -30,8 +30,8 @@ pub(crate) struct Request<'a> {
     pub(super) with_payloads: bool,
     pub(super) with_sort_keys: bool,
     /// The entries of RETURN. Empty if the whole document is returned.
-    pub(super) returned: Vec<Returned<'a>>,
-    pub(super) markup: Markup<'a>,
+    pub(super) returned: Vec<ReturnField<'a>>,
+    pub(super) markup: HighlightOptions<'a>,
 }
 
 impl<'a> Request<'a> {
@@ -110,7 +110,7 @@ impl<'a> Request<'a> {
             let Some(name) = (if args.accept("AS") { args.next() } else { Some(identifier) }) else {
                 return refuse("RETURN path AS name - must be accompanied with NAME");
             };
-            self.returned.push(Returned { identifier, name });
+            self.returned.push(ReturnField { identifier, name });
         }
         Ok(())
     }
