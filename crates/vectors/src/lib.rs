@@ -37,20 +37,20 @@
 //! assert!(scan.into_candidates().iter().any(|candidate| candidate.id == 42));
 //! ```
 
-mod best;
+mod centroid_index;
 mod cluster;
 mod codes;
 mod kernels;
 mod list;
 mod metric;
-mod outline;
 mod refinement;
 mod scan;
+mod top_k;
 
+pub use centroid_index::{Outlined, outline};
 pub use cluster::{Cluster, cluster, nearest_centroid};
 pub use codes::{Bounds, Estimator, code_bytes, decode, encode, error_of};
 pub use list::{BLOCK_ENTRIES, ListWriter, block_bytes, list_ids, remove_from_list};
 pub use metric::Metric;
-pub use outline::{Outlined, outline};
 pub use refinement::refinement_bytes;
 pub use scan::{Candidate, Goal, ListId, Scan};

@@ -10,12 +10,12 @@ use std::ops::Deref;
 use fearless_simd::prelude::*;
 use fearless_simd::{Level, dispatch};
 
-use crate::best::{Best, Ordered};
 use crate::codes::{Code, Estimator, code_bytes};
 use crate::kernels::prefetch;
 use crate::list::{BLOCK_ENTRIES, BlockEstimates, Tables, block_bytes, id_at};
 use crate::metric::Metric;
 use crate::refinement::Refinement;
+use crate::top_k::{Best, Ordered};
 
 /// The minimum k of the top-k that a scan tracks. A smaller top-k changes too rarely to show progress.
 const FOLLOWED_MIN: usize = 10;

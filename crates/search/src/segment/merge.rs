@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::file::{Page, Pages};
 use super::format::{KEYS, POSTINGS, TERMS, item_table};
-use super::listing::{KeptRow, Listing};
+use super::ivf_rebuild::{KeptRow, Listing};
 use super::lists::ListedField;
 use super::postings::Cursor;
 use super::reader::Segment;

@@ -16,12 +16,12 @@
 //! | `lists` | the vectors of a field, around centroids |
 //! | `format` | the tables of a segment, and the encoding of terms and values |
 //! | `reader`, `writer` | an open segment, and one that is being written |
-//! | `merge`, `listing` | one segment from several, and its lists |
+//! | `merge`, `ivf_rebuild` | one segment from several, and its lists |
 
 mod cache;
 mod file;
 pub(crate) mod format;
-mod listing;
+mod ivf_rebuild;
 mod lists;
 mod merge;
 pub(crate) mod postings;
