@@ -12,9 +12,12 @@ const MODULE_TYPE: u8 = 7;
 
 pub(super) const TRANSFER: Transfer = Transfer {
     module: Some(ModuleDecoder { may_begin: |start| suggestion_parts(start, 0).is_some(), read }),
-    // No command reads suggestions in pages, so a dictionary that is not dumped counts as missing.
     has_pages: false,
-    digest_pages: |_, _, _| Ok(()),
+    // Only DUMP reads all suggestions. Without it, the dictionary must compare as different, and never as a missing key.
+    digest_pages: |_, _, digest| {
+        digest.set_foreign();
+        Ok(())
+    },
     digest_old: |value, digest| value.digest_module(digest),
     small_bytes_max: None,
     payload: |value| value.ask("DUMP", &[]),
@@ -79,4 +82,33 @@ fn suggestions(mut parts: ModuleParts<'_>) -> Result<Vec<Suggestion>, RdbError> 
         all.push(suggestion);
     }
     parts.end().map(|()| all)
+}
+
+#[cfg(test)]
+mod tests {
+    use dstore_resp::Reply;
+
+    use super::*;
+    use crate::pages::{PageSource, Pages};
+
+    /// A cluster in which every key is a dictionary of suggestions.
+    struct Dictionaries;
+
+    impl PageSource for Dictionaries {
+        fn call(&mut self, command: &Command) -> anyhow::Result<Reply> {
+            assert!(command.is(&["TYPE"]), "{command}");
+            Ok(Reply::Status("trietype0".into()))
+        }
+
+        fn call_unchecked(&mut self, command: &Command) -> anyhow::Result<Reply> {
+            self.call(command)
+        }
+    }
+
+    #[test]
+    fn a_dictionary_that_is_not_dumped_does_not_pass_for_a_missing_key() {
+        let mut digest = Digest::new(0, |ms| ms);
+        Pages::new(&mut Dictionaries, &Key { database: 0, name: "k".into() }).digest(&mut digest).unwrap();
+        assert_eq!(digest.kind_at(0), Some(dstore_rdb::Kind::Module));
+    }
 }
