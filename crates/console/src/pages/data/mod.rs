@@ -4,7 +4,7 @@
 //!
 //! | `/console/data/` | answer |
 //! |---|---|
-//! | `start` | the user, its databases, and the indexes |
+//! | `start` | the user, its databases, the indexes, and the labels of the types |
 //! | `keys` | a [`listing`] as far as it has come; the browser repeats the request until it is counted |
 //! | `forget` | nothing: the user's listings begin again |
 //! | `value` | a page of a key's [`value`] |
@@ -145,6 +145,7 @@ fn answer(mut client: Client, request: &Request, listings: &Listings) -> Result<
             "has_session": has_session,
             "databases": Vec::from_iter((0..DATABASES).filter(|db| may_list(&viewer, *db))),
             "indexes": search::indexes(&client),
+            "types": value::labels_by_type(),
         }),
         "keys" if !may_list(&viewer, db) => return Err(Failure::new(403, MAY_NOT_LIST)),
         "keys" => {

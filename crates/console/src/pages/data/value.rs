@@ -1,5 +1,7 @@
 //! One page of a key's value. It is read with the commands that a client would use, so the user needs the rights for them.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use dstore_driver::node_text;
 use dstore_storage::layout::head::Kind;
@@ -84,6 +86,43 @@ pub(super) fn read(client: &Client, wanted: &Wanted) -> Result<Value, Failure> {
     let location = client.locate(key)?;
     let (range, leader) = (location.range.0, location.leader.map(node_text));
     Ok(Value { kind: kind.name(), bytes, len, deadline, range, leader, content })
+}
+
+/// The words that the browser shows for one type.
+#[derive(Serialize)]
+pub(super) struct Labels {
+    /// The type's name on its badge.
+    name: &'static str,
+    /// The unit of a value's length.
+    length: &'static str,
+    /// The order of a value's rows, if it needs an explanation.
+    order: Option<&'static str>,
+    /// The placeholder of the input that selects a part of a value. None if the type has no such input.
+    part: Option<&'static str>,
+}
+
+/// The labels of all types, by the name that TYPE answers.
+pub(super) fn labels_by_type() -> BTreeMap<&'static str, Labels> {
+    Kind::ALL.iter().map(|kind| (kind.name(), labels(*kind))).collect()
+}
+
+fn labels(kind: Kind) -> Labels {
+    let plain = |name, length| Labels { name, length, order: None, part: None };
+    match kind {
+        Kind::String => plain("string", "Bytes"),
+        Kind::Hash => Labels { part: Some("Name of a field"), ..plain("hash", "Fields") },
+        Kind::List => Labels { part: Some("Index, such as 0 or -1"), ..plain("list", "Elements") },
+        Kind::Set => plain("set", "Members"),
+        Kind::SortedSet => Labels { order: Some("lowest score first"), ..plain("sorted set", "Members") },
+        Kind::Stream => Labels { order: Some("newest first"), ..plain("stream", "Entries") },
+        Kind::Json => Labels { part: Some("Path, such as $.items[0]"), ..plain("JSON", "Bytes") },
+        Kind::Suggestions => Labels {
+            order: Some("the best ones"),
+            part: Some("Beginning of a suggestion"),
+            ..plain("suggestions", "Suggestions")
+        },
+        Kind::VectorSet => plain("vector set", "Elements"),
+    }
 }
 
 fn length_command(kind: Kind, key: &[u8]) -> Vec<Bytes> {

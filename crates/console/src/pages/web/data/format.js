@@ -60,8 +60,9 @@ export function bytesOf(text) {
 export const raw = (text, hasLines = false) => (text === "" ? h("i", { class: "soft" }, "empty") : h("code", { class: "raw" }, pieces(text, hasLines)));
 export const name = (text) => raw(text.length > NAME_MAX ? `${text.slice(0, NAME_MAX)}…` : text);
 
-const TYPES = { zset: "sorted set", "ReJSON-RL": "JSON", vectorset: "vector set", trietype0: "suggestions" };
-export const badge = (type) => h("span", { class: "type", "data-type": type }, TYPES[type] ?? type);
+/// The labels of each type, by the name that TYPE answers. The node sends them before any view is shown.
+export const typeLabels = {};
+export const badge = (type) => h("span", { class: "type", "data-type": type }, typeLabels[type]?.name ?? type);
 
 /// The address of a view. It is in the fragment, which browsers do not send, so names of keys reach no proxy's log.
 export const address = (view) => `/data#${new URLSearchParams(Object.entries(view).filter(([, value]) => value !== undefined))}`;

@@ -1,7 +1,7 @@
 // The page of the data. Its address names the view that it shows, so links, reloads and the back button work.
 
 import { ask, post } from "/data/ask.js";
-import { $, address, h, problem, raw } from "/data/format.js";
+import { $, address, h, problem, raw, typeLabels } from "/data/format.js";
 import { showMatches, showPrefix } from "/data/summary.js";
 import { reveal, showTree } from "/data/tree.js";
 import { showDocuments, showKey } from "/data/value.js";
@@ -89,6 +89,7 @@ async function start() {
     $("lost").hidden = error.message === "";
     return;
   }
+  Object.assign(typeLabels, account.types);
   $("login").hidden = true;
   $("lost").hidden = true;
   $("page").hidden = false;

@@ -1,13 +1,7 @@
 // A key with a page of its value, and the documents that a search has found.
 
 import { ask } from "/data/ask.js";
-import { address, badge, bytesOf, count, date, facts, h, heading, link, name, pager, period, pieces, plural, problem, raw, rowsOf, size, soft } from "/data/format.js";
-
-/// What the length of each type counts.
-const LENGTHS = { hash: "Fields", list: "Elements", set: "Members", zset: "Members", stream: "Entries", vectorset: "Elements", trietype0: "Suggestions" };
-const ORDERS = { zset: ", lowest score first", stream: ", newest first", trietype0: ", the best ones" };
-/// How a part of each type is chosen.
-const PARTS = { hash: "Name of a field", list: "Index, such as 0 or -1", "ReJSON-RL": "Path, such as $.items[0]", trietype0: "Beginning of a suggestion" };
+import { address, badge, bytesOf, count, date, facts, h, heading, link, name, pager, period, pieces, plural, problem, raw, rowsOf, size, soft, typeLabels } from "/data/format.js";
 
 const unknown = ({ error }) => h("span", { class: "soft", title: error }, "unknown");
 const remaining = (ms) => `in ${period(Math.max(0, ms - Date.now()) / 1000)}`;
@@ -104,7 +98,7 @@ function partForm({ db, separator, key, part }, hint) {
 function keyFacts({ type, bytes, len, deadline, range, leader }) {
   const expiry = deadline.error ? [unknown(deadline)] : deadline < 0 ? ["never"] : [remaining(deadline), date(deadline)];
   return facts([
-    [LENGTHS[type] ?? "Bytes", len === null ? soft("unknown") : count(len)],
+    [typeLabels[type]?.length ?? "Bytes", len === null ? soft("unknown") : count(len)],
     ["Size", bytes === null ? soft("unknown") : size(bytes)],
     ["Expires", ...expiry],
     ["Range", String(range), leader ? `led by node ${leader.slice(0, 4)}` : "no leader"],
@@ -114,7 +108,8 @@ function keyFacts({ type, bytes, len, deadline, range, leader }) {
 function content(view, value) {
   if (value.refusal) return [problem(value.refusal)];
   if (!value.rows) return textPage(view, value);
-  const remark = `${count(value.rows.length)}${value.len === null ? "" : ` of ${count(value.len)}`}${ORDERS[value.type] ?? ""}`;
+  const order = typeLabels[value.type]?.order;
+  const remark = `${count(value.rows.length)}${value.len === null ? "" : ` of ${count(value.len)}`}${order ? `, ${order}` : ""}`;
   return [pager(view, value.next, remark), table(view, value, "Nothing on this page.")];
 }
 
@@ -122,7 +117,7 @@ export async function showKey(view, signal, show) {
   const { db, key, from, part } = view;
   try {
     const value = await ask("value", { db, key, from, part }, signal);
-    const hint = PARTS[value.type];
+    const hint = typeLabels[value.type]?.part;
     show(heading(view, key, raw(key), " ", badge(value.type)), keyFacts(value), hint && partForm(view, hint), ...content(view, value));
   } catch (error) {
     show(heading(view, key, raw(key)), problem(error.message));
