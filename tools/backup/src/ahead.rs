@@ -1,4 +1,5 @@
-//! [`files_in_order`]: read-ahead. Reads several files in parallel, and delivers their contents in order.
+//! [`read_files_in_order`] hides the latency of storage by reading several files ahead in parallel. Their contents are
+//! delivered in order, and the memory for read-ahead is bounded.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -10,28 +11,29 @@ use crate::error::StoreError;
 /// Number of parallel reads. They overlap the latency of a bucket and the CPU time of decompression.
 const READERS: usize = 4;
 /// Maximum size of a file that is read ahead. Only a single huge record or entry makes a larger one.
-pub(crate) const AHEAD_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const READ_AHEAD_BYTES_MAX: u64 = 16 << 20;
 
-/// As [`in_order`], in bounded memory: `read` gets a limit. A file above [`AHEAD_BYTES_MAX`] is read in its turn, with the limit `bytes_max`.
-pub(crate) fn files_in_order<N: Sync, E: From<StoreError>>(
+/// Reads files ahead, and passes their contents to `take` in order. `read` gets a size limit. To bound memory, a file
+/// above [`READ_AHEAD_BYTES_MAX`] is read only when it is next, with the limit `bytes_max`.
+pub(crate) fn read_files_in_order<N: Sync, E: From<StoreError>>(
     names: &[N],
     bytes_max: u64,
     read: impl Fn(&N, u64) -> Result<Vec<u8>, StoreError> + Sync,
     mut take: impl FnMut(&N, Vec<u8>) -> Result<ControlFlow<()>, E>,
 ) -> Result<(), E> {
-    let ahead = |name: &N| match read(name, AHEAD_BYTES_MAX) {
-        Err(error) if error.is_too_large() && bytes_max > AHEAD_BYTES_MAX => Ok(None),
+    let ahead = |name: &N| match read(name, READ_AHEAD_BYTES_MAX) {
+        Err(error) if error.is_too_large() && bytes_max > READ_AHEAD_BYTES_MAX => Ok(None),
         content => content.map(Some),
     };
     let mut turns = names.iter();
-    in_order(names, ahead, |content| {
+    read_in_order(names, ahead, |content| {
         let name = turns.next().expect("each name has one result");
         take(name, content.map_or_else(|| read(name, bytes_max), Ok)?)
     })
 }
 
 /// Reads all `names` with `read`, some of them ahead, and passes the results to `take` in order, until it breaks.
-fn in_order<N: Sync, T: Send, R: Send, E: From<R>>(
+fn read_in_order<N: Sync, T: Send, R: Send, E: From<R>>(
     names: &[N],
     read: impl Fn(&N) -> Result<T, R> + Sync,
     mut take: impl FnMut(T) -> Result<ControlFlow<()>, E>,
@@ -61,7 +63,7 @@ mod tests {
         let names: Vec<usize> = (0..100).collect();
         let run = |until: usize, fails: usize| {
             let mut taken = Vec::new();
-            let result = in_order(
+            let result = read_in_order(
                 &names,
                 |name| {
                     read.fetch_add(1, Ordering::Relaxed);

@@ -1,10 +1,11 @@
-//! [`ChunkId`]: a chunk's records are stored once, under their hash.
+//! [`ChunkId`]: the content address of a chunk of backed-up records. Equal chunks have equal ids, so backups share
+//! them.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hash::{digits, hash, undigits};
+use crate::hash::{from_hex, hash, to_hex};
 
 /// The directory with all chunks.
 pub(crate) const CHUNKS: &str = "chunks";
@@ -22,7 +23,7 @@ impl ChunkId {
 
     /// The chunk's subdirectory: the first byte of its hash, in hexadecimal.
     pub(crate) fn directory(&self) -> String {
-        digits(&self.0[..1])
+        to_hex(&self.0[..1])
     }
 
     pub(crate) fn file(&self) -> String {
@@ -32,7 +33,7 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&digits(&self.0))
+        f.write_str(&to_hex(&self.0))
     }
 }
 
@@ -46,7 +47,7 @@ impl TryFrom<String> for ChunkId {
     type Error = String;
 
     fn try_from(text: String) -> Result<ChunkId, String> {
-        let bytes = undigits(&text).and_then(|bytes| bytes.try_into().ok());
+        let bytes = from_hex(&text).and_then(|bytes| bytes.try_into().ok());
         bytes.map(ChunkId).ok_or_else(|| format!("`{text}` is no name of a chunk"))
     }
 }

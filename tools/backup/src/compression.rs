@@ -7,17 +7,17 @@ const LEVEL: i32 = 3;
 /// Limits the decoder's window to 8 MiB. Data compressed at `LEVEL` needs 2 MiB.
 const WINDOW_LOG_MAX: u32 = 23;
 /// Maximum size of a chunk, or of the entries of a frame. No log entry is larger.
-pub(crate) const UNPACKED_BYTES_MAX: u64 = 1 << 30;
-/// Maximum size of a file: `UNPACKED_BYTES_MAX` of incompressible data, after a few MiB of other frames.
-pub(crate) const FILE_BYTES_MAX: u64 = UNPACKED_BYTES_MAX + (16 << 20);
+pub(crate) const DECOMPRESSED_BYTES_MAX: u64 = 1 << 30;
+/// Maximum size of a file: `DECOMPRESSED_BYTES_MAX` of incompressible data, after a few MiB of other frames.
+pub(crate) const FILE_BYTES_MAX: u64 = DECOMPRESSED_BYTES_MAX + (16 << 20);
 
-/// Compresses bytes. Refuses input above `UNPACKED_BYTES_MAX`, which could not be read back.
-pub(crate) fn pack(bytes: &[u8]) -> io::Result<Vec<u8>> {
-    check_size(bytes.len() as u64, UNPACKED_BYTES_MAX)?;
+/// Compresses bytes. Refuses input above `DECOMPRESSED_BYTES_MAX`, which could not be read back.
+pub(crate) fn compress(bytes: &[u8]) -> io::Result<Vec<u8>> {
+    check_size(bytes.len() as u64, DECOMPRESSED_BYTES_MAX)?;
     zstd::bulk::compress(bytes, LEVEL)
 }
 
-pub(crate) fn unpack(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn decompress(packed: &[u8], bytes_max: u64) -> io::Result<Vec<u8>> {
     check_size(zstd::zstd_safe::get_frame_content_size(packed).ok().flatten().unwrap_or(0), bytes_max)?;
     let mut decoder = zstd::Decoder::with_buffer(packed)?;
     decoder.window_log_max(WINDOW_LOG_MAX)?;
@@ -44,9 +44,9 @@ mod tests {
 
     #[test]
     fn no_more_is_unpacked_than_allowed() {
-        let packed = pack(&[0; 1000]).unwrap();
-        assert_eq!(unpack(&packed, 1000).unwrap(), [0; 1000]);
-        assert_eq!(unpack(&packed, 999).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
-        assert_eq!(unpack(&packed.repeat(1000), 5000).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        let packed = compress(&[0; 1000]).unwrap();
+        assert_eq!(decompress(&packed, 1000).unwrap(), [0; 1000]);
+        assert_eq!(decompress(&packed, 999).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(decompress(&packed.repeat(1000), 5000).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
     }
 }

@@ -1,4 +1,4 @@
-//! [`Cutter`]: content-defined chunking of a range's records, so that backups share their unchanged chunks.
+//! [`Chunker`]: content-defined chunking of a range's records, so that backups share their unchanged chunks.
 //!
 //! Where a chunk ends depends only on the record at its end: on the hash of its key, and on its size. So a change affects the chunk that it is in,
 //! and not the following chunks, and the next backup finds all other chunks already stored. Chunks have [`CHUNK_BYTES`] on average.
@@ -14,7 +14,7 @@ use siphasher::sip::SipHasher13;
 use crate::chunk::ChunkId;
 use crate::error::StoreError;
 use crate::files::lock;
-use crate::manifest::start_text;
+use crate::manifest::encode_first_key;
 use crate::store::Store;
 
 /// The average size of a chunk: small enough that scattered changes do not touch all of them, large enough that there are not too many files.
@@ -22,9 +22,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 /// A chunk is ended when it reaches this size. Otherwise about one chunk in 3,000 would be larger.
 const CHUNK_BYTES_MAX: usize = 8 << 20;
 
-/// The chunks that a `Cutter` has stored so far, and its progress counters.
+/// The chunks that a `Chunker` has stored so far, and its progress counters.
 #[derive(Debug, Default)]
-pub(crate) struct Cut {
+pub(crate) struct ChunkProgress {
     pub(crate) chunks: Vec<ChunkId>,
     /// The first key of each chunk, for the manifest.
     pub(crate) starts: Vec<String>,
@@ -40,12 +40,12 @@ pub(crate) struct Cut {
 }
 
 /// A chunker: splits the records of one range into chunks, and writes them to the store.
-pub(crate) struct Cutter {
+pub(crate) struct Chunker {
     range: RangeId,
     store: Arc<Store>,
     /// Records that are not stored yet.
     records: Vec<u8>,
-    cut: Arc<Mutex<Cut>>,
+    progress: Arc<Mutex<ChunkProgress>>,
 }
 
 /// Whether a chunk ends after a record, which it does with a probability of `bytes / CHUNK_BYTES`.
@@ -55,9 +55,9 @@ fn ends_chunk(key: &[u8], bytes: usize) -> bool {
     hasher.finish() < (u64::MAX / CHUNK_BYTES).saturating_mul(bytes as u64)
 }
 
-impl Cutter {
-    pub(crate) fn new(range: RangeId, store: Arc<Store>, cut: Arc<Mutex<Cut>>) -> Cutter {
-        Cutter { range, store, records: Vec::new(), cut }
+impl Chunker {
+    pub(crate) fn new(range: RangeId, store: Arc<Store>, progress: Arc<Mutex<ChunkProgress>>) -> Chunker {
+        Chunker { range, store, records: Vec::new(), progress }
     }
 
     fn store_chunk(&mut self) -> Result<(), EngineError> {
@@ -66,16 +66,16 @@ impl Cutter {
         }
         let stored = self.store.put(&self.records);
         self.records.clear();
-        let mut cut = lock(&self.cut);
+        let mut progress = lock(&self.progress);
         match stored {
             Ok((id, written_bytes)) => {
-                cut.chunks.push(id);
-                cut.written_bytes += written_bytes;
+                progress.chunks.push(id);
+                progress.written_bytes += written_bytes;
                 Ok(())
             }
             Err(error) => {
                 let text = error.to_string();
-                cut.failure = Some(error);
+                progress.failure = Some(error);
                 Err(EngineError::Io(text))
             }
         }
@@ -83,19 +83,19 @@ impl Cutter {
 
     fn count(&self, key: &[u8], value: &[u8]) {
         if key::is_users(key) {
-            lock(&self.cut).keys += u64::from(key::is_head(key).unwrap_or(false));
+            lock(&self.progress).keys += u64::from(key::is_head(key).unwrap_or(false));
         } else if local::count_span(self.range).contains(&key.to_vec()) {
-            lock(&self.cut).keys_total += local::decode_count(value).unwrap_or(0);
+            lock(&self.progress).keys_total += local::decode_count(value).unwrap_or(0);
         }
     }
 }
 
-impl Stage for Cutter {
+impl Stage for Chunker {
     fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), EngineError> {
         self.count(key, value);
         let before = self.records.len();
         if before == 0 {
-            lock(&self.cut).starts.push(start_text(key));
+            lock(&self.progress).starts.push(encode_first_key(key));
         }
         Records::push(&mut self.records, key, value);
         if self.records.len() >= CHUNK_BYTES_MAX || ends_chunk(key, self.records.len() - before) {
@@ -116,15 +116,15 @@ mod tests {
     use crate::place::Place;
 
     /// Stores these records, and returns the chunks and the bytes written.
-    fn cut(store: &Arc<Store>, records: impl Iterator<Item = (u32, u8)>) -> (Vec<ChunkId>, u64) {
-        let cut = Arc::new(Mutex::new(Cut::default()));
-        let mut cutter = Cutter::new(RangeId(1), store.clone(), cut.clone());
+    fn chunk_records(store: &Arc<Store>, records: impl Iterator<Item = (u32, u8)>) -> (Vec<ChunkId>, u64) {
+        let progress = Arc::new(Mutex::new(ChunkProgress::default()));
+        let mut chunker = Chunker::new(RangeId(1), store.clone(), progress.clone());
         for (number, byte) in records {
-            cutter.put(&key::encode(0, &number.to_be_bytes()), &[byte; 1000]).unwrap();
+            chunker.put(&key::encode(0, &number.to_be_bytes()), &[byte; 1000]).unwrap();
         }
-        Box::new(cutter).commit(&[]).unwrap();
-        let cut = lock(&cut);
-        (cut.chunks.clone(), cut.written_bytes)
+        Box::new(chunker).commit(&[]).unwrap();
+        let progress = lock(&progress);
+        (progress.chunks.clone(), progress.written_bytes)
     }
 
     #[test]
@@ -132,13 +132,13 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let store = Arc::new(Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap());
         let records = 0..20_000_u32;
-        let (first, written) = cut(&store, records.clone().map(|number| (number, 0)));
+        let (first, written) = chunk_records(&store, records.clone().map(|number| (number, 0)));
         assert!((10..40).contains(&first.len()), "{} chunks of 20 MB", first.len());
         assert!(written > 0);
-        assert_eq!(cut(&store, records.clone().map(|number| (number, 0))), (first.clone(), 0));
+        assert_eq!(chunk_records(&store, records.clone().map(|number| (number, 0))), (first.clone(), 0));
         // One record changes, one is removed, one is added.
         let changed = records.filter(|number| *number != 3).map(|number| (number, u8::from(number == 11_000)));
-        let (second, _) = cut(&store, changed.chain([(30_000, 0)]));
+        let (second, _) = chunk_records(&store, changed.chain([(30_000, 0)]));
         let new = second.iter().filter(|id| !first.contains(id)).count();
         assert!((2..=3).contains(&new), "{new} new chunks of {}", second.len());
     }

@@ -1,4 +1,4 @@
-//! Connects to a node, and interprets its replies.
+//! Connects to a node, parses its replies to `KV.BACKUP`, and tells permanent errors from errors that a retry may fix.
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use dstore_resp::Reply;
 
 use crate::error::StoreError;
 
-/// Maximum time for connecting and for a reply. A node that takes longer is given up.
+/// Timeout for connecting to a node, and for each reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(20);
-/// Pause between attempts.
+/// The pause before a failed or pending request is repeated.
 pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn dial(target: &Target, address: &str) -> anyhow::Result<Client> {
@@ -37,7 +37,7 @@ pub(crate) fn has_code(error: &anyhow::Error, code: &str) -> bool {
 }
 
 /// Whether an error is permanent: neither a retry nor another node will help.
-pub(crate) fn is_final(error: &anyhow::Error) -> bool {
+pub(crate) fn is_permanent(error: &anyhow::Error) -> bool {
     let text = format!("{error:#}");
     let refusals = ["WRONGPASS", "NOAUTH", "NOPERM", "ERR AUTH", "ERR unknown command"];
     error.downcast_ref::<StoreError>().is_some() || refusals.iter().any(|code| text.contains(code))

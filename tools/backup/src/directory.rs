@@ -1,4 +1,6 @@
-//! [`Directory`]: the files of a store in a directory of the file system.
+//! [`Directory`]: the storage backend for backups in a local file system.
+//!
+//! A whole file is written under a temporary name, synced and renamed, so readers never see part of it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -8,16 +10,16 @@ use std::path::{Path, PathBuf};
 
 use crate::compression::read_at_most;
 use crate::error::{StoreError, at};
-use crate::files::{Claim, Files, Listed, Use, ms_of, now_ms, unique};
+use crate::files::{DirEntry, StorageBackend, StoreLock, Use, now_ms, random_id, unix_ms};
 
 const LOCK: &str = "LOCK";
 /// The suffix of temporary files, which are renamed when they are complete.
-const UNFINISHED: &str = ".new";
+const TEMP_SUFFIX: &str = ".new";
 
-/// In a directory, the claim is a file lock on the open `LOCK` file.
-impl Claim for File {}
+/// In a directory, the store lock is a file lock on the open `LOCK` file.
+impl StoreLock for File {}
 
-/// The file system implementation of `Files`.
+/// The file system implementation of `StorageBackend`.
 #[derive(Debug)]
 pub(crate) struct Directory {
     path: PathBuf,
@@ -34,13 +36,13 @@ impl Directory {
     }
 }
 
-impl Files for Directory {
-    fn shown(&self, name: &str) -> PathBuf {
+impl StorageBackend for Directory {
+    fn display_path(&self, name: &str) -> PathBuf {
         if name.is_empty() { self.path.clone() } else { self.path.join(name) }
     }
 
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
-        let path = self.shown(name);
+        let path = self.display_path(name);
         match File::open(&path).and_then(|file| read_at_most(file, bytes_max)) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -49,15 +51,15 @@ impl Files for Directory {
     }
 
     fn has(&self, name: &str) -> Result<bool, StoreError> {
-        Ok(self.shown(name).metadata().is_ok_and(|file| file.len() > 0))
+        Ok(self.display_path(name).metadata().is_ok_and(|file| file.len() > 0))
     }
 
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError> {
-        let path = self.shown(name);
+        let path = self.display_path(name);
         make_directory(path.parent().unwrap_or(&self.path))?;
         let mut beside = path.as_os_str().to_owned();
         // Two backups may store the same chunk at the same time, also from different machines.
-        beside.push(format!(".{:016x}{UNFINISHED}", unique()));
+        beside.push(format!(".{:016x}{TEMP_SUFFIX}", random_id()));
         let beside = PathBuf::from(beside);
         let written = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&beside);
         let written = written.and_then(|mut file| file.write_all(&bytes).and_then(|()| file.sync_data()));
@@ -69,11 +71,11 @@ impl Files for Directory {
     }
 
     fn sync(&self, directories: &BTreeSet<String>) -> Result<(), StoreError> {
-        directories.iter().try_for_each(|directory| sync_directory(&self.shown(directory)))
+        directories.iter().try_for_each(|directory| sync_directory(&self.display_path(directory)))
     }
 
     fn append(&self, name: &str, bytes: &[u8], _: &dyn Fn(String)) -> Result<(), StoreError> {
-        let path = self.shown(name);
+        let path = self.display_path(name);
         let directory = path.parent().unwrap_or(&self.path);
         let is_new = !path.exists();
         if is_new {
@@ -86,12 +88,12 @@ impl Files for Directory {
         if is_new { directory.ancestors().take(name.split('/').count()).try_for_each(sync_directory) } else { Ok(()) }
     }
 
-    fn can_grow(&self) -> bool {
+    fn supports_append(&self) -> bool {
         true
     }
 
-    fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
-        let path = self.shown(directory);
+    fn list(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError> {
+        let path = self.display_path(directory);
         let entries = match fs::read_dir(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries.map_err(at("read", &path))?,
@@ -102,10 +104,10 @@ impl Files for Directory {
             let name = entry.file_name().to_string_lossy().into_owned();
             // Another process may have removed the file by now.
             let Ok(metadata) = entry.metadata() else { continue };
-            if !name.ends_with(UNFINISHED) {
+            if !name.ends_with(TEMP_SUFFIX) {
                 let name = if directory.is_empty() { name } else { format!("{directory}/{name}") };
-                let changed_ms = metadata.modified().map_or_else(|_| now_ms(), ms_of);
-                found.push(Listed {
+                let changed_ms = metadata.modified().map_or_else(|_| now_ms(), unix_ms);
+                found.push(DirEntry {
                     name,
                     bytes: metadata.len(),
                     is_directory: metadata.is_dir(),
@@ -118,11 +120,11 @@ impl Files for Directory {
         Ok(found)
     }
 
-    fn list_below(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
+    fn list_recursive(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError> {
         let mut files = Vec::new();
         for listed in self.list(directory)? {
             if listed.is_directory {
-                files.extend(self.list_below(&listed.name)?);
+                files.extend(self.list_recursive(&listed.name)?);
             } else {
                 files.push(listed);
             }
@@ -130,17 +132,17 @@ impl Files for Directory {
         Ok(files)
     }
 
-    fn remove_unfinished(&self) -> Result<(), StoreError> {
-        remove_unfinished(&self.path)
+    fn remove_temp_files(&self) -> Result<(), StoreError> {
+        remove_temp_files(&self.path)
     }
 
     fn remove(&self, name: &str) -> Result<(), StoreError> {
-        let path = self.shown(name);
+        let path = self.display_path(name);
         fs::remove_file(&path).map_err(at("remove", &path))
     }
 
-    fn claim(&self, purpose: Use) -> Result<Box<dyn Claim>, StoreError> {
-        let path = self.shown(LOCK);
+    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError> {
+        let path = self.display_path(LOCK);
         let open = |writes: bool| {
             OpenOptions::new().read(true).write(writes).create(writes).truncate(false).mode(0o600).open(&path)
         };
@@ -159,13 +161,13 @@ impl Files for Directory {
     }
 }
 
-fn remove_unfinished(directory: &Path) -> Result<(), StoreError> {
+fn remove_temp_files(directory: &Path) -> Result<(), StoreError> {
     for entry in fs::read_dir(directory).map_err(at("read", directory))? {
         let entry = entry.map_err(at("read", directory))?;
         let (path, kind) = (entry.path(), entry.file_type().map_err(at("read", directory))?);
         if kind.is_dir() {
-            remove_unfinished(&path)?;
-        } else if kind.is_file() && entry.file_name().to_string_lossy().ends_with(UNFINISHED) {
+            remove_temp_files(&path)?;
+        } else if kind.is_file() && entry.file_name().to_string_lossy().ends_with(TEMP_SUFFIX) {
             fs::remove_file(&path).map_err(at("remove", &path))?;
         }
     }

@@ -1,4 +1,4 @@
-//! [`Download`]: reads snapshots of ranges (*frozen ranges*) from a node, and stores their chunks.
+//! [`Download`] streams snapshots of ranges from a node into the backup store. One rate limit covers all ranges.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -9,9 +9,9 @@ use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::snapshot::{Install, spans_in};
 
-use crate::cut::{Cut, Cutter};
+use crate::cut::{ChunkProgress, Chunker};
 use crate::files::lock;
-use crate::hash::digits;
+use crate::hash::to_hex;
 use crate::manifest::RangeBackup;
 use crate::store::Store;
 
@@ -20,24 +20,24 @@ pub(crate) struct Download {
     store: Arc<Store>,
     /// The rate limit for all threads together; 0 for no limit.
     bytes_per_second: u64,
-    /// When the rate allows the next chunk.
+    /// The earliest time at which the rate limit allows the next chunk.
     due: Mutex<Instant>,
     /// The progress of each range whose download has begun.
-    cuts: Mutex<Vec<Arc<Mutex<Cut>>>>,
+    range_progress: Mutex<Vec<Arc<Mutex<ChunkProgress>>>>,
 }
 
 impl Download {
     pub(crate) fn new(store: Arc<Store>, bytes_per_second: u64) -> Download {
-        Download { store, bytes_per_second, due: Mutex::new(Instant::now()), cuts: Mutex::default() }
+        Download { store, bytes_per_second, due: Mutex::new(Instant::now()), range_progress: Mutex::default() }
     }
 
     /// Sums a progress counter over all ranges.
-    pub(crate) fn sum(&self, figure: impl Fn(&Cut) -> u64) -> u64 {
-        lock(&self.cuts).iter().map(|cut| figure(&lock(cut))).sum()
+    pub(crate) fn sum(&self, figure: impl Fn(&ChunkProgress) -> u64) -> u64 {
+        lock(&self.range_progress).iter().map(|progress| figure(&lock(progress))).sum()
     }
 
-    /// Stores the range that a connection has begun to read. `watch` runs after each chunk. On return, the reply to one pipelined `NEXT` is still
-    /// unread.
+    /// Downloads and stores the range snapshot that is open on `client`. `watch` runs after each chunk. On return, the
+    /// reply to one pipelined `NEXT` is still unread.
     pub(crate) fn range(
         &self,
         client: &mut Client,
@@ -48,10 +48,10 @@ impl Download {
         let next = ["KV.BACKUP", "NEXT"];
         let Reply::Bulk(first) = client.call(&next)? else { bail!("the backup ended before it began") };
         let spans = spans_in(&first)?;
-        let cut = Arc::new(Mutex::new(Cut::default()));
-        lock(&self.cuts).push(cut.clone());
-        let cutter = Cutter::new(range, self.store.clone(), cut.clone());
-        let mut install = Install::into_stage(Box::new(cutter), 0, spans.clone());
+        let progress = Arc::new(Mutex::new(ChunkProgress::default()));
+        lock(&self.range_progress).push(progress.clone());
+        let chunker = Chunker::new(range, self.store.clone(), progress.clone());
+        let mut install = Install::into_stage(Box::new(chunker), 0, spans.clone());
         install.add(&first)?;
         client.put(&next);
         loop {
@@ -64,31 +64,31 @@ impl Download {
             client.put(&next);
             client.send()?;
             let added = install.add(&chunk);
-            lock(&cut).read_bytes = install.received().bytes;
+            lock(&progress).read_bytes = install.received().bytes;
             match added {
                 Ok(false) => {}
                 Ok(true) => break,
-                Err(error) => return Err(failure(&cut, error)),
+                Err(error) => return Err(failure(&progress, error)),
             }
             watch()?;
             self.pace(chunk.len());
         }
-        let sum = install.finish(&[]).map_err(|error| failure(&cut, error))?;
-        let mut cut = lock(&cut);
-        let spans = spans.iter().map(|span| [digits(&span.start), digits(&span.end)]);
+        let sum = install.finish(&[]).map_err(|error| failure(&progress, error))?;
+        let mut progress = lock(&progress);
+        let spans = spans.iter().map(|span| [to_hex(&span.start), to_hex(&span.end)]);
         Ok(RangeBackup {
             range: range.0,
-            start: digits(start),
+            start: to_hex(start),
             index,
             term,
             stamp,
             spans: spans.collect(),
-            keys: cut.keys,
+            keys: progress.keys,
             records: sum.records,
             bytes: sum.bytes,
             crc32c: sum.crc32c,
-            chunks: std::mem::take(&mut cut.chunks),
-            starts: std::mem::take(&mut cut.starts),
+            chunks: std::mem::take(&mut progress.chunks),
+            starts: std::mem::take(&mut progress.starts),
         })
     }
 
@@ -103,7 +103,7 @@ impl Download {
     }
 }
 
-/// Returns the store's original error if the cutter has recorded one, and `error` otherwise.
-fn failure(cut: &Mutex<Cut>, error: impl Into<anyhow::Error>) -> anyhow::Error {
-    lock(cut).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
+/// Returns the store's original error if the chunker has recorded one, and `error` otherwise.
+fn failure(progress: &Mutex<ChunkProgress>, error: impl Into<anyhow::Error>) -> anyhow::Error {
+    lock(progress).failure.take().map_or_else(|| error.into(), anyhow::Error::from)
 }

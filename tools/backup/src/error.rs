@@ -1,4 +1,4 @@
-//! [`StoreError`]: why backups cannot be used.
+//! [`StoreError`]: the errors of a backup store. Each names the file, directory or bucket concerned.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,9 +11,9 @@ pub enum StoreError {
     /// A file cannot be read or written.
     #[error("cannot {verb} {path}: {error}", path = .path.display())]
     Io {
-        /// `read`, `write`, `remove` or `use`.
+        /// The failed operation: `read`, `write`, `remove` or `use`.
         verb: &'static str,
-        /// The file.
+        /// The path or URL of the affected file.
         path: PathBuf,
         /// The system's error.
         error: io::Error,
@@ -21,39 +21,39 @@ pub enum StoreError {
     /// A request to a bucket has used up its retries on transient errors.
     #[error("cannot {verb} {path}: {error}", path = .path.display())]
     Unavailable {
-        /// `read`, `write` or `remove`.
+        /// The failed operation: `read`, `write` or `remove`.
         verb: &'static str,
-        /// The file.
+        /// The path or URL of the affected file.
         path: PathBuf,
-        /// The last failure.
+        /// The error of the last attempt.
         error: io::Error,
     },
     /// The directory or bucket is not a backup store: it has no `FORMAT` file.
     #[error("{path} has no backups: there is no file FORMAT", path = .path.display())]
     Foreign {
-        /// The directory.
+        /// The location of the backup store.
         path: PathBuf,
     },
     /// The store has an unknown format, from another version of dstore.
     #[error("{path} has a format that this version of dstore does not know: {found}", path = .path.display())]
     Format {
-        /// The directory.
+        /// The location of the backup store.
         path: PathBuf,
         /// The text of the `FORMAT` file.
         found: String,
     },
-    /// Another process holds a conflicting lock or claim on the store.
+    /// Another process holds a conflicting lock or lease on the store.
     #[error("another process uses the backups in {path}{}", if *.may_be_dead { ", or was killed within the last 10 minutes" } else { "" }, path = .path.display())]
     InUse {
-        /// The directory.
+        /// The location of the backup store.
         path: PathBuf,
-        /// Whether that process may have died without releasing its claim.
+        /// Whether the lease's holder may have crashed without releasing it.
         may_be_dead: bool,
     },
-    /// This process did not renew its claim (lease) on a bucket in time.
+    /// This process did not renew its lease on a bucket in time.
     #[error("{path} could not be reached for minutes, and another process may have removed files meanwhile: start again", path = .path.display())]
     Unclaimed {
-        /// The bucket.
+        /// The URL of the bucket.
         path: PathBuf,
     },
     /// The archive of a single range has a gap between a backup and the file `path`.
@@ -61,7 +61,8 @@ pub enum StoreError {
     NotArchived {
         /// The index of the last entry before the gap.
         last: u64,
-        /// The archive has every write that was acknowledged until this time, in milliseconds; 0 if nothing is.
+        /// The archive has every write that was acknowledged until this time, in milliseconds; 0 if nothing is
+        /// archived.
         covered_ms: u64,
         /// The index just before the file's first entry.
         after: u64,
@@ -79,23 +80,23 @@ pub enum StoreError {
     /// The archive continues after a new backup with entries that the cluster does not have. A restore would replay them.
     #[error("the archive in {path} has writes that this cluster lacks, as if its disks were set back: use a new place for its backups", path = .path.display())]
     OtherHistory {
-        /// The directory or bucket.
+        /// The location of the backup store.
         path: PathBuf,
     },
     /// There is no backup of this name.
     #[error("there is no backup {name} in {path}", path = .path.display())]
     NoBackup {
-        /// The name.
+        /// The name of the requested backup.
         name: String,
-        /// The directory.
+        /// The location of the backup store.
         path: PathBuf,
     },
     /// A file is corrupt, or inconsistent with other files.
     #[error("{path} is damaged: {why}", path = .path.display())]
     Damaged {
-        /// The file.
+        /// The path or URL of the affected file.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the damage.
         why: String,
     },
 }

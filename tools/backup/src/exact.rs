@@ -1,10 +1,13 @@
-//! Replays the archive up to an exact stamp (hybrid logical clock time), which may lie between two archived points.
+//! Replays the archive up to an exact timestamp (hybrid logical clock time), which may lie between two archived restore
+//! points.
 //!
-//! An entry is ordered by its last stamp: none of its writes was acknowledged earlier. A transaction across ranges is ordered as a whole, by the
-//! stamp of its evaluation: that stamp is above every version it has read, and each Prepare moves its range's clock beyond that stamp. So the writes
-//! before any stamp are a consistent state.
+//! An entry is ordered by its last timestamp: none of its writes was acknowledged earlier. A cross-range transaction is
+//! ordered as a whole, by the timestamp of its evaluation. That timestamp is above every version that the transaction
+//! has read, and each Prepare advances its range's clock beyond it. So the writes before any timestamp form a
+//! consistent state.
 //!
-//! Only a Finish proves a commit, and it may come much later than the reply. So the replay reads on, up to a complete point.
+//! Only a Finish, the second phase of two-phase commit, proves that a transaction has committed, and it may be logged
+//! long after the client's reply. So the replay reads on to the next complete restore point.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -22,17 +25,18 @@ use crate::ledger::Settlement;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The search for a complete point first looks this far past the target time, and then widens.
+/// The search for a complete restore point first looks this far past the target time, and then widens.
 const LOOK_AHEAD_MS: u64 = 1000;
 
-/// What one log entry does to the data and to the feature level.
+/// One log entry's writes to user data and to the feature level, divided at the replay's target timestamp.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// The last stamp of the entry.
+    /// The last timestamp of the entry.
     pub stamp: Stamp,
-    /// The writes that belong to the state before the target stamp.
+    /// The writes that belong to the state before the target timestamp.
     pub earlier: Vec<WriteOp>,
-    /// The writes of an entry at or after the target stamp. They include the records that an earlier transaction stages.
+    /// The writes of an entry at or after the target timestamp. They include the records that an earlier transaction
+    /// stages.
     pub later: Vec<WriteOp>,
 }
 
@@ -41,19 +45,19 @@ pub struct Effects {
 pub struct Replayed {
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// The lagging ranges and open transactions, if no complete point follows the target stamp.
+    /// The lagging ranges and open transactions, if no complete restore point follows the target timestamp.
     pub settlement: Option<Settlement>,
 }
 
-/// Sorts the writes of several ranges into those before the stamp `end` and the later ones.
-struct Divider {
+/// Sorts the writes of several ranges into those before the timestamp `end` and the later ones.
+struct WriteSplitter {
     end: Stamp,
     spans: BTreeMap<RangeId, Range<Bytes>>,
-    /// The prepared parts of the transactions before `end`, by the keys of their records.
+    /// The prepared writes of the transactions with timestamps before `end`, by the key of their transaction record.
     prepared: BTreeMap<Bytes, Part>,
 }
 
-impl Divider {
+impl WriteSplitter {
     fn divide(&mut self, range: RangeId, entry: Entry) -> Result<Effects, String> {
         let finished = self.follow_transactions(&entry)?;
         let (Entry { last_stamp: stamp, mut ops, .. }, span) = (entry, self.span(range)?);
@@ -74,14 +78,15 @@ impl Divider {
         self.spans.get(&range).cloned().ok_or_else(|| format!("it has no range {range}"))
     }
 
-    /// Returns the parts from before `end` that an entry commits, oldest first.
+    /// Tracks the transaction records in `entry`. Returns the prepared writes that the entry commits and whose
+    /// timestamps are before `end`, oldest first.
     fn follow_transactions(&mut self, entry: &Entry) -> Result<Vec<Part>, String> {
         let mut finished = Vec::new();
         for op in &entry.ops {
             let Some(key) = op.key().filter(|key| local::decode_transaction(key).is_some()) else { continue };
             let prepared = self.prepared.remove(&key[..]);
             let WriteOp::Put { value, .. } = op else { continue };
-            // A slice would keep the whole frame in memory.
+            // Copy the value: a `Bytes` slice would keep the whole decompressed frame in memory.
             let record = Record::decode(Bytes::copy_from_slice(value))
                 .map_err(|error| format!("a transaction is malformed: {error}"))?;
             if record.is_committed {
@@ -95,7 +100,8 @@ impl Divider {
     }
 }
 
-/// The operations that committing a prepared part applies. A flush is clipped to the range's span, `owned`.
+/// The operations that a prepared transaction applies to one range on commit. A FLUSHDB or FLUSHALL is clipped to the
+/// range's span, `owned`.
 fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
     let write = |WireChange { key, record, .. }| match record {
         Some(value) => Some(WriteOp::Put { key, value }),
@@ -110,8 +116,8 @@ fn writes(part: &Part, owned: &Range<Bytes>) -> Vec<WriteOp> {
 }
 
 impl Store {
-    /// Passes the effects of the entries after a backup to `take`, divided at the stamp `end`. It reads on until all writes before `end` are known. A
-    /// gap also ends the replay, so the caller must check [`Replayed::end_ms`].
+    /// Passes the effects of the entries after a backup to `take`, divided at the timestamp `end`. It reads on until
+    /// all writes before `end` are known. A gap also ends the replay, so the caller must check [`Replayed::end_ms`].
     ///
     /// # Errors
     ///
@@ -123,14 +129,14 @@ impl Store {
         mut take: impl FnMut(Effects) -> Result<(), E>,
     ) -> Result<Replayed, E> {
         if !backup.has_points() {
-            return self.replay_only_range(backup, end, take);
+            return self.replay_single_range(backup, end, take);
         }
         let damaged = |why: String| self.damaged("", why);
         backup.check_covers_all_keys().map_err(damaged)?;
         let spans = backup.ranges.iter().map(|stored| Ok((RangeId(stored.range), stored.data_span()?)));
         let spans = spans.collect::<Result<_, String>>().map_err(damaged)?;
-        let mut divider = Divider { end, spans, prepared: BTreeMap::new() };
-        let route = self.route_beyond(backup, end.ms())?;
+        let mut divider = WriteSplitter { end, spans, prepared: BTreeMap::new() };
+        let route = self.plan_replay_past(backup, end.ms())?;
         self.replay::<E>((backup, &route), |range, entry| take(divider.divide(range, entry).map_err(damaged)?))?;
         let settlement = self.settlement((backup, &route))?;
         for (range, part) in settlement.iter().flat_map(|settlement| &settlement.unfinished) {
@@ -147,8 +153,9 @@ impl Store {
         Ok(Replayed { end_ms: route.end_ms().unwrap_or(0).max(backup.state_ms()), settlement })
     }
 
-    /// The route to a complete point soon after a time. Without such a point, it is the whole route.
-    pub(crate) fn route_beyond(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
+    /// Plans a replay to a complete restore point soon after `time_ms`; without such a point, as far as the archive
+    /// reaches.
+    pub(crate) fn plan_replay_past(&self, backup: &Manifest, time_ms: u64) -> Result<Route, StoreError> {
         let whole = self.route_until_gap(backup, u64::MAX)?;
         let Some(last_ms) = whole.complete_ms().filter(|ms| *ms > time_ms) else { return Ok(whole) };
         let mut ahead_ms = LOOK_AHEAD_MS;
@@ -162,7 +169,7 @@ impl Store {
         self.route_until_gap(backup, last_ms)
     }
 
-    fn replay_only_range<E: From<StoreError>>(
+    fn replay_single_range<E: From<StoreError>>(
         &self,
         backup: &Manifest,
         end: Stamp,
@@ -205,7 +212,8 @@ mod tests {
         WriteOp::Delete { key: name(key) }
     }
 
-    /// The record of the transaction with this stamp: prepared with the removal of a key, or else committed.
+    /// Builds a transaction record: a prepared one that deletes the key `removed`, or a committed one if `removed` is
+    /// none.
     fn record(stamp: u64, removed: Option<Bytes>) -> WriteOp {
         let mut record = Record { is_committed: removed.is_none(), ..Record::default() };
         record.part.assumptions.stamp = stamp;
@@ -216,7 +224,7 @@ mod tests {
     #[test]
     fn a_transaction_counts_by_its_evaluation_and_only_if_it_commits() {
         let spans = [(RANGE, name("a")..name("m"))].into();
-        let mut divider = Divider { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
+        let mut divider = WriteSplitter { end: Stamp::from_u64(10), spans, prepared: BTreeMap::new() };
         let flush = WriteOp::DeleteRange { start: name("a"), end: name("m") };
         let abort = WriteOp::Delete { key: local::transaction_key(RANGE, [1, 1, 3]) };
         for (stamp, ops, expected) in [

@@ -1,4 +1,6 @@
-//! [`Files`]: the files of a store, in a directory or in a bucket. Their names have `/` between the parts.
+//! [`StorageBackend`] hides whether backups are in a local directory or in an S3 bucket.
+//!
+//! File names are relative paths, separated by `/`. A write is atomic, but is known to be durable only after `sync`.
 
 use std::collections::BTreeSet;
 use std::collections::hash_map::RandomState;
@@ -10,7 +12,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::error::StoreError;
 
-/// The access mode of a store, which decides the lock or claim that a process takes.
+/// The access mode of a store, which decides the lock or lease that a process takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
     /// Reads backups.
@@ -22,8 +24,8 @@ pub enum Use {
 }
 
 /// A lock or lease on a store. Until it is dropped, no other process removes files that its owner needs, or uses files that its owner removes.
-pub(crate) trait Claim: fmt::Debug + Send + Sync {
-    /// Whether the claim has been valid without interruption.
+pub(crate) trait StoreLock: fmt::Debug + Send + Sync {
+    /// Whether the lock or lease has been valid without interruption.
     fn is_held(&self) -> bool {
         true
     }
@@ -35,24 +37,24 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// A time in milliseconds since the Unix epoch.
-pub(crate) fn ms_of(time: SystemTime) -> u64 {
+pub(crate) fn unix_ms(time: SystemTime) -> u64 {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The current time in milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> u64 {
-    ms_of(SystemTime::now())
+    unix_ms(SystemTime::now())
 }
 
 /// A random number, for file names that must differ between processes.
-pub(crate) fn unique() -> u64 {
+pub(crate) fn random_id() -> u64 {
     RandomState::new().build_hasher().finish()
 }
 
 /// An entry of a directory listing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Listed {
+pub(crate) struct DirEntry {
     /// The path, relative to the root of the store.
     pub(crate) name: String,
     pub(crate) bytes: u64,
@@ -63,25 +65,25 @@ pub(crate) struct Listed {
     pub(crate) changed_ms: u64,
 }
 
-impl Listed {
+impl DirEntry {
     /// The last component of the path.
-    pub(crate) fn last_part(&self) -> &str {
+    pub(crate) fn file_name(&self) -> &str {
         self.name.rsplit('/').next().unwrap_or_default()
     }
 }
 
 /// The storage backend of a store: a directory or a bucket. Can be used from several threads.
-pub(crate) trait Files: fmt::Debug + Send + Sync {
+pub(crate) trait StorageBackend: fmt::Debug + Send + Sync {
     /// The full path or URL of a file, for messages.
-    fn shown(&self, name: &str) -> PathBuf;
+    fn display_path(&self, name: &str) -> PathBuf;
 
     /// The content of a file; none if it does not exist. Fails above `bytes_max`: see [`StoreError::is_too_large`].
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError>;
 
-    /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`Files::sync`].
+    /// Whether a file exists, is not empty, and can be read. The answer may be as old as the last [`StorageBackend::sync`].
     fn has(&self, name: &str) -> Result<bool, StoreError>;
 
-    /// Writes a file atomically. Failures may be reported by a later call, at the latest by [`Files::sync`].
+    /// Writes a file atomically. Failures may be reported by a later call, at the latest by [`StorageBackend::sync`].
     fn write(&self, name: &str, bytes: Vec<u8>) -> Result<(), StoreError>;
 
     /// Waits until all writes and removals of this process are durable. In a file system, this includes the files that other processes have written
@@ -91,21 +93,21 @@ pub(crate) trait Files: fmt::Debug + Send + Sync {
     /// Adds to the end of a file, durably, or creates it. `warn` is told why an attempt is repeated.
     fn append(&self, name: &str, bytes: &[u8], warn: &dyn Fn(String)) -> Result<(), StoreError>;
 
-    /// Whether files can grow. If not, [`Files::append`] writes the whole file.
-    fn can_grow(&self) -> bool;
+    /// Whether files can grow. If not, [`StorageBackend::append`] writes the whole file.
+    fn supports_append(&self) -> bool;
 
     /// The entries of a directory, sorted by name; empty if it does not exist.
-    fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError>;
+    fn list(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError>;
 
     /// All files in a directory and those below it, in order.
-    fn list_below(&self, directory: &str) -> Result<Vec<Listed>, StoreError>;
+    fn list_recursive(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError>;
 
     /// Removes the temporary files that killed processes have left.
-    fn remove_unfinished(&self) -> Result<(), StoreError>;
+    fn remove_temp_files(&self) -> Result<(), StoreError>;
 
-    /// Removes a file. As for [`Files::write`], failures may be reported later.
+    /// Removes a file. As for [`StorageBackend::write`], failures may be reported later.
     fn remove(&self, name: &str) -> Result<(), StoreError>;
 
     /// Takes a lock or lease, so that no process removes files while others use them.
-    fn claim(&self, purpose: Use) -> Result<Box<dyn Claim>, StoreError>;
+    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError>;
 }

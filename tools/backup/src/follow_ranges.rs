@@ -1,10 +1,11 @@
-//! [`Logs`]: archives the logs of several ranges from one [`Point`] to the next, through splits and merges.
+//! [`MultiRangeArchiver`]: archives the logs of several ranges from one [`Point`] to the next, through splits and merges.
 //!
-//! A point names only the ranges that exist at its time. The logs name the others: an entry that splits names the child, and one that merges names
-//! the absorbed range and the index at which it was sealed.
+//! A restore point lists only the ranges that exist at its time. Ranges that existed in between are found in the logs:
+//! a split entry names the new range, and a merge entry names the absorbed range and its final index.
 //!
-//! While the cluster confirms no point, each log is archived up to its tip, the last entry known to be committed. Then the [`Ledger`] tells which
-//! logs must be read further, so that they have their parts of all finished transactions. The result is a partial point.
+//! While the cluster cannot provide a consistent restore point, each log is archived up to its commit index (its
+//! *tip*). The [`TransactionTracker`] then tells which logs must be read further, so that each committed transaction is archived in
+//! all its ranges. The result is a partial restore point.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,44 +13,46 @@ use anyhow::{anyhow, ensure};
 use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::snapshot::Records;
 
-use crate::archive::{Archive, Sequence};
+use crate::archive::{ArchiveWriter, MultiRangeWriter};
 use crate::dialogue::has_code;
-use crate::ledger::Ledger;
-use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYet};
+use crate::ledger::TransactionTracker;
+use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
-use crate::point::{Indexes, LastTerm, Point, absorbed_by, advance};
+use crate::point::{LastTerm, LogIndexes, Point, advance, range_absorbed_by};
 use crate::store::Store;
 
-/// Copies the logs of all ranges into the archive, and tracks the position in each. After a failure it can continue to any later point.
+/// Copies the logs of all ranges into the archive, and tracks the position in each. After a failure it can continue to
+/// any later restore point.
 #[derive(Debug)]
-pub(crate) struct Logs {
-    pub(crate) sequence: Sequence,
-    /// The ranges that exist at the end of the sequence, and their last entries in it.
-    reached: Indexes,
+pub(crate) struct MultiRangeArchiver {
+    pub(crate) sequence: MultiRangeWriter,
+    /// The last archived log index of each range that exists at the end of the archive.
+    reached: LogIndexes,
     terms: BTreeMap<u64, LastTerm>,
-    /// The time of the latest stamp in the sequence.
+    /// The time of the newest archived write.
     written_ms: u64,
-    /// The last point of the sequence.
-    pointed: Point,
-    /// The transactions since the last complete point.
-    ledger: Ledger,
+    /// The last restore point that was written to the archive.
+    last_point: Point,
+    /// The transactions since the last complete restore point.
+    transactions: TransactionTracker,
 }
 
-/// The ranges that could not be archived up to the tip of a leader.
+/// The ranges that could not be archived up to their leader's commit index.
 #[derive(Debug, Default)]
-pub(crate) struct Lag {
+pub(crate) struct LaggingRanges {
     leaderless: BTreeSet<u64>,
-    /// Ranges that serve, but whose logs do not continue the archive. Only a new backup helps, and that needs all ranges.
+    /// The ranges that have a leader, but whose log is truncated or has diverged from the archive. They need a new
+    /// backup, which requires all ranges to be available.
     broken: BTreeSet<u64>,
 }
 
-impl Lag {
-    /// Whether every range has a leader, so that a complete point can succeed.
+impl LaggingRanges {
+    /// Whether every range has a leader, so that a complete restore point can succeed.
     pub(crate) fn has_all_leaders(&self) -> bool {
         self.leaderless.is_empty()
     }
 
-    /// Whether a range serves, but its log does not continue the archive.
+    /// Whether some range has a leader, but a log that is truncated or has diverged from the archive.
     pub(crate) fn is_broken(&self) -> bool {
         !self.broken.is_empty()
     }
@@ -59,42 +62,55 @@ impl Lag {
     }
 }
 
-/// How far to read a log, at most up to a given index.
+/// Whether to read a log all the way to the target index, or to stop early.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Extent {
+enum ReadExtent {
     All,
-    /// Only while the ledger awaits the range. Later entries would finish further transactions, without end.
+    /// Stop once no committed transaction lacks its record in this range. Reading on could reveal further commits, and
+    /// so never end.
     Awaited,
 }
 
-impl Logs {
-    pub(crate) fn new(sequence: Sequence, backup: Point) -> Logs {
+impl MultiRangeArchiver {
+    pub(crate) fn new(sequence: MultiRangeWriter, backup: Point) -> MultiRangeArchiver {
         let (reached, terms) = (backup.indexes.clone(), backup.terms.clone());
-        Logs { sequence, reached, terms, written_ms: 0, pointed: backup, ledger: Ledger::default() }
+        MultiRangeArchiver {
+            sequence,
+            reached,
+            terms,
+            written_ms: 0,
+            last_point: backup,
+            transactions: TransactionTracker::default(),
+        }
     }
 
-    /// Resumes at the end of a backup's archive. A restore changes writers only at complete points, so the new writer begins at the last complete
-    /// point. It copies the later entries from the archive, since the cluster may no longer have them.
-    pub(crate) fn resume(store: &Store, backup: &Manifest, make_room: impl Fn(&Archive)) -> anyhow::Result<Logs> {
+    /// Resumes at the end of a backup's archive. A restore changes writers only at complete restore points, so the new
+    /// writer begins at the last complete point. It copies the later entries from the archive, since the cluster may no
+    /// longer have them.
+    pub(crate) fn resume(
+        store: &Store,
+        backup: &Manifest,
+        make_room: impl Fn(&ArchiveWriter),
+    ) -> anyhow::Result<MultiRangeArchiver> {
         let route = store.route_until_gap(backup, u64::MAX)?;
         let complete = route.last_complete().cloned().unwrap_or_else(|| backup.point());
-        let sequence = Sequence::begin_at(store.place().open(false)?, &backup.cluster, &complete)?;
-        let mut logs = Logs::new(sequence, complete.clone());
+        let sequence = MultiRangeWriter::begin_at(store.place().open(false)?, &backup.cluster, &complete)?;
+        let mut logs = MultiRangeArchiver::new(sequence, complete.clone());
         let Some(end) = route.end().filter(|end| !end.is_complete()) else { return Ok(logs) };
-        logs.reached = store.replay_last_leg(&complete, &route, |at, payload, entry| {
+        logs.reached = store.replay_last_segment(&complete, &route, |at, payload, entry| {
             make_room(&logs.sequence.archive);
             logs.sequence.add_entry(at, payload)?;
-            entry.map_or(Ok(()), |entry| logs.ledger.note(at.0, &entry).map_err(anyhow::Error::msg))
+            entry.map_or(Ok(()), |entry| logs.transactions.note(at.0, &entry).map_err(anyhow::Error::msg))
         })?;
         // In some ranges, the backup may be ahead of the archive.
         logs.terms.extend(end.terms.iter().filter(|(range, _)| end.indexes.get(range) == logs.reached.get(range)));
-        (logs.written_ms, logs.pointed) = (end.at_ms, end.clone());
+        (logs.written_ms, logs.last_point) = (end.at_ms, end.clone());
         Ok(logs)
     }
 
-    /// The last point of the sequence.
+    /// The last restore point that was written to the archive.
     pub(crate) fn last_point(&self) -> &Point {
-        &self.pointed
+        &self.last_point
     }
 
     fn end_of(&self, range: u64) -> Option<LogEnd> {
@@ -105,71 +121,81 @@ impl Logs {
         })
     }
 
-    /// Archives all entries up to a complete point.
+    /// Archives all entries up to a complete restore point.
     ///
-    /// Asking for entries checks that a log continues the archive. A log that a recovery has shortened may have none to ask for, and may even end at
-    /// the archived index. So idle logs are checked too if `after_pause` is set.
-    pub(crate) fn reach(&mut self, point: &Point, after_pause: bool, source: &mut dyn LogSource) -> anyhow::Result<()> {
+    /// Fetching entries also checks that a log has not diverged from the archive. A log that disaster recovery has
+    /// truncated may have no new entries to fetch. So if `after_pause` is set, idle logs are checked explicitly.
+    pub(crate) fn archive_to(
+        &mut self,
+        point: &Point,
+        after_pause: bool,
+        source: &mut dyn LogSource,
+    ) -> anyhow::Result<()> {
         for (&range, &index) in &point.indexes {
             if let Some(end) = self.end_of(range).filter(|end| index < end.index || (after_pause && index == end.index))
             {
-                source.tip(end)?;
+                source.commit_position(end)?;
             }
         }
-        let next = |reached: &Indexes| {
+        let next = |reached: &LogIndexes| {
             point.indexes.iter().find(|(range, index)| reached.get(range).is_some_and(|last| last < index))
         };
         while let Some((&range, &index)) = next(&self.reached) {
-            self.reach_in((range, index), Extent::All, &mut BTreeSet::new(), source)?;
+            self.archive_range_to((range, index), ReadExtent::All, &mut BTreeSet::new(), source)?;
         }
         ensure!(self.reached.keys().eq(point.indexes.keys()), "its logs do not lead to the ranges that it has");
         Ok(())
     }
 
-    /// Archives each log up to its tip, as far as it is readable. Returns the lagging ranges; none if no range has a leader.
-    pub(crate) fn reach_tips(&mut self, source: &mut dyn LogSource) -> anyhow::Result<Option<Lag>> {
-        let mut lag = self.sweep(source)?;
-        // A range was split after it was read, and the child has a part of a finished transaction.
-        if self.ledger.awaited().any(|range| !self.reached.contains_key(&range)) {
-            lag = self.sweep(source)?;
+    /// Archives each log up to its commit index, as far as it is readable. Returns the lagging ranges; none if no range
+    /// has a leader.
+    pub(crate) fn archive_all_committed(
+        &mut self,
+        source: &mut dyn LogSource,
+    ) -> anyhow::Result<Option<LaggingRanges>> {
+        let mut lag = self.archive_each_range(source)?;
+        // A committed transaction involves an unknown range, which was split off after its parent was read. Read all
+        // logs again.
+        if self.transactions.awaited().any(|range| !self.reached.contains_key(&range)) {
+            lag = self.archive_each_range(source)?;
         }
         for range in &lag.broken {
-            self.ledger.give_up(*range);
+            self.transactions.give_up(*range);
         }
         lag.leaderless.retain(|range| self.reached.contains_key(range));
         Ok((lag.leaderless.len() < self.reached.len()).then_some(lag))
     }
 
-    fn sweep(&mut self, source: &mut dyn LogSource) -> anyhow::Result<Lag> {
-        let (mut lag, mut visited) = (Lag::default(), 0);
-        // A child has a higher id than its parent.
+    fn archive_each_range(&mut self, source: &mut dyn LogSource) -> anyhow::Result<LaggingRanges> {
+        let (mut lag, mut visited) = (LaggingRanges::default(), 0);
+        // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
         while let Some((&range, _)) = self.reached.range(visited + 1..).next() {
-            self.reach_tip(range, Extent::All, &mut lag, source)?;
+            self.archive_committed(range, ReadExtent::All, &mut lag, source)?;
             visited = range;
         }
         let mut exhausted = BTreeSet::new();
         loop {
             let is_readable = |range: &u64| self.reached.contains_key(range) && !exhausted.contains(range);
-            let Some(range) = self.ledger.awaited().find(is_readable) else { return Ok(lag) };
-            self.reach_tip(range, Extent::Awaited, &mut lag, source)?;
-            exhausted.extend(self.ledger.awaits(range).then_some(range));
+            let Some(range) = self.transactions.awaited().find(is_readable) else { return Ok(lag) };
+            self.archive_committed(range, ReadExtent::Awaited, &mut lag, source)?;
+            exhausted.extend(self.transactions.awaits(range).then_some(range));
         }
     }
 
-    fn reach_tip(
+    fn archive_committed(
         &mut self,
         range: u64,
-        extent: Extent,
-        lag: &mut Lag,
+        extent: ReadExtent,
+        lag: &mut LaggingRanges,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
         let Some(end) = self.end_of(range) else { return Ok(()) };
-        let read = source.tip(end).and_then(|tip| {
-            lag.leaderless.extend((!tip.is_led).then_some(range));
-            self.reach_in((range, tip.index), extent, &mut BTreeSet::new(), source)
+        let read = source.commit_position(end).and_then(|tip| {
+            lag.leaderless.extend((!tip.has_leader).then_some(range));
+            self.archive_range_to((range, tip.index), extent, &mut BTreeSet::new(), source)
         });
         match read {
-            Err(error) if has_code(&error, DIVERGED) || has_code(&error, GONE) || error.is::<NotYet>() => {
+            Err(error) if has_code(&error, DIVERGED) || has_code(&error, GONE) || error.is::<NotYetApplied>() => {
                 lag.broken.extend((!lag.has(range)).then_some(range));
                 Ok(())
             }
@@ -179,10 +205,10 @@ impl Logs {
 
     /// Archives a range up to the index `goal`, and recursively each range that it absorbs. `waiting` holds the ranges on the recursion stack, to
     /// detect cycles.
-    fn reach_in(
+    fn archive_range_to(
         &mut self,
         (range, goal): (u64, u64),
-        extent: Extent,
+        extent: ReadExtent,
         waiting: &mut BTreeSet<u64>,
         source: &mut dyn LogSource,
     ) -> anyhow::Result<()> {
@@ -190,14 +216,15 @@ impl Logs {
         'log: while let Some(end) = self.end_of(range).filter(|end| end.index < goal) {
             let (term, entries) = source.entries(&self.sequence.archive, end)?;
             ensure!(!entries.is_empty(), "it sent no entry of range {range}");
-            // The log of a recovered range may continue the archive, and still lack keys.
+            // A large jump in the term marks disaster recovery. The range may then have lost keys, even if its log
+            // continues the archive.
             ensure!(term.saturating_sub(end.term) < RECOVERY_TERM_LEAP / 2, "{DIVERGED} range {range} was recovered");
             let wanted = usize::try_from(goal - end.index).unwrap_or(usize::MAX);
             for (index, payload) in Records::parse(&entries).map_err(anyhow::Error::msg)?.take(wanted) {
                 let at = (range, u64::from_be_bytes(index.try_into()?));
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&entries.slice_ref(payload))).transpose()?;
-                if let Some(right) = entry.as_ref().and_then(absorbed_by) {
-                    self.reach_in(right, Extent::All, waiting, source)?;
+                if let Some(right) = entry.as_ref().and_then(range_absorbed_by) {
+                    self.archive_range_to(right, ReadExtent::All, waiting, source)?;
                     self.terms.remove(&right.0);
                 }
                 advance(&mut self.reached, at, entry.as_ref()).map_err(|why| anyhow!("in its logs, {why}"))?;
@@ -207,9 +234,9 @@ impl Logs {
                 }
                 if let Some(entry) = entry {
                     self.written_ms = self.written_ms.max(entry.last_stamp.ms());
-                    self.ledger.note(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
+                    self.transactions.note(range, &entry).map_err(|why| anyhow!("in its logs, {why}"))?;
                 }
-                if extent == Extent::Awaited && !self.ledger.awaits(range) {
+                if extent == ReadExtent::Awaited && !self.transactions.awaits(range) {
                     break 'log;
                 }
             }
@@ -218,33 +245,36 @@ impl Logs {
         Ok(())
     }
 
-    /// Whether entries were added since the last point.
+    /// Whether entries were added since the last restore point.
     pub(crate) fn has_grown(&self) -> bool {
-        self.reached != self.pointed.indexes
+        self.reached != self.last_point.indexes
     }
 
-    /// The lagging ranges of the last point, each with the time until which it is archived; none if the point is complete.
+    /// The lagging ranges of the last restore point, each with the time until which it is archived; none if the point
+    /// is complete.
     pub(crate) fn behind(&self) -> Option<&BTreeMap<u64, u64>> {
-        self.pointed.behind.as_ref()
+        self.last_point.behind.as_ref()
     }
 
-    /// Whether the set of lagging ranges has changed since the last point, or that point was complete.
-    pub(crate) fn is_news(&self, lag: &Lag) -> bool {
+    /// Whether the set of lagging ranges has changed since the last restore point, or that point was complete.
+    pub(crate) fn has_lag_changed(&self, lag: &LaggingRanges) -> bool {
         self.behind().is_none_or(|behind| behind.keys().ne(self.reached.keys().filter(|range| lag.has(**range))))
     }
 
-    /// Archives the complete point that was reached. It may include entries that the answering node has not applied; those entries change no data.
+    /// Writes the current log positions as a complete restore point. They may include entries that the connected node
+    /// has not applied; such entries change no data.
     pub(crate) fn add_point(&mut self, at_ms: u64) -> anyhow::Result<()> {
-        self.ledger = Ledger::default();
+        self.transactions = TransactionTracker::default();
         self.add(at_ms, None)
     }
 
-    /// Archives the tips that were reached, as a partial point.
-    pub(crate) fn add_partial_point(&mut self, at_ms: u64, lag: &Lag) -> anyhow::Result<()> {
+    /// Writes the current log positions as a partial restore point, in which the ranges of `lag` are marked as lagging.
+    pub(crate) fn add_partial_point(&mut self, at_ms: u64, lag: &LaggingRanges) -> anyhow::Result<()> {
         let end_ms = |range: &u64| match self.behind().and_then(|behind| behind.get(range)) {
             Some(end_ms) => *end_ms,
-            None if self.pointed.indexes.contains_key(range) => self.pointed.at_ms,
-            // The parent of a new range may have been behind.
+            None if self.last_point.indexes.contains_key(range) => self.last_point.at_ms,
+            // The range is new, and its parent may have lagged already. Only the last complete restore point is
+            // certain.
             None => self.sequence.archive.complete_ms(),
         };
         let behind = self.reached.keys().filter(|range| lag.has(**range)).map(|range| (*range, end_ms(range)));
@@ -252,9 +282,9 @@ impl Logs {
     }
 
     fn add(&mut self, at_ms: u64, behind: Option<BTreeMap<u64, u64>>) -> anyhow::Result<()> {
-        // The clocks of nodes differ.
+        // Keep the archive's time monotonic despite clock skew between nodes.
         let at_ms = at_ms.max(self.sequence.archive.covered_ms() + 1);
-        self.pointed = Point { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
-        Ok(self.sequence.add_point(&self.pointed)?)
+        self.last_point = Point { at_ms, indexes: self.reached.clone(), behind, terms: self.terms.clone() };
+        Ok(self.sequence.add_point(&self.last_point)?)
     }
 }

@@ -1,4 +1,4 @@
-//! [`Gaps`]: the times between a cluster's backups that its archive lacks.
+//! [`Gaps`] finds the periods between a cluster's backups that the log archive does not cover.
 //!
 //! No file records a gap. A gap shows as a backup that the archive of the earlier backups does not reach, so gaps are found in archives of older
 //! releases too.
@@ -36,7 +36,7 @@ pub struct Gaps {
 fn reaches((first, end): &(Manifest, Point), later: &Manifest) -> bool {
     let state = later.point();
     (&first.cluster, first.format) == (&later.cluster, later.format)
-        && !state.contradicts(end)
+        && !state.diverges_from(end)
         && (later.state_ms() <= end.at_ms || state.is_within(&end.indexes))
 }
 

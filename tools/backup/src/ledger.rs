@@ -1,8 +1,10 @@
-//! [`Ledger`]: the transactions across ranges that are open where the archived logs end. It begins empty at a complete point.
+//! [`TransactionTracker`] tracks the cross-range transactions that are unresolved at the end of the archived logs, so that a
+//! restore can keep them atomic. It starts empty at a complete restore point.
 //!
-//! A *part* is a transaction's reads and changes in one range. Only a finished part proves a commit: a transaction can be revoked although all its
-//! parts were prepared. Every Prepare is committed before the first Finish is logged. So a range that is read later has its part of each transaction
-//! that another range has finished.
+//! A *part* is a transaction's reads and writes in one range. Two-phase commit logs a Prepare and then a Finish for
+//! each part. Only a Finish proves a commit: a transaction can be aborted although all its parts were prepared. Every
+//! Prepare is committed before the first Finish is logged. So once any range shows a Finish, reading the other ranges'
+//! logs finds their Prepares.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,53 +16,56 @@ use dstore_storage::{RangeId, WriteOp};
 use dstore_transaction::messages::{Id, Part, Record};
 use prost::Message as _;
 
-/// The resolution of the transactions that are open at a partial [point](crate::Point), and the data that a restore to that point lacks.
+/// The resolution of the transactions that are open at a partial [restore point](crate::Point), and the data that a restore to
+/// that restore point lacks.
 #[derive(Debug, Default)]
 pub struct Settlement {
-    /// The time of the last complete point before the partial point, in milliseconds since the Unix epoch.
+    /// The time of the last complete restore point before the partial point, in milliseconds since the Unix epoch.
     pub complete_ms: u64,
-    /// The ranges whose logs end earlier, each with the time until which it is archived.
+    /// The ranges whose archived logs end before the restore point, each with the time until which it is archived.
     pub behind: BTreeMap<u64, u64>,
-    /// The parts of committed transactions that are only prepared. The restore writes their changes.
+    /// The writes of committed transactions that a range has prepared but not yet applied. The restore applies them.
     pub unfinished: Vec<(RangeId, Part)>,
-    /// The transactions that no archived log has finished. They are left out as a whole.
+    /// The transactions whose commit appears in no archived log. The restore omits all their writes.
     pub undecided: Vec<OpenTransaction>,
-    /// The committed transactions with a part that is not archived.
+    /// The committed transactions whose writes are missing from the archive of some participating range.
     pub torn: Vec<OpenTransaction>,
 }
 
-/// A transaction that a restore does not have in all its ranges.
+/// A cross-range transaction that a restore omits, or restores in only some of its ranges.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
     /// The transaction's id.
     pub id: Id,
-    /// The data keys that its archived parts write. A flush has the start of the span that it empties.
+    /// The encoded keys that the transaction writes in the archived ranges. A FLUSHDB or FLUSHALL appears as the start
+    /// of its key span.
     pub keys: BTreeSet<Bytes>,
-    /// The ranges whose parts are not archived.
+    /// The participating ranges whose archived logs have no record of the transaction.
     pub missing: Vec<u64>,
 }
 
 /// Tracks the Prepare and Finish records of open transactions across the archived logs.
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
-    open: BTreeMap<Id, Parts>,
+pub(crate) struct TransactionTracker {
+    open: BTreeMap<Id, TransactionState>,
     /// For each range, the committed transactions whose record has not yet appeared in its log.
     awaited: BTreeMap<u64, BTreeSet<Id>>,
-    /// The first keys that each prepared part writes. They are locked, so a write shows that a Finish of several entries has begun.
+    /// For each range, the first keys that each prepared transaction will write. These keys are locked, so a write to
+    /// one shows that a commit spanning several log entries has begun.
     first_keys: BTreeMap<u64, BTreeMap<Bytes, Id>>,
 }
 
 /// The state of one transaction in each participant, according to the entries read so far.
 #[derive(Debug, Default)]
-struct Parts {
+struct TransactionState {
     unseen: BTreeSet<u64>,
     prepared: BTreeMap<u64, Part>,
     keys: BTreeSet<Bytes>,
     is_committed: bool,
 }
 
-/// The keys with which a part's Finish can begin: its flushes, which come first, and the next key. A flush logs nothing if the range has no keys to
-/// remove.
+/// The keys that a prepared transaction's commit may write first in a range: its database flushes, and the first key
+/// after them. A flush logs nothing if the range has no keys to remove.
 fn first_keys(part: &Part) -> impl Iterator<Item = &Bytes> {
     let keys = part.changes.iter().map(|change| &change.key);
     let flushes = keys.clone().take_while(|key| key.len() <= 2).count();
@@ -73,7 +78,7 @@ pub(crate) fn transaction_of(op: &WriteOp) -> Option<Id> {
     Some(Id { node: NodeId(node), incarnation: Incarnation(incarnation), number })
 }
 
-impl Ledger {
+impl TransactionTracker {
     /// Updates the open transactions from a range's next entry. Fails on a malformed transaction record.
     pub(crate) fn note(&mut self, range: u64, entry: &Entry) -> Result<(), String> {
         let written = Vec::from_iter(entry.ops.iter().filter_map(|op| self.writer_of(range, op)));
@@ -81,7 +86,7 @@ impl Ledger {
             let Some(id) = transaction_of(op) else { continue };
             self.unprepare(range, id);
             if let WriteOp::Put { value, .. } = op {
-                // A slice would keep the whole frame in memory.
+                // Copy the value: a `Bytes` slice would keep the whole decompressed frame in memory.
                 let record = Record::decode(Bytes::copy_from_slice(value));
                 self.add(range, id, record.map_err(|error| format!("transaction {id} is malformed: {error}"))?);
             }
@@ -95,12 +100,12 @@ impl Ledger {
         Ok(())
     }
 
-    /// The transaction's part in `range`, if it is prepared and neither finished nor aborted.
+    /// The transaction's reads and writes in `range`, if they are prepared and neither committed nor aborted there.
     pub(crate) fn prepared(&self, range: u64, id: Id) -> Option<&Part> {
         self.open.get(&id)?.prepared.get(&range)
     }
 
-    /// The prepared transaction whose Finish begins with this operation.
+    /// The prepared transaction whose commit begins with the write `op`, if any.
     pub(crate) fn writer_of(&self, range: u64, op: &WriteOp) -> Option<Id> {
         let locked = self.first_keys.get(&range)?;
         match op {
@@ -119,7 +124,10 @@ impl Ledger {
 
     fn add(&mut self, range: u64, id: Id, Record { part, is_committed, .. }: Record) {
         let participants = part.participants.iter().map(|participant| participant.range.0);
-        let parts = self.open.entry(id).or_insert_with(|| Parts { unseen: participants.collect(), ..Parts::default() });
+        let parts = self
+            .open
+            .entry(id)
+            .or_insert_with(|| TransactionState { unseen: participants.collect(), ..TransactionState::default() });
         parts.unseen.remove(&range);
         self.awaited.entry(range).or_default().remove(&id);
         if is_committed {
@@ -138,25 +146,27 @@ impl Ledger {
     pub(crate) fn commit(&mut self, id: Id) {
         let Some(parts) = self.open.get_mut(&id) else { return };
         parts.is_committed = true;
-        // Read-only parts cannot tear a transaction. They may outlast a complete point that has all its writes.
+        // Wait for the other ranges only if the transaction has writes. A read-only participant cannot break atomicity,
+        // and may stay prepared after a restore point that has all the writes.
         for range in parts.unseen.iter().filter(|_| !parts.keys.is_empty()) {
             self.awaited.entry(*range).or_default().insert(id);
         }
     }
 
     fn close_if_done(&mut self, id: Id) {
-        let is_done = |parts: &Parts| parts.prepared.is_empty() && (!parts.is_committed || parts.unseen.is_empty());
+        let is_done =
+            |parts: &TransactionState| parts.prepared.is_empty() && (!parts.is_committed || parts.unseen.is_empty());
         if self.open.get(&id).is_some_and(is_done) {
             self.open.remove(&id);
         }
     }
 
-    /// Whether the log of a range must be read further, so that no transaction is torn.
+    /// Whether the range's log must be read further, to find its record of a transaction that has committed elsewhere.
     pub(crate) fn awaits(&self, range: u64) -> bool {
         self.awaited.get(&range).is_some_and(|ids| !ids.is_empty())
     }
 
-    /// The ranges whose logs must be read further, so that no transaction is torn.
+    /// The ranges whose logs must be read further, to find their records of transactions that have committed elsewhere.
     pub(crate) fn awaited(&self) -> impl Iterator<Item = u64> {
         self.awaited.keys().copied().filter(|range| self.awaits(*range))
     }

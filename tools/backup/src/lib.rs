@@ -1,7 +1,7 @@
-//! Backups of a cluster, in a directory or a bucket.
+//! Incremental backups and continuous log archiving for a cluster, in a directory or an S3 bucket.
 //!
 //! ```text
-//!  node ──KV.BACKUP──> take ──records──> Cutter ──new chunks──> Store          dstore backup
+//!  node ──KV.BACKUP──> take ──records─> Chunker ──new chunks──> Store          dstore backup
 //!                                                               Store ──records──> a new data directory          dstore restore
 //! ```
 //!
@@ -14,11 +14,11 @@
 //! | `bucket` | files in Amazon S3, or a service like it |
 //! | `chunk` | [`ChunkId`]: the name of a chunk |
 //! | `compression` | compresses chunks and log entries, and bounds their decompressed size |
-//! | `ahead` | reads several files at the same time |
+//! | `read_ahead` | reads several files at the same time |
 //! | `manifest` | [`Manifest`]: what a backup consists of |
 //! | `point` | [`Point`]: consistent log positions of all ranges |
-//! | `cut` | cuts records into chunks, so that equal data makes equal chunks |
-//! | `dialogue` | connects to a node, and interprets its replies |
+//! | `chunker` | cuts records into chunks, so that equal data makes equal chunks |
+//! | `connection` | connects to a node, and interprets its replies |
 //! | `take` | [`take()`]: takes a backup of a running cluster |
 //! | `download` | reads the snapshot of a range, and stores its chunks |
 //! | `parallel` | works on several ranges at the same time |
@@ -27,7 +27,7 @@
 //! | `log_source` | asks a node for the logs of several ranges |
 //! | `spool` | [`Spool`]: keeps the logs while a backup is taken |
 //! | `standby` | spare connections to all nodes |
-//! | `ledger` | the transactions that are open where the archived logs end, and their [`Settlement`] |
+//! | `transactions` | the transactions that are open where the archived logs end, and their [`Settlement`] |
 //! | `archive` | the files of the archived log |
 //! | `gaps` | [`Gaps`]: the times between backups that are not archived |
 //! | `read` | reads the records of a backup, and checks them |

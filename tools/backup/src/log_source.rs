@@ -1,4 +1,7 @@
-//! [`LogSource`]: where the logs of ranges come from, and how a node is asked for them.
+//! [`LogSource`] fetches committed Raft entries from a node for the archiver.
+//!
+//! Disaster recovery or a disk rollback can replace entries that are already archived. The checks here report that as
+//! [`DIVERGED`], so that an archive does not mix two histories.
 
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
@@ -10,7 +13,7 @@ use dstore_range::Entry;
 use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
-use crate::archive::Archive;
+use crate::archive::ArchiveWriter;
 use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
 
 /// The error code of a node whose log no longer has the requested entries.
@@ -20,10 +23,10 @@ pub(crate) const DIVERGED: &str = "DIVERGED";
 /// The backward search for the last non-empty entry reads at most this many entries. Elections, for example, log empty entries.
 const EMPTY_ENTRIES_MAX: u64 = 64;
 
-/// No node that answers has applied the next entries.
+/// The error when no reachable node has applied the requested entries yet.
 #[derive(Debug, thiserror::Error)]
 #[error("it does not have all data yet")]
-pub(crate) struct NotYet;
+pub(crate) struct NotYetApplied;
 
 /// The last archived entry of a range.
 #[derive(Clone, Copy, Debug)]
@@ -36,51 +39,54 @@ pub(crate) struct LogEnd {
 
 /// The last entry of a range that is known to be committed.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Tip {
+pub(crate) struct CommitPosition {
     pub(crate) index: u64,
     /// Whether the index comes from the range's leader. Otherwise lost nodes may have more committed entries.
-    pub(crate) is_led: bool,
+    pub(crate) has_leader: bool,
 }
 
 /// A source of committed log entries: a node, or the model of a test. Both methods may fail with [`DIVERGED`].
 pub(crate) trait LogSource {
-    /// The next entries for an archive, and their term; 0 if that is unknown.
-    fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
+    /// Fetches the entries after `end`. Returns their term, or 0 if it is unknown, and the encoded entries.
+    fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)>;
 
     /// The last entry of the range `end.range` that is known to be committed.
-    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip>;
+    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition>;
 }
 
-/// A `LogSource` that reads from a node. A node of an older release knows neither terms nor tips, and answers `ERR`.
+/// A `LogSource` that reads from a node. Older releases reply `ERR` to requests for a term or a commit index.
 pub(crate) struct NodeLogs<'a> {
     pub(crate) client: &'a mut Client,
-    /// Looks up entries in the spool, and returns them with their last position. It is tried before the node.
+    /// Looks up entries in the local spool file, before the node is asked. Returns their last position and the entries.
     pub(crate) saved: &'a dyn Fn(LogEnd) -> Option<(LogEnd, Bytes)>,
     /// How long to wait for entries that no node has applied yet.
-    pub(crate) patience: Duration,
+    pub(crate) timeout: Duration,
     /// Waits until the archive's upload backlog has room.
-    pub(crate) make_room: &'a mut dyn FnMut(&Archive) -> anyhow::Result<()>,
+    pub(crate) make_room: &'a mut dyn FnMut(&ArchiveWriter) -> anyhow::Result<()>,
 }
 
 impl LogSource for NodeLogs<'_> {
-    fn entries(&mut self, archive: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, archive: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         (self.make_room)(archive)?;
         match (self.saved)(end) {
-            // The `TIP` request fails if a recovery has discarded these entries.
-            Some((last, saved)) => self.tip(last).map(|_| (last.term, saved)),
-            None => entries(self.client, "ENTRIES", end, self.patience),
+            // The `TIP` request fails if disaster recovery has discarded these entries.
+            Some((last, saved)) => self.commit_position(last).map(|_| (last.term, saved)),
+            None => entries(self.client, "ENTRIES", end, self.timeout),
         }
     }
 
-    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip> {
-        tip(self.client, end)
+    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
+        commit_position(self.client, end)
     }
 }
 
-pub(crate) fn tip(client: &mut Client, LogEnd { range, index, term }: LogEnd) -> anyhow::Result<Tip> {
+pub(crate) fn commit_position(
+    client: &mut Client,
+    LogEnd { range, index, term }: LogEnd,
+) -> anyhow::Result<CommitPosition> {
     match call(client, "TIP", &[range, index, term]) {
-        Err(error) if has_code(&error, "ERR") => Ok(Tip::default()),
-        reply => numbers(reply?).map(|[index, is_led]| Tip { index, is_led: is_led == 1 }),
+        Err(error) if has_code(&error, "ERR") => Ok(CommitPosition::default()),
+        reply => numbers(reply?).map(|[index, has_leader]| CommitPosition { index, has_leader: has_leader == 1 }),
     }
 }
 
@@ -90,14 +96,14 @@ pub(crate) fn call(client: &mut Client, subcommand: &str, numbers: &[u64]) -> an
     client.call(&Vec::from_iter(words.into_iter().chain(numbers.iter().map(u64::to_string))))
 }
 
-/// Fetches the entries after a log position, and waits up to `patience` for them. Returns their term too; 0 if the reply has none.
+/// Fetches the entries after a log position, and waits up to `timeout` for them. Returns their term too; 0 if the reply has none.
 pub(crate) fn entries(
     client: &mut Client,
     subcommand: &str,
     LogEnd { range, index, term }: LogEnd,
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<(u64, Bytes)> {
-    let until = Instant::now() + patience;
+    let until = Instant::now() + timeout;
     loop {
         let reply = match call(client, subcommand, &[range, index, term]) {
             Err(error) if has_code(&error, "ERR") => call(client, subcommand, &[range, index]),
@@ -110,22 +116,23 @@ pub(crate) fn entries(
                 other => bail!("log entries are described by {other:?}"),
             },
             Reply::Null if Instant::now() < until => std::thread::sleep(RETRY_INTERVAL),
-            Reply::Null => bail!(NotYet),
+            Reply::Null => bail!(NotYetApplied),
             other => bail!("log entries are described by {other:?}"),
         }
     }
 }
 
-/// Fails with [`DIVERGED`] if the node's last non-empty entry up to `end` has a stamp outside `written_ms`. This detects that all disks were rolled
-/// back to older copies, which terms do not show. Fails with [`NotYet`] if the log is shorter.
+/// Fails with [`DIVERGED`] if the node's last non-empty entry up to `end` has a timestamp outside `written_ms`. This
+/// detects that all disks were rolled back to older copies, which terms do not show. Fails with [`NotYetApplied`] if the log
+/// is shorter.
 pub(crate) fn check_not_rewritten(
     client: &mut Client,
     subcommand: &str,
     (end, written_ms): (LogEnd, RangeInclusive<u64>),
-    patience: Duration,
+    timeout: Duration,
 ) -> anyhow::Result<()> {
     for index in (end.index.saturating_sub(EMPTY_ENTRIES_MAX)..end.index).rev() {
-        let piece = match entries(client, subcommand, LogEnd { index, ..end }, patience) {
+        let piece = match entries(client, subcommand, LogEnd { index, ..end }, timeout) {
             // The node's log may be truncated up to this entry, which leaves nothing to compare.
             Err(error) if has_code(&error, GONE) => break,
             read => read?.1,
@@ -139,8 +146,8 @@ pub(crate) fn check_not_rewritten(
     Ok(())
 }
 
-/// Fails with [`DIVERGED`] if a cluster's only range was recovered since `term`. A cluster with a node of an older release cannot have been
-/// recovered.
+/// Fails with [`DIVERGED`] if an unsplit cluster's range was recovered since `term`. A cluster with a node of an older
+/// release cannot have been recovered.
 pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) -> anyhow::Result<()> {
     match call(client, "LOG", &[range, u64::MAX, term]) {
         Err(error) if !has_code(&error, "ERR") => Err(error),
@@ -149,8 +156,8 @@ pub(crate) fn check_not_recovered(client: &mut Client, range: u64, term: u64) ->
 }
 
 /// Whether the error is a node's reply rather than a transport failure, so that the connection is still usable.
-pub(crate) fn is_answer(error: &anyhow::Error) -> bool {
+pub(crate) fn is_error_reply(error: &anyhow::Error) -> bool {
     let text = error.root_cause().to_string();
     let has_any_code = text.split_once(' ').is_some_and(|(code, _)| code.bytes().all(|byte| byte.is_ascii_uppercase()));
-    error.is::<NotYet>() || (has_any_code && !error.is::<std::io::Error>())
+    error.is::<NotYetApplied>() || (has_any_code && !error.is::<std::io::Error>())
 }

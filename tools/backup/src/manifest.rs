@@ -1,4 +1,5 @@
-//! [`Manifest`]: what a backup consists of. A JSON text, followed by a line with its SHA-256.
+//! [`Manifest`] lists a backup's ranges, log positions and chunks. It is stored as JSON followed by a line with its
+//! SHA-256, so truncation and corruption are detected.
 
 use std::ops::Range;
 
@@ -9,18 +10,20 @@ use dstore_storage::snapshot::{SpanSum, Spans};
 use serde::{Deserialize, Serialize};
 
 use crate::chunk::ChunkId;
-use crate::hash::{digits, hash, undigits};
+use crate::hash::{from_hex, hash, to_hex};
 use crate::point::{LastTerm, Point};
 
-/// The format of manifests and chunks.
+/// The format version of a single-range backup's manifest and chunks.
 pub(crate) const FORMAT: u32 = 1;
-/// The format for a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a point.
-pub(crate) const FORMAT_WITH_POINTS: u32 = 2;
-/// Positions, stamps and sizes are far below this, so adding them does not overflow.
+/// The format for a cluster with several ranges. The fields are the same, but the logs may only be replayed up to a
+/// restore point.
+pub(crate) const FORMAT_MULTI_RANGE: u32 = 2;
+/// The limit for log indexes, timestamps and sizes in a manifest. Real values are far lower; the limit keeps additions
+/// from overflowing.
 const NUMBER_MAX: u64 = 1 << 62;
 
 /// Separates a cluster's id from its epoch, the number of its recoveries. Older programs accept only letters and digits there.
-const EPOCH: &str = "epoch";
+const EPOCH_SEPARATOR: &str = "epoch";
 
 /// The description of a backup: its ranges, with their log positions and chunks.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
@@ -31,7 +34,7 @@ pub struct Manifest {
     pub began_ms: u64,
     /// The id of the cluster, to which archived logs belong. After the N-th recovery of its only range, `epochN` follows.
     pub cluster: String,
-    /// The ranges, by their first keys.
+    /// The snapshots of the ranges, ordered by start key.
     pub ranges: Vec<RangeBackup>,
     /// Whether `--follow` took the backup, to begin an archive or to go on after a gap. Older releases neither write nor read this field.
     #[serde(default)]
@@ -49,7 +52,7 @@ pub struct RangeBackup {
     pub index: u64,
     /// The term of the entry at `index`.
     pub term: u64,
-    /// The last stamp of the entry at `index`. No record has a higher version.
+    /// The last timestamp of the entry at `index`. No record has a higher version.
     pub stamp: u64,
     /// The key spans that the records cover.
     pub spans: Vec<SpanText>,
@@ -69,25 +72,25 @@ pub struct RangeBackup {
 }
 
 /// The manifest stores at most this many bytes of a chunk's first key.
-pub(crate) const START_BYTES_MAX: usize = 48;
+pub(crate) const FIRST_KEY_BYTES_MAX: usize = 48;
 
 /// A chunk's first key as the manifest stores it: truncated, in hexadecimal.
-pub(crate) fn start_text(key: &[u8]) -> String {
-    digits(&key[..key.len().min(START_BYTES_MAX)])
+pub(crate) fn encode_first_key(key: &[u8]) -> String {
+    to_hex(&key[..key.len().min(FIRST_KEY_BYTES_MAX)])
 }
 
-/// The ends of a span, in hexadecimal digits.
+/// The start and end keys of a span, in hexadecimal.
 pub type SpanText = [String; 2];
 
 /// Whether `id` is a valid cluster id, and so is safe as the name of a directory.
-pub(crate) fn is_cluster(id: &str) -> bool {
+pub(crate) fn is_cluster_id(id: &str) -> bool {
     !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric())
 }
 
 impl Manifest {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut text = serde_json::to_vec(self).expect("texts and numbers have a JSON form");
-        let sum = digits(&hash(&text));
+        let sum = to_hex(&hash(&text));
         text.extend_from_slice(format!("\n{sum}\n").as_bytes());
         text
     }
@@ -96,23 +99,24 @@ impl Manifest {
     pub(crate) fn decode(text: &[u8]) -> Result<Manifest, String> {
         let parts = text.strip_suffix(b"\n").and_then(|text| text.split_last_chunk::<65>());
         let Some((json, sum)) = parts else { return Err("it is incomplete".to_owned()) };
-        if sum[0] != b'\n' || digits(&hash(json)).as_bytes() != &sum[1..] {
+        if sum[0] != b'\n' || to_hex(&hash(json)).as_bytes() != &sum[1..] {
             return Err("its checksum does not match".to_owned());
         }
         #[derive(Deserialize)]
-        struct Form {
+        struct FormatHeader {
             format: u32,
         }
-        let form: Form = serde_json::from_slice(json).map_err(|error| error.to_string())?;
-        if ![FORMAT, FORMAT_WITH_POINTS].contains(&form.format) {
+        let form: FormatHeader = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        if ![FORMAT, FORMAT_MULTI_RANGE].contains(&form.format) {
             return Err(format!(
-                "it has format {}, and this version of dstore knows formats up to {FORMAT_WITH_POINTS}",
+                "it has format {}, and this version of dstore knows formats up to {FORMAT_MULTI_RANGE}",
                 form.format
             ));
         }
         let manifest: Manifest = serde_json::from_slice(json).map_err(|error| error.to_string())?;
         let numbers = |range: &RangeBackup| [range.index, range.stamp, range.keys, range.records, range.bytes];
-        if !is_cluster(&manifest.cluster) || manifest.ranges.iter().flat_map(numbers).any(|number| number > NUMBER_MAX)
+        if !is_cluster_id(&manifest.cluster)
+            || manifest.ranges.iter().flat_map(numbers).any(|number| number > NUMBER_MAX)
         {
             return Err("no cluster has such a state".to_owned());
         }
@@ -120,19 +124,19 @@ impl Manifest {
         Ok(manifest.with_epoch())
     }
 
-    /// Appends the recovery epoch to the cluster's id. A recovered log reuses indexes, so it needs its own archive. Multi-range archives store terms
-    /// in their points instead.
+    /// Appends the recovery epoch to the cluster's id. A recovered log reuses indexes, so it needs its own archive.
+    /// Multi-range archives store terms in their restore points instead.
     pub(crate) fn with_epoch(mut self) -> Manifest {
         let epoch = self.ranges.first().map_or(0, |range| range.term / RECOVERY_TERM_LEAP);
         if epoch > 0 && !self.has_points() {
-            self.cluster = format!("{}{EPOCH}{epoch}", self.cluster_id());
+            self.cluster = format!("{}{EPOCH_SEPARATOR}{epoch}", self.cluster_id());
         }
         self
     }
 
     /// The cluster's id as its nodes report it, without the epoch.
     pub fn cluster_id(&self) -> &str {
-        self.cluster.split_once(EPOCH).map_or(&self.cluster, |(id, _)| id)
+        self.cluster.split_once(EPOCH_SEPARATOR).map_or(&self.cluster, |(id, _)| id)
     }
 
     /// The time of the backup's state, in milliseconds since the Unix epoch. No earlier time can be restored from it.
@@ -140,12 +144,12 @@ impl Manifest {
         self.began_ms.max(self.last_write_ms())
     }
 
-    /// The time of the latest stamp in any range of the backup.
+    /// The time of the latest timestamp in any range of the backup.
     pub(crate) fn last_write_ms(&self) -> u64 {
         self.ranges.iter().map(|range| Stamp::from_u64(range.stamp).ms()).max().unwrap_or(0)
     }
 
-    /// The backup's log positions as a complete point, at the time of its latest stamp.
+    /// The backup's log positions as a complete restore point, at the time of its latest timestamp.
     pub(crate) fn point(&self) -> Point {
         Point {
             at_ms: self.last_write_ms(),
@@ -161,10 +165,10 @@ impl Manifest {
 
     /// Whether the backup is of a cluster with several ranges, whose logs are replayed up to a [`Point`].
     pub fn has_points(&self) -> bool {
-        self.format == FORMAT_WITH_POINTS
+        self.format == FORMAT_MULTI_RANGE
     }
 
-    /// Checks that each user key is in exactly one range, and that the metadata range (the *library*) comes last.
+    /// Checks that each user key is in exactly one range, and that the metadata range comes last.
     ///
     /// # Errors
     ///
@@ -174,9 +178,9 @@ impl Manifest {
             return Ok(());
         }
         let mut spans = self.ranges.iter().map(RangeBackup::data_span).collect::<Result<Vec<_>, _>>()?;
-        let has_library = spans.pop() == Some(dstore_range::metadata_span());
+        let has_metadata = spans.pop() == Some(dstore_range::metadata_span());
         let end = spans.iter().try_fold(&[tag::USER][..], |end, span| (span.start == end).then_some(&span.end[..]));
-        let is_whole = has_library && end == Some(&[tag::USER + 1]);
+        let is_whole = has_metadata && end == Some(&[tag::USER + 1]);
         if is_whole { Ok(()) } else { Err("its ranges do not cover all keys".to_owned()) }
     }
 
@@ -190,7 +194,7 @@ impl Manifest {
         self.ranges.iter().map(|range| range.bytes).sum()
     }
 
-    /// All chunks.
+    /// The ids of the chunks of all ranges.
     pub fn chunks(&self) -> impl Iterator<Item = &ChunkId> {
         self.ranges.iter().flat_map(|range| &range.chunks)
     }
@@ -218,7 +222,7 @@ impl RangeBackup {
     ///
     /// The stored spans are invalid. The text says why.
     pub fn spans(&self) -> Result<Spans, String> {
-        let end = |text: &String| undigits(text).map(Bytes::from).ok_or_else(|| format!("`{text}` is no key"));
+        let end = |text: &String| from_hex(text).map(Bytes::from).ok_or_else(|| format!("`{text}` is no key"));
         let spans = self.spans.iter().map(|[start, after]| Ok(end(start)?..end(after)?));
         Spans::new(spans.collect::<Result<_, String>>()?).map_err(|error| error.to_string())
     }
@@ -241,7 +245,7 @@ mod tests {
             bytes: 3,
             crc32c: 4,
             chunks: vec![ChunkId::of(b"records")],
-            starts: vec![start_text(b"key")],
+            starts: vec![encode_first_key(b"key")],
         };
         Manifest { format: FORMAT, began_ms: 5, cluster: "c".to_owned(), ranges: vec![range], begins_archive: true }
     }

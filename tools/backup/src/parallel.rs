@@ -1,4 +1,5 @@
-//! [`in_parallel`]: works on several ranges at the same time.
+//! [`in_parallel`] processes several ranges on a few threads. Results keep the order of the input, and the first error
+//! cancels the remaining work.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc::{RecvTimeoutError, channel};

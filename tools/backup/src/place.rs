@@ -1,4 +1,5 @@
-//! [`Place`]: where backups are kept.
+//! [`Place`] parses the location of a backup store: a local path or an `s3://` URL. Any other URL is refused, never
+//! treated as a path.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,18 +9,18 @@ use std::sync::Arc;
 use crate::bucket::Bucket;
 use crate::directory::Directory;
 use crate::error::{StoreError, at};
-use crate::files::Files;
+use crate::files::StorageBackend;
 
 const BUCKET_SCHEME: &str = "s3://";
 
 /// Where backups are kept.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// A directory.
+    /// A directory in the local file system.
     Directory(PathBuf),
     /// `s3://BUCKET/PREFIX`: a bucket of Amazon S3, or of a service that speaks its protocol.
     Bucket {
-        /// The bucket.
+        /// The bucket's name.
         name: String,
         /// The common prefix of all object names. It is empty, or ends with `/`.
         prefix: String,
@@ -57,7 +58,7 @@ impl fmt::Display for Place {
 
 impl Place {
     /// Opens the storage backend. With `creates`, makes a directory that does not exist.
-    pub(crate) fn open(&self, creates: bool) -> Result<Arc<dyn Files>, StoreError> {
+    pub(crate) fn open(&self, creates: bool) -> Result<Arc<dyn StorageBackend>, StoreError> {
         match self {
             Place::Directory(path) => Ok(Arc::new(Directory::open(path, creates)?)),
             Place::Bucket { name, prefix } => {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use dstore_range::{Entry, Phase, Shape};
 
 /// The initial log index of a range that a split creates. Its first entry has the next index.
-pub(crate) const FOUNDING_INDEX: u64 = 1;
+pub(crate) const INITIAL_LOG_INDEX: u64 = 1;
 
 /// The last log entry of each range, by the range's id.
-pub(crate) type Indexes = BTreeMap<u64, u64>;
+pub(crate) type LogIndexes = BTreeMap<u64, u64>;
 
 /// The term of a range's last entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,15 +19,17 @@ pub(crate) struct LastTerm {
     pub(crate) since: u64,
 }
 
-/// Log positions of all ranges. A *complete* point is a consistent snapshot: it has each transaction as a whole or not at all. A *partial* point is
-/// taken while the cluster cannot confirm such a snapshot, and needs a [`Settlement`](crate::Settlement).
+/// Log positions of all ranges. A *complete* restore point is a consistent snapshot: it has each transaction as a whole
+/// or not at all. A *partial* point is taken while the cluster cannot confirm such a snapshot, and needs a
+/// [`Settlement`](crate::Settlement).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Point {
-    /// The point's time, in milliseconds since the Unix epoch. It has no write with a later stamp.
+    /// The restore point's time, in milliseconds since the Unix epoch. The point includes no write with a later
+    /// timestamp.
     pub at_ms: u64,
     /// The last log entry of each range, by the range's id.
     pub indexes: BTreeMap<u64, u64>,
-    /// None at a complete point. Otherwise the ranges whose logs end earlier, each with the time until which it is archived.
+    /// The lagging ranges, each with the time until which it is archived. None for a complete restore point.
     pub behind: Option<BTreeMap<u64, u64>>,
     /// The term of each range's last entry. Empty in the archives of older releases.
     pub(crate) terms: BTreeMap<u64, LastTerm>,
@@ -49,7 +51,8 @@ impl Point {
         })
     }
 
-    /// For each range: id, index, term, the first index of the term, and the time at which its log ends or 0 (u64, little-endian).
+    /// Encodes five little-endian u64 for each range: id, index, term, the term's first index, and the time until which
+    /// a lagging range is archived (otherwise 0).
     pub(crate) fn encode_details(&self) -> Vec<u8> {
         let row = |(range, index): (&u64, &u64)| {
             let LastTerm { term, since } = self.terms.get(range).copied().unwrap_or_default();
@@ -59,7 +62,7 @@ impl Point {
         self.indexes.iter().flat_map(row).flat_map(u64::to_le_bytes).collect()
     }
 
-    /// Decodes the output of `encode_details`. The result is always marked as a partial point.
+    /// Decodes the output of `encode_details`. The result is always marked as a partial restore point.
     pub(crate) fn decode_details(at_ms: u64, stored: &[u8]) -> Option<Point> {
         let (numbers, []) = stored.as_chunks::<8>() else { return None };
         let (rows @ [_, ..], []) = numbers.as_chunks::<5>() else { return None };
@@ -76,13 +79,13 @@ impl Point {
         self.behind.is_none()
     }
 
-    /// Whether the two points lie on divergent histories, because a range was recovered between them and has lost entries. Terms never fall along a
-    /// log.
-    pub(crate) fn contradicts(&self, other: &Point) -> bool {
+    /// Whether the two restore points lie on divergent histories, because a range was recovered between them and has
+    /// lost entries. Terms never fall along a log.
+    pub(crate) fn diverges_from(&self, other: &Point) -> bool {
         self.replaces(other) || other.replaces(self)
     }
 
-    /// Whether this point follows a recovery that has discarded entries of the point `old`.
+    /// Whether this restore point follows disaster recovery that has discarded entries of the point `old`.
     pub(crate) fn replaces(&self, old: &Point) -> bool {
         self.terms.iter().any(|(range, new)| {
             let old = old.terms.get(range).zip(old.indexes.get(range));
@@ -90,15 +93,15 @@ impl Point {
         })
     }
 
-    /// Whether this point has no entry that `later` lacks. Ranges that only one of them has need no check: each split or merge between the two is
-    /// preceded or followed by an entry of a range that both have.
-    pub(crate) fn is_within(&self, later: &Indexes) -> bool {
+    /// Whether no log index of this restore point exceeds the same range's index in `later`. A range that only one side
+    /// has needs no check: its split or merge also advances a range that both sides have.
+    pub(crate) fn is_within(&self, later: &LogIndexes) -> bool {
         self.indexes.iter().all(|(range, index)| later.get(range).is_none_or(|later| index <= later))
     }
 }
 
-/// If the entry merges two ranges: the absorbed range, and the index at which it was sealed.
-pub(crate) fn absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
+/// If the entry merges two ranges, returns the absorbed range's id and the log index at which it stopped taking writes.
+pub(crate) fn range_absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
     match entry.ops.last().and_then(Shape::written_by)?.phase? {
         Phase::Absorbed(absorbed) => Some((absorbed.range, absorbed.seal.index)),
         Phase::Dividing(_) | Phase::Divided(_) | Phase::Sharded(()) | Phase::Sealed(_) => None,
@@ -106,26 +109,31 @@ pub(crate) fn absorbed_by(entry: &Entry) -> Option<(u64, u64)> {
 }
 
 /// The range that an entry splits off.
-pub(crate) fn created_by(entry: &Entry) -> Option<u64> {
+pub(crate) fn range_created_by(entry: &Entry) -> Option<u64> {
     Shape::written_by(entry.ops.last()?)?.child().map(|(child, _)| child.0)
 }
 
-/// Moves a range on to its next entry, which may create or end another range. `entry` is none if it has no effects.
-pub(crate) fn advance(indexes: &mut Indexes, (range, index): (u64, u64), entry: Option<&Entry>) -> Result<(), String> {
+/// Advances a range's position in `indexes` by one entry, and adds or removes a range if the entry splits or merges.
+/// `entry` is none for an empty entry.
+pub(crate) fn advance(
+    indexes: &mut LogIndexes,
+    (range, index): (u64, u64),
+    entry: Option<&Entry>,
+) -> Result<(), String> {
     let last = indexes.get(&range).ok_or_else(|| format!("there is no range {range}"))?;
     if last.checked_add(1) != Some(index) {
         return Err(format!("entry {index} of range {range} follows entry {last}"));
     }
-    if let Some((right, seal)) = entry.and_then(absorbed_by) {
+    if let Some((right, seal)) = entry.and_then(range_absorbed_by) {
         if right == range || indexes.get(&right).is_none_or(|last| *last < seal) {
             return Err(format!("range {range} absorbs range {right}, whose entries up to {seal} are missing"));
         }
         indexes.remove(&right);
-    } else if let Some(child) = entry.and_then(created_by) {
+    } else if let Some(child) = entry.and_then(range_created_by) {
         if indexes.contains_key(&child) {
             return Err(format!("range {range} creates range {child}, which exists"));
         }
-        indexes.insert(child, FOUNDING_INDEX);
+        indexes.insert(child, INITIAL_LOG_INDEX);
     }
     indexes.insert(range, index);
     Ok(())

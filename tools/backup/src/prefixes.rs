@@ -1,12 +1,14 @@
-//! [`Prefixes`]: where a restore ends each log, for a time between two points. Entries that were archived after a pause have no points at all.
+//! [`Prefixes`] decides how much of each range's log to restore when the target time lies between two restore points.
+//! These can be far apart: an archiver that catches up after downtime writes none in between.
 //!
-//! An entry is *late*, and left out, if its last stamp is after the time, or if it depends on something late:
+//! An entry is *late*, and is not restored, if its last timestamp is after the target time, or if it depends on
+//! something late:
 //!
 //! - on its predecessor, on the split that created its range, or on the range that it absorbs;
 //! - on a transaction that it finishes. A transaction is late if any of its Prepares is.
 //!
-//! The other transactions are restored as a whole if they commit, however late their Finish is. So the state is causally consistent, even if the
-//! leaders' clocks differ.
+//! A committed transaction that is not late is restored as a whole, even if its commit is logged after the target time.
+//! So the state is causally consistent despite clock skew between leaders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,9 +20,9 @@ use prost::Message as _;
 
 use crate::archive::Route;
 use crate::error::StoreError;
-use crate::ledger::{Ledger, Settlement, transaction_of};
+use crate::ledger::{Settlement, TransactionTracker, transaction_of};
 use crate::manifest::Manifest;
-use crate::point::{FOUNDING_INDEX, Indexes, Point, absorbed_by, created_by};
+use crate::point::{INITIAL_LOG_INDEX, LogIndexes, Point, range_absorbed_by, range_created_by};
 use crate::store::Store;
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
@@ -30,27 +32,27 @@ pub struct Prefixes {
     pub end: Point,
     /// The transactions that the restore must finish, and the ranges whose archives end before the target time.
     pub settlement: Settlement,
-    /// Leads from the backup to a point after the target time.
+    /// The replay plan from the backup to a restore point after the target time.
     route: Route,
-    first_late: Indexes,
+    first_late: LogIndexes,
 }
 
 /// One pass over the entries around the target time, which finds the late entries: those that the restore leaves out.
 #[derive(Default)]
-struct Pass {
+struct CutoffScan {
     end: Point,
-    first_late: Indexes,
-    /// The late transactions that were evaluated up to the target time. Transactions evaluated later have only late Prepares, so they need not be
-    /// tracked.
+    first_late: LogIndexes,
+    /// The transactions that were evaluated by the target time, but have a Prepare that the restore excludes.
+    /// Transactions evaluated later need no tracking, since all their Prepares are excluded.
     late_transactions: BTreeSet<Id>,
-    /// The transactions of the entries that are not late.
-    ledger: Ledger,
-    /// The ledger's transactions that a late entry finishes.
+    /// The open transactions in the entries that the restore includes.
+    transactions: TransactionTracker,
+    /// The transactions that an included entry prepares and an excluded entry commits.
     committed: BTreeSet<Id>,
 }
 
 /// The records of transactions that an entry writes.
-fn records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
+fn transaction_records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     let mut records = Vec::new();
     for op in &entry.ops {
         if let (Some(id), WriteOp::Put { value, .. }) = (transaction_of(op), op) {
@@ -62,18 +64,19 @@ fn records(entry: &Entry) -> Result<Vec<(Id, Record)>, String> {
     Ok(records)
 }
 
-impl Pass {
+impl CutoffScan {
     fn note(&mut self, (range, index): (u64, u64), entry: &Entry) -> Result<(), String> {
-        let records = records(entry)?;
+        let records = transaction_records(entry)?;
         if !self.is_late(range, entry, &records) {
             self.end.indexes.insert(range, index);
-            return self.ledger.note(range, entry);
+            return self.transactions.note(range, entry);
         }
         self.first_late.entry(range).or_insert(index);
-        self.first_late.extend(created_by(entry).map(|child| (child, FOUNDING_INDEX)));
+        self.first_late.extend(range_created_by(entry).map(|child| (child, INITIAL_LOG_INDEX)));
         for (id, Record { part, is_committed, .. }) in records {
-            // A recovery writes the record of a prepared part again. Such a rewrite does not count as a Prepare.
-            let is_prepared = self.ledger.prepared(range, id).is_some();
+            // Transaction recovery rewrites the record of a prepared transaction. Such a rewrite does not count as a
+            // new Prepare.
+            let is_prepared = self.transactions.prepared(range, id).is_some();
             if is_committed && is_prepared {
                 self.committed.insert(id);
             } else if !is_committed && !is_prepared && Stamp::from_u64(part.assumptions.stamp).ms() <= self.end.at_ms {
@@ -85,24 +88,26 @@ impl Pass {
 
     fn is_late(&self, range: u64, entry: &Entry, records: &[(Id, Record)]) -> bool {
         let lacks_seal = |(right, seal)| self.first_late.get(&right).is_some_and(|first| *first <= seal);
-        // Other work may write the keys of a part in the entry that aborts it.
+        // The entry that aborts a transaction may contain other commands' writes to its keys. These writes are not a
+        // commit.
         let is_aborted =
             |id| entry.ops.iter().any(|op| matches!(op, WriteOp::Delete { .. }) && transaction_of(op) == Some(id));
-        let mut begun = entry.ops.iter().filter_map(|op| self.ledger.writer_of(range, op));
+        let mut begun = entry.ops.iter().filter_map(|op| self.transactions.writer_of(range, op));
         let mut finished = records.iter().filter(|(_, record)| record.is_committed).map(|(id, _)| id);
         entry.last_stamp.ms() > self.end.at_ms
             || self.first_late.contains_key(&range)
-            || absorbed_by(entry).is_some_and(lacks_seal)
+            || range_absorbed_by(entry).is_some_and(lacks_seal)
             || finished.any(|id| self.late_transactions.contains(id))
             || begun.any(|id| self.late_transactions.contains(&id) && !is_aborted(id))
     }
 
-    /// Narrows the settlement of the whole route to the transactions and ranges that matter at the target time.
+    /// Resolves the transactions that are open at the target time. `whole` is the resolution at the end of the replay;
+    /// only its transactions and lagging ranges that affect the target time are kept.
     fn settle(&mut self, mut whole: Settlement) -> Settlement {
         for id in self.committed.difference(&self.late_transactions) {
-            self.ledger.commit(*id);
+            self.transactions.commit(*id);
         }
-        let mut own = std::mem::take(&mut self.ledger).settle(0, BTreeMap::new());
+        let mut own = std::mem::take(&mut self.transactions).settle(0, BTreeMap::new());
         let open = BTreeSet::from_iter(own.torn.iter().chain(&own.undecided).map(|open| open.id));
         for listed in [&mut whole.torn, &mut whole.undecided] {
             listed.retain(|it| open.contains(&it.id) && !self.late_transactions.contains(&it.id));
@@ -114,9 +119,11 @@ impl Pass {
 }
 
 impl Store {
-    /// Computes the log prefixes for the time `at_ms`. `before` is the route to the last point up to that time.
+    /// Computes the log prefixes for the time `at_ms`. `before` is the replay plan to the last restore point up to that
+    /// time.
     ///
-    /// None if the restore should end at that point: it has exactly this time, or no point follows.
+    /// Returns none if the restore should stop at the end of `before`: that is exactly the target time, or no restore
+    /// point follows.
     ///
     /// # Errors
     ///
@@ -125,23 +132,25 @@ impl Store {
         if at_ms == u64::MAX || before.end_ms().unwrap_or(0).max(backup.state_ms()) >= at_ms {
             return Ok(None);
         }
-        let route = self.route_beyond(backup, at_ms)?;
+        let route = self.plan_replay_past(backup, at_ms)?;
         let Some(end_ms) = route.end_ms().filter(|ms| *ms > at_ms) else { return Ok(None) };
         let mut start = backup.clone();
         if before.complete_ms() > Some(backup.state_ms()) {
             before.advance(&mut start);
         }
-        let mut pass = self.last_pass((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
+        let mut pass = self.scan_to_fixpoint((&start, &self.route_until_gap(&start, end_ms)?), at_ms)?;
         let settlement = pass.settle(self.settlement((backup, &route))?.unwrap_or_default());
         Ok(Some(Prefixes { end: pass.end, settlement, route, first_late: pass.first_late }))
     }
 
-    /// Rereads a route until a pass finds no further late transaction. The archive may have a Finish before another range's Prepare.
-    fn last_pass(&self, (start, route): (&Manifest, &Route), at_ms: u64) -> Result<Pass, StoreError> {
+    /// Rescans the entries until no further transaction has to be excluded. One scan is not enough: the archive may
+    /// have a commit before another range's Prepare.
+    fn scan_to_fixpoint(&self, (start, route): (&Manifest, &Route), at_ms: u64) -> Result<CutoffScan, StoreError> {
         let mut late_transactions = BTreeSet::new();
         loop {
             let known = late_transactions.len();
-            let mut pass = Pass { end: Point { at_ms, ..start.point() }, late_transactions, ..Pass::default() };
+            let mut pass =
+                CutoffScan { end: Point { at_ms, ..start.point() }, late_transactions, ..CutoffScan::default() };
             self.replay_indexed((start, route), |at, entry| {
                 pass.note(at, &entry).map_err(|why| self.damaged("", why))
             })?;

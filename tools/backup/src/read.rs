@@ -1,11 +1,11 @@
-//! Reads the records of a backup, and checks backups.
+//! Reads and verifies the records of backups. No record is delivered before its chunk's hash is checked.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use dstore_storage::snapshot::{Records, SpanSum};
 
-use crate::ahead::files_in_order;
+use crate::ahead::read_files_in_order;
 use crate::chunk::ChunkId;
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
@@ -15,11 +15,11 @@ use crate::store::Store;
 /// The totals of a successful verification.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Verified {
-    /// Chunks that were read.
+    /// The number of chunks that were verified.
     pub chunks: usize,
     /// Total size of the keys and values in the chunks.
     pub bytes: u64,
-    /// Files of archived logs that were read.
+    /// The number of archived log files that were verified.
     pub log_files: usize,
 }
 
@@ -41,7 +41,7 @@ impl Store {
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut sum = SpanSum::default();
-        files_in_order(
+        read_files_in_order(
             &range.chunks,
             chunk_bytes_max(range),
             |id, bytes_max| self.get_at_most(id, bytes_max),
@@ -76,7 +76,7 @@ impl Store {
         let count = contents.len();
         let (ids, mut done): (Vec<ChunkId>, _) = (contents.keys().copied().collect(), 0);
         let bytes_max = backups.iter().flat_map(|backup| &backup.ranges).map(chunk_bytes_max).max().unwrap_or(0);
-        files_in_order(
+        read_files_in_order(
             &ids,
             bytes_max,
             |id, bytes_max| self.get_at_most(id, bytes_max),
@@ -113,7 +113,7 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ahead::AHEAD_BYTES_MAX;
+    use crate::ahead::READ_AHEAD_BYTES_MAX;
     use crate::files::Use;
     use crate::place::Place;
 
@@ -121,7 +121,7 @@ mod tests {
     fn a_huge_chunk_is_read_only_if_the_backup_is_as_large() {
         let scratch = tempfile::tempdir().unwrap();
         let store = Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap();
-        let (value, mut chunk, mut sum) = (vec![7; AHEAD_BYTES_MAX as usize], Vec::new(), SpanSum::default());
+        let (value, mut chunk, mut sum) = (vec![7; READ_AHEAD_BYTES_MAX as usize], Vec::new(), SpanSum::default());
         Records::push(&mut chunk, b"key", &value);
         sum.add(b"key", &value);
         let (SpanSum { records, bytes, crc32c }, chunks) = (sum, vec![store.put(&chunk).unwrap().0]);

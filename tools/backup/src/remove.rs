@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::chunk::{CHUNKS, ChunkId};
 use crate::error::StoreError;
 use crate::manifest::Manifest;
-use crate::store::{BACKUPS, Store, directories, file_of};
+use crate::store::{BACKUPS, Store, directories, manifest_path};
 
 impl Store {
     /// Removes backups, and all chunks that no other one needs. Returns the bytes that this frees. The store must be open for
@@ -18,18 +18,18 @@ impl Store {
         let all = self.names()?;
         // Only the names are checked, so that a damaged backup can be removed too.
         if let Some(name) = names.iter().find(|name| !all.contains(name)) {
-            return Err(StoreError::NoBackup { name: name.clone(), path: self.files().shown("") });
+            return Err(StoreError::NoBackup { name: name.clone(), path: self.files().display_path("") });
         }
         let others = all.iter().filter(|other| !names.contains(other)).map(|other| self.manifest(other));
         let others = others.collect::<Result<Vec<_>, _>>()?;
         let needed: BTreeSet<String> = others.iter().flat_map(Manifest::chunks).map(ChunkId::file).collect();
-        names.iter().try_for_each(|name| self.files().remove(&file_of(name)))?;
+        names.iter().try_for_each(|name| self.files().remove(&manifest_path(name)))?;
         self.files().sync(&directories([BACKUPS]))?;
-        self.thin_log(&others)?;
-        self.files().remove_unfinished()?;
+        self.prune_log(&others)?;
+        self.files().remove_temp_files()?;
         let mut freed = 0;
-        for file in self.files().list_below(CHUNKS)?.iter().filter(|file| !needed.contains(&file.name)) {
-            self.check_claim()?;
+        for file in self.files().list_recursive(CHUNKS)?.iter().filter(|file| !needed.contains(&file.name)) {
+            self.check_lock()?;
             self.files().remove(&file.name)?;
             freed += file.bytes;
         }

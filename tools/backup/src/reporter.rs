@@ -1,6 +1,6 @@
 //! [`Reporter`]: tells the cluster what is durably stored, for its metrics and its console.
 //!
-//! Each report has its own thread and connection, so a cluster that cannot take it never delays the archive.
+//! Each report has its own thread and connection, so an unresponsive cluster never delays the archiver.
 
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use anyhow::{anyhow, ensure};
 use dstore_import::Target;
 use dstore_resp::Reply;
 
-use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final};
+use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_permanent};
 use crate::gaps::Gaps;
 use crate::log_source::call;
 use crate::manifest::Manifest;
@@ -18,7 +18,7 @@ use crate::take::Cluster;
 /// Time between two reports of the archive. Each costs the cluster one small log entry.
 const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 /// A report is retried for this time, which is enough for an election.
-const REPORT_WITHIN: Duration = Duration::from_secs(5);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A report lists at most this many of the newest gaps, and only counts the others. Nodes accept no more.
 const GAPS_NAMED_MAX: usize = 100;
 
@@ -38,13 +38,14 @@ impl<'a> Reporter<'a> {
         Reporter { cluster, backup, gaps, last: None }
     }
 
-    /// Reports the backup alone. Waits for a few seconds at most.
+    /// Reports a finished backup to the cluster, without any progress of the log archive. Waits for a few seconds at
+    /// most.
     ///
     /// # Errors
     ///
     /// The cluster has not confirmed the report. A cluster of an older release needs none.
     pub fn report_backup(&self) -> anyhow::Result<()> {
-        self.begin(None).recv_timeout(2 * REPORT_WITHIN).unwrap_or_else(|_| Err(anyhow!("no node answers")))
+        self.begin(None).recv_timeout(2 * REPORT_TIMEOUT).unwrap_or_else(|_| Err(anyhow!("no node answers")))
     }
 
     /// Begins a report if one is due. Failures are ignored: the cluster then shows a growing age of the archive.
@@ -76,10 +77,10 @@ impl<'a> Reporter<'a> {
 /// Tries each node at least once, until one confirms the report.
 fn send(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let (began, mut result) = (Instant::now(), Ok(()));
-    while began.elapsed() < REPORT_WITHIN {
+    while began.elapsed() < REPORT_TIMEOUT {
         for address in &target.addresses {
             result = send_to(target, address, cluster_id, numbers);
-            if result.as_ref().err().is_none_or(is_final) {
+            if result.as_ref().err().is_none_or(is_permanent) {
                 return result;
             }
             std::thread::sleep(RETRY_INTERVAL);
@@ -91,7 +92,7 @@ fn send(target: &Target, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()
 fn send_to(target: &Target, address: &str, cluster_id: &str, numbers: &[u64]) -> anyhow::Result<()> {
     let mut client = dial(target, address)?;
     ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "{address} belongs to another cluster");
-    // The first reply only says that the record is proposed.
+    // The first reply only says that the report is proposed to Raft. Repeat the request until it is committed.
     for _ in 0..3 {
         match call(&mut client, "STORED", numbers) {
             Ok(Reply::Array(_)) => std::thread::sleep(RETRY_INTERVAL / 5),

@@ -1,28 +1,29 @@
 //! Reads some key spans of a backup, and only the chunks that hold them.
 //!
-//! A manifest has the beginning of each chunk's first key. Those of older releases do not, so their chunks are found by bisection.
+//! A manifest stores a prefix of each chunk's first key. Manifests of older releases do not, so the binary search then
+//! reads the chunks themselves.
 
 use std::collections::BTreeSet;
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use crate::ahead::{AHEAD_BYTES_MAX, files_in_order};
+use crate::ahead::{READ_AHEAD_BYTES_MAX, read_files_in_order};
 use crate::error::StoreError;
-use crate::hash::undigits;
-use crate::manifest::{RangeBackup, START_BYTES_MAX};
+use crate::hash::from_hex;
+use crate::manifest::{FIRST_KEY_BYTES_MAX, RangeBackup};
 use crate::read::chunk_bytes_max;
 use crate::store::Store;
 
 /// The first keys of a range's chunks.
-struct Starts<'a> {
+struct ChunkFirstKeys<'a> {
     store: &'a Store,
     range: &'a RangeBackup,
     known: Vec<Option<Vec<u8>>>,
     read_bytes: u64,
 }
 
-impl Starts<'_> {
+impl ChunkFirstKeys<'_> {
     /// The number of chunks that begin before a key.
     fn count_before(&mut self, key: &[u8]) -> Result<usize, StoreError> {
         let (mut low, mut high) = (0, self.known.len());
@@ -34,12 +35,12 @@ impl Starts<'_> {
     }
 
     fn begins_before(&mut self, at: usize, key: &[u8]) -> Result<bool, StoreError> {
-        let decides = |start: &&Vec<u8>| start.len() != START_BYTES_MAX || !key.starts_with(start);
+        let decides = |start: &&Vec<u8>| start.len() != FIRST_KEY_BYTES_MAX || !key.starts_with(start);
         if let Some(start) = self.known[at].as_ref().filter(decides) {
             return Ok(start[..] < *key);
         }
         let id = &self.range.chunks[at];
-        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range).max(AHEAD_BYTES_MAX))?;
+        let chunk = self.store.get_at_most(id, chunk_bytes_max(self.range).max(READ_AHEAD_BYTES_MAX))?;
         let mut first = None;
         for (key, value) in self.store.records(id, &chunk)? {
             self.read_bytes += (key.len() + value.len()) as u64;
@@ -62,8 +63,8 @@ impl Store {
         mut take: impl FnMut(&[u8], &[u8]) -> Result<(), E>,
     ) -> Result<u64, E> {
         let own = range.spans().map_err(|why| self.damaged("", why))?;
-        let known = (0..range.chunks.len()).map(|at| undigits(range.starts.get(at)?)).collect();
-        let (mut starts, mut needed) = (Starts { store: self, range, known, read_bytes: 0 }, BTreeSet::new());
+        let known = (0..range.chunks.len()).map(|at| from_hex(range.starts.get(at)?)).collect();
+        let (mut starts, mut needed) = (ChunkFirstKeys { store: self, range, known, read_bytes: 0 }, BTreeSet::new());
         let spans = Vec::from_iter(
             spans.iter().filter(|span| own.iter().any(|own| own.start < span.end && span.start < own.end)),
         );
@@ -71,7 +72,7 @@ impl Store {
             needed.extend(starts.count_before(&span.start)?.saturating_sub(1)..starts.count_before(&span.end)?);
         }
         let mut read_bytes = starts.read_bytes;
-        files_in_order(
+        read_files_in_order(
             &Vec::from_iter(needed.into_iter().map(|at| range.chunks[at])),
             chunk_bytes_max(range),
             |id, bytes_max| self.get_at_most(id, bytes_max),
@@ -95,14 +96,15 @@ mod tests {
 
     use super::*;
     use crate::files::Use;
-    use crate::manifest::start_text;
+    use crate::manifest::encode_first_key;
     use crate::place::Place;
 
     #[test]
     fn a_span_is_found_with_whole_first_keys_with_cut_ones_and_without_any() {
         let scratch = tempfile::tempdir().unwrap();
         let store = Store::open(&Place::Directory(scratch.path().to_owned()), Use::Adds).unwrap();
-        for (prefix_bytes, has_starts, extra_chunks_max) in [(1, true, 2), (START_BYTES_MAX, true, 13), (1, false, 13)]
+        for (prefix_bytes, has_starts, extra_chunks_max) in
+            [(1, true, 2), (FIRST_KEY_BYTES_MAX, true, 13), (1, false, 13)]
         {
             let key = |number: u8| Bytes::from([vec![3; prefix_bytes], vec![number]].concat());
             let mut range =
@@ -113,7 +115,7 @@ mod tests {
                     Records::push(&mut chunk, &key(number), b"");
                 }
                 range.chunks.push(store.put(&chunk).unwrap().0);
-                range.starts.extend(has_starts.then(|| start_text(&key(first))));
+                range.starts.extend(has_starts.then(|| encode_first_key(&key(first))));
             }
             for (start, end) in [(0, 1), (3, 5), (4, 8), (77, 130), (199, 255), (200, 255)] {
                 let mut found = Vec::new();

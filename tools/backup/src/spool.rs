@@ -18,34 +18,36 @@ use dstore_storage::snapshot::Records;
 
 use crate::dialogue::dial;
 use crate::files::lock;
-use crate::log_source::{LogEnd, entries, is_answer, tip};
-use crate::point::{FOUNDING_INDEX, absorbed_by, created_by};
+use crate::log_source::{LogEnd, commit_position, entries, is_error_reply};
+use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};
 
 const READ_INTERVAL: Duration = Duration::from_millis(500);
 /// Bounds the in-memory index of the spool file to about 100 MB.
-const PIECES_MAX: usize = 1 << 20;
+const BATCHES_MAX: usize = 1 << 20;
 /// A reply below this size means that the end of the log is reached.
-const FULL_PIECE_BYTES: usize = 64 << 10;
+const FULL_BATCH_BYTES: usize = 64 << 10;
 /// When an archiving round takes less than this time, the archiver has caught up and the spool is dropped.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 
 /// Creates a temporary file, and returns it with its size limit.
 type CreateFile = fn() -> std::io::Result<(File, u64)>;
 
-/// Keeps the logs from the moment of a backup until their archive has caught up. The default keeps nothing.
+/// Buffers log entries in a temporary file, from the start of a backup until the archiver has caught up.
+/// `Spool::default()` buffers nothing.
 #[derive(Debug, Default)]
 pub struct Spool {
     create_file: Option<CreateFile>,
-    /// Dropping the file ends the thread that fills it.
+    /// The current spool file. Dropping it stops the thread that fills it.
     file: RefCell<Option<Arc<Mutex<SpoolFile>>>>,
 }
 
-/// The logs of a cluster, each with its last saved entry.
-pub(crate) enum Ends {
-    OnlyRange(LogEnd),
+/// The position of the last spooled entry in each range's log.
+pub(crate) enum SpoolPositions {
+    SingleRange(LogEnd),
     Ranges {
         ends: BTreeMap<u64, LogEnd>,
-        /// The seal index of each range that was merged away. Later entries are not needed.
+        /// For each range that a merge has absorbed, the log index at which it stopped taking writes. Later entries are
+        /// not needed.
         seals: BTreeMap<u64, u64>,
     },
 }
@@ -57,7 +59,7 @@ impl Spool {
     }
 
     /// Forgets all entries, and saves the entries after `ends` from now on.
-    pub(crate) fn begin(&self, target: Target, cluster_id: &str, mut ends: Ends) -> std::io::Result<()> {
+    pub(crate) fn begin(&self, target: Target, cluster_id: &str, mut ends: SpoolPositions) -> std::io::Result<()> {
         let Some(create_file) = self.create_file else { return Ok(()) };
         self.file.take();
         let (file, bytes_max) = create_file()?;
@@ -79,7 +81,8 @@ impl Spool {
         lock(self.file.borrow().as_ref()?).failure.take()
     }
 
-    /// The next entries and their end, if they were saved. The caller must check that no recovery has discarded them since.
+    /// Returns the spooled entries after `end` with their last position, if there are any. The caller must check that
+    /// disaster recovery has not discarded them since.
     pub(crate) fn entries(&self, end: LogEnd) -> Option<(LogEnd, Bytes)> {
         lock(self.file.borrow().as_ref()?).read(end)
     }
@@ -99,11 +102,11 @@ fn has_room(file: &Weak<Mutex<SpoolFile>>) -> bool {
     file.upgrade().is_some_and(|file| !lock(&file).is_full)
 }
 
-impl Ends {
+impl SpoolPositions {
     /// The start positions for several ranges, from the log index of each.
-    pub(crate) fn at(indexes: &BTreeMap<u64, u64>) -> Ends {
+    pub(crate) fn at(indexes: &BTreeMap<u64, u64>) -> SpoolPositions {
         let ends = indexes.iter().map(|(&range, &index)| (range, LogEnd { range, index, term: 0 })).collect();
-        Ends::Ranges { ends, seals: BTreeMap::new() }
+        SpoolPositions::Ranges { ends, seals: BTreeMap::new() }
     }
 
     /// Spools the logs from one node, until the connection fails, or the file is full or dropped.
@@ -111,10 +114,10 @@ impl Ends {
         ensure!(client.call_text(&["INFO", "all"])?.contains(cluster_id), "it belongs to another cluster");
         while has_room(file) {
             let mut visited = 0;
-            // A child has a higher id than its parent.
+            // A split gives the new range a higher id than its parent, so ascending order visits new ranges too.
             while let Some(end) = self.first_from(visited + 1) {
                 self.save_log(&mut client, end, file)
-                    .or_else(|error| if is_answer(&error) { Ok(()) } else { Err(error) })?;
+                    .or_else(|error| if is_error_reply(&error) { Ok(()) } else { Err(error) })?;
                 visited = end.range;
             }
             std::thread::sleep(READ_INTERVAL);
@@ -124,32 +127,36 @@ impl Ends {
 
     fn first_from(&self, range: u64) -> Option<LogEnd> {
         match self {
-            Ends::OnlyRange(end) => Some(*end).filter(|end| end.range >= range),
-            Ends::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
+            SpoolPositions::SingleRange(end) => Some(*end).filter(|end| end.range >= range),
+            SpoolPositions::Ranges { ends, .. } => ends.range(range..).next().map(|(_, end)| *end),
         }
     }
 
     fn save_log(&mut self, client: &mut Client, mut end: LogEnd, file: &Weak<Mutex<SpoolFile>>) -> anyhow::Result<()> {
         let save = |end, term, piece: &[u8]| lock(&*file.upgrade().context("it has ended")?).append(end, term, piece);
         let (ends, seals) = match self {
-            Ends::Ranges { ends, seals } => (ends, seals),
-            Ends::OnlyRange(end) => loop {
+            SpoolPositions::Ranges { ends, seals } => (ends, seals),
+            SpoolPositions::SingleRange(end) => loop {
                 let (_, piece) = entries(client, "LOG", *end, Duration::ZERO)?;
                 *end = save(*end, end.term, &piece)?;
-                if piece.len() < FULL_PIECE_BYTES {
+                if piece.len() < FULL_BATCH_BYTES {
                     return Ok(());
                 }
             },
         };
-        let goal = seals.get(&end.range).map_or_else(|| tip(client, end).map(|tip| tip.index), |seal| Ok(*seal))?;
+        let goal = seals
+            .get(&end.range)
+            .map_or_else(|| commit_position(client, end).map(|tip| tip.index), |seal| Ok(*seal))?;
         while end.index < goal {
             let (term, piece) = entries(client, "ENTRIES", end, Duration::ZERO)?;
             end = save(end, term, &piece)?;
             ends.insert(end.range, end);
             for (_, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)?.filter(|it| !it.1.is_empty()) {
                 let entry = Entry::decode(&piece.slice_ref(payload))?;
-                seals.extend(absorbed_by(&entry));
-                ends.extend(created_by(&entry).map(|range| (range, LogEnd { range, index: FOUNDING_INDEX, term: 0 })));
+                seals.extend(range_absorbed_by(&entry));
+                ends.extend(
+                    range_created_by(&entry).map(|range| (range, LogEnd { range, index: INITIAL_LOG_INDEX, term: 0 })),
+                );
             }
         }
         if seals.remove(&end.range).is_some() {
@@ -159,12 +166,12 @@ impl Ends {
     }
 }
 
-/// An append-only temporary file of *pieces*: batches of log entries, one for each reply of a node.
+/// An append-only temporary file with batches of log entries, one batch for each reply of a node.
 #[derive(Debug)]
 struct SpoolFile {
     file: File,
-    /// The location of each piece, by its range and its last log index.
-    pieces: BTreeMap<(u64, u64), Piece>,
+    /// The location of each batch in the file, by range id and last log index.
+    batches: BTreeMap<(u64, u64), EntryBatch>,
     bytes: u64,
     bytes_max: u64,
     is_full: bool,
@@ -174,8 +181,8 @@ struct SpoolFile {
 }
 
 #[derive(Debug)]
-struct Piece {
-    /// The index before its first entry.
+struct EntryBatch {
+    /// The log index just before the batch's first entry.
     after: u64,
     term: u64,
     offset: u64,
@@ -185,14 +192,22 @@ struct Piece {
 
 impl SpoolFile {
     fn new(file: File, bytes_max: u64) -> SpoolFile {
-        SpoolFile { file, pieces: BTreeMap::new(), bytes: 0, bytes_max, is_full: false, failure: None, was_read: false }
+        SpoolFile {
+            file,
+            batches: BTreeMap::new(),
+            bytes: 0,
+            bytes_max,
+            is_full: false,
+            failure: None,
+            was_read: false,
+        }
     }
 
-    /// Adds the entries that follow `end`, and returns their own end.
+    /// Appends the entries that follow `end`, and returns the position of the last one.
     fn append(&mut self, end: LogEnd, term: u64, entries: &[u8]) -> anyhow::Result<LogEnd> {
         let count = Records::parse(entries).map_err(anyhow::Error::msg)?.count() as u64;
         ensure!(count > 0, "it sent no entry");
-        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.pieces.len() < PIECES_MAX;
+        let fits = self.bytes + entries.len() as u64 <= self.bytes_max && self.batches.len() < BATCHES_MAX;
         self.failure = if fits {
             self.file.write_all_at(entries, self.bytes).err()
         } else {
@@ -201,14 +216,14 @@ impl SpoolFile {
         self.is_full |= self.failure.is_some();
         ensure!(!self.is_full, "the spool is full");
         let (index, checksum) = (end.index + count, crc32c::crc32c(entries));
-        let piece = Piece { after: end.index, term, offset: self.bytes, bytes: entries.len(), checksum };
-        self.pieces.insert((end.range, index), piece);
+        let piece = EntryBatch { after: end.index, term, offset: self.bytes, bytes: entries.len(), checksum };
+        self.batches.insert((end.range, index), piece);
         self.bytes += entries.len() as u64;
         Ok(LogEnd { index, term, ..end })
     }
 
     fn read(&mut self, LogEnd { range, index, .. }: LogEnd) -> Option<(LogEnd, Bytes)> {
-        let (&(_, last), piece) = self.pieces.range((range, index + 1)..=(range, u64::MAX)).next()?;
+        let (&(_, last), piece) = self.batches.range((range, index + 1)..=(range, u64::MAX)).next()?;
         let (skipped, mut stored, mut entries) = (index.checked_sub(piece.after)?, vec![0; piece.bytes], Vec::new());
         self.file
             .read_exact_at(&mut stored, piece.offset)

@@ -1,7 +1,9 @@
-//! [`Standby`]: a spare connection to each node.
+//! [`SpareConnections`] keeps an authenticated spare connection to each node, so that the archiver can fail over during an
+//! outage.
 //!
-//! While the metadata range has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients, but go on serving existing
-//! connections. So the program can change to another node then only if it has logged in there before.
+//! While the metadata range has no quorum and fewer than half of the nodes are in contact, nodes admit no new clients,
+//! but go on serving existing connections. So the archiver can change to another node then only if it has logged in
+//! there before.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -22,12 +24,12 @@ pub(crate) type Slot = Mutex<Option<Client>>;
 /// A pool of authenticated spare connections. Each node has its own thread, so an unresponsive node delays no other. The thread ends when its slot is
 /// dropped.
 #[derive(Default)]
-pub(crate) struct Standby {
+pub(crate) struct SpareConnections {
     slots: BTreeMap<String, Arc<Slot>>,
 }
 
-impl Standby {
-    /// Keeps connections to these nodes and to those of the target, and to no others.
+impl SpareConnections {
+    /// Keeps spare connections to `nodes` and to the seed addresses in `target`, and closes all others.
     pub(crate) fn keep(&mut self, target: &Target, mut nodes: Vec<String>) {
         nodes.extend_from_slice(&target.addresses);
         self.slots.retain(|node, _| nodes.contains(node));

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::ahead::AHEAD_BYTES_MAX;
+use crate::ahead::READ_AHEAD_BYTES_MAX;
 use crate::chunk::{CHUNKS, ChunkId};
-use crate::compression::{FILE_BYTES_MAX, check_size, pack, unpack};
+use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
 use crate::error::{StoreError, at};
-use crate::files::{Claim, Files, Listed, Use};
+use crate::files::{DirEntry, StorageBackend, StoreLock, Use};
 use crate::manifest::Manifest;
 use crate::place::Place;
 
@@ -34,8 +34,8 @@ const MANIFEST_BYTES_MAX: u64 = 256 << 20;
 #[derive(Debug)]
 pub struct Store {
     place: Place,
-    files: Arc<dyn Files>,
-    claim: Box<dyn Claim>,
+    files: Arc<dyn StorageBackend>,
+    claim: Box<dyn StoreLock>,
 }
 
 impl Store {
@@ -51,25 +51,25 @@ impl Store {
             Some(text) if text == FORMAT_TEXT.as_bytes() => {}
             Some(text) => {
                 let found = String::from_utf8_lossy(&text).trim().chars().take(80).collect();
-                return Err(StoreError::Format { path: files.shown(""), found });
+                return Err(StoreError::Format { path: files.display_path(""), found });
             }
             None => {
                 // A dedicated disk has the directory `lost+found`, and another process may just have written `FORMAT`.
-                let may_be = |listed: &Listed| [FORMAT, "lost+found"].contains(&&listed.name[..]);
+                let may_be = |listed: &DirEntry| [FORMAT, "lost+found"].contains(&&listed.name[..]);
                 if !adds || !files.list("")?.iter().all(may_be) {
-                    return Err(StoreError::Foreign { path: files.shown("") });
+                    return Err(StoreError::Foreign { path: files.display_path("") });
                 }
                 files.write(FORMAT, FORMAT_TEXT.into())?;
                 files.sync(&directories([""]))?;
             }
         }
-        let claim = files.claim(purpose)?;
+        let claim = files.acquire_lock(purpose)?;
         Ok(Store { place: place.clone(), files, claim })
     }
 
-    /// Fails if this process's claim (lease) has expired: another process may then have removed files that it relies on.
-    pub(crate) fn check_claim(&self) -> Result<(), StoreError> {
-        if self.claim.is_held() { Ok(()) } else { Err(StoreError::Unclaimed { path: self.files.shown("") }) }
+    /// Fails if this process's lease has expired: another process may then have removed files that it relies on.
+    pub(crate) fn check_lock(&self) -> Result<(), StoreError> {
+        if self.claim.is_held() { Ok(()) } else { Err(StoreError::Unclaimed { path: self.files.display_path("") }) }
     }
 
     /// The location of the store.
@@ -77,12 +77,12 @@ impl Store {
         &self.place
     }
 
-    pub(crate) fn files(&self) -> &dyn Files {
+    pub(crate) fn files(&self) -> &dyn StorageBackend {
         &*self.files
     }
 
     pub(crate) fn damaged(&self, name: &str, why: impl Into<String>) -> StoreError {
-        StoreError::Damaged { path: self.files.shown(name), why: why.into() }
+        StoreError::Damaged { path: self.files.display_path(name), why: why.into() }
     }
 
     /// The names of all backups, oldest first.
@@ -91,7 +91,7 @@ impl Store {
     ///
     /// The directory of manifests cannot be listed.
     pub fn names(&self) -> Result<Vec<String>, StoreError> {
-        let names = self.files.list(BACKUPS)?.into_iter().map(|backup| backup.last_part().to_owned());
+        let names = self.files.list(BACKUPS)?.into_iter().map(|backup| backup.file_name().to_owned());
         // File managers leave files such as `.DS_Store`.
         Ok(names.filter(|name| !name.starts_with('.')).collect())
     }
@@ -102,10 +102,11 @@ impl Store {
     ///
     /// The backup does not exist, or its manifest is damaged.
     pub fn manifest(&self, name: &str) -> Result<Manifest, StoreError> {
-        let file = file_of(name);
+        let file = manifest_path(name);
         // A name with a slash could escape to another directory.
         let text = if name.contains('/') { None } else { self.read_manifest(&file)? };
-        let text = text.ok_or_else(|| StoreError::NoBackup { name: name.to_owned(), path: self.files.shown("") })?;
+        let text =
+            text.ok_or_else(|| StoreError::NoBackup { name: name.to_owned(), path: self.files.display_path("") })?;
         Manifest::decode(&text).map_err(|why| self.damaged(&file, why))
     }
 
@@ -121,9 +122,9 @@ impl Store {
         }))
     }
 
-    /// Reads a manifest's file. Above `AHEAD_BYTES_MAX`, the read is limited to the size in the directory listing.
+    /// Reads a manifest's file. Above `READ_AHEAD_BYTES_MAX`, the read is limited to the size in the directory listing.
     fn read_manifest(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
-        match self.files.read(name, AHEAD_BYTES_MAX) {
+        match self.files.read(name, READ_AHEAD_BYTES_MAX) {
             Err(error) if error.is_too_large() => {
                 let listed = self.files.list(BACKUPS)?.into_iter().find(|listed| listed.name == name).ok_or(error)?;
                 self.files.read(name, listed.bytes.min(MANIFEST_BYTES_MAX))
@@ -134,7 +135,8 @@ impl Store {
 
     /// The content of a file that must exist.
     pub(crate) fn read_file(&self, name: &str, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
-        let missing = || at("read", &self.files.shown(name))(io::Error::new(ErrorKind::NotFound, "No such file"));
+        let missing =
+            || at("read", &self.files.display_path(name))(io::Error::new(ErrorKind::NotFound, "No such file"));
         self.files.read(name, bytes_max)?.ok_or_else(missing)
     }
 
@@ -152,12 +154,12 @@ impl Store {
         self.files.sync(&of_chunks)?;
         // A lifecycle rule may have removed a chunk meanwhile, or the service may have lost one.
         for id in manifest.chunks() {
-            // The listings of some services lag behind.
+            // Some S3 services list new objects late, so try to read an unlisted chunk before failing.
             if !self.files.has(&id.file())? {
                 self.get(id)?;
             }
         }
-        let (file, mut text) = (file_of(name), manifest.encode());
+        let (file, mut text) = (manifest_path(name), manifest.encode());
         if text.len() as u64 > MANIFEST_BYTES_MAX {
             // The chunks' first keys are only an optimization, so they can be dropped to fit the limit.
             let mut short = manifest.clone();
@@ -166,11 +168,11 @@ impl Store {
             }
             text = short.encode();
         }
-        check_size(text.len() as u64, MANIFEST_BYTES_MAX).map_err(at("write", &self.files.shown(&file)))?;
-        self.check_claim()?;
+        check_size(text.len() as u64, MANIFEST_BYTES_MAX).map_err(at("write", &self.files.display_path(&file)))?;
+        self.check_lock()?;
         self.files.write(&file, text)?;
         self.files.sync(&directories([BACKUPS, ""]))?;
-        self.check_claim()?;
+        self.check_lock()?;
         self.manifest(name).map(drop)
     }
 
@@ -185,7 +187,7 @@ impl Store {
         if self.files.has(&name)? {
             return Ok((id, 0));
         }
-        let compressed = pack(records).map_err(at("write", &self.files.shown(&name)))?;
+        let compressed = compress(records).map_err(at("write", &self.files.display_path(&name)))?;
         let bytes = compressed.len() as u64;
         self.files.write(&name, compressed)?;
         Ok((id, bytes))
@@ -203,17 +205,19 @@ impl Store {
     /// As [`Store::get`], if neither the file nor the records exceed `bytes_max`.
     pub(crate) fn get_at_most(&self, id: &ChunkId, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let name = id.file();
-        match unpack(&self.read_file(&name, bytes_max)?, bytes_max) {
+        match decompress(&self.read_file(&name, bytes_max)?, bytes_max) {
             Ok(records) if ChunkId::of(&records) == *id => Ok(records),
             Ok(_) => Err(self.damaged(&name, "its content does not match its name")),
-            Err(error) if error.kind() == ErrorKind::FileTooLarge => Err(at("read", &self.files.shown(&name))(error)),
+            Err(error) if error.kind() == ErrorKind::FileTooLarge => {
+                Err(at("read", &self.files.display_path(&name))(error))
+            }
             Err(error) => Err(self.damaged(&name, error.to_string())),
         }
     }
 }
 
 /// The path of a backup's manifest in the store.
-pub(crate) fn file_of(name: &str) -> String {
+pub(crate) fn manifest_path(name: &str) -> String {
     format!("{BACKUPS}/{name}")
 }
 
@@ -248,7 +252,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let store = open(scratch.path(), Use::Adds).unwrap();
         let (id, _) = store.put(&b"record ".repeat(1000)).unwrap();
-        let path = store.files.shown(&id.file());
+        let path = store.files.display_path(&id.file());
         let whole = fs::read(&path).unwrap();
         for damaged in [&whole[..whole.len() / 2], &[], b"no chunk", &[&whole[..20], b"x", &whole[21..]].concat()] {
             fs::write(&path, damaged).unwrap();
@@ -257,7 +261,7 @@ mod tests {
         }
         // Replace the file with a valid chunk of other records.
         let (other, _) = store.put(b"other").unwrap();
-        fs::copy(store.files.shown(&other.file()), &path).unwrap();
+        fs::copy(store.files.display_path(&other.file()), &path).unwrap();
         assert!(store.get(&id).unwrap_err().to_string().ends_with("its content does not match its name"));
         fs::remove_file(&path).unwrap();
         let error = store.get(&id).unwrap_err().to_string();

@@ -1,10 +1,11 @@
 //! [`take`]: takes a backup of a running cluster.
 //!
-//! A node takes an engine snapshot (*freezes* its data), and this program reads it chunk by chunk. The node must have everything that was
-//! acknowledged when the backup began: the leader is asked for the newest stamp first. If the node fails, another one begins anew, but most of its
-//! chunks are stored already.
+//! A node takes a snapshot of its storage engine, which this tool downloads chunk by chunk. The snapshot must contain
+//! every write acknowledged before the backup began, so the leader is asked for its newest timestamp first. If the node
+//! fails, the backup restarts on another node, and reuses the chunks already stored.
 //!
-//! Several ranges are frozen together, at a [`Point`], and read in parallel through that node.
+//! With several ranges, all snapshots are taken at one consistent [`Point`], and are downloaded in parallel through one
+//! node.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,20 +19,20 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
-use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_final, number, numbers};
+use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_permanent, number, numbers};
 use crate::download::Download;
 use crate::error::StoreError;
-use crate::log_source::{LogEnd, tip};
-use crate::manifest::{FORMAT, FORMAT_WITH_POINTS, Manifest, RangeBackup, is_cluster};
+use crate::log_source::{LogEnd, commit_position};
+use crate::manifest::{FORMAT, FORMAT_MULTI_RANGE, Manifest, RangeBackup, is_cluster_id};
 use crate::parallel::in_parallel;
 use crate::point::Point;
-use crate::spool::{Ends, Spool};
+use crate::spool::{Spool, SpoolPositions};
 use crate::store::Store;
 
 /// Time without any progress after which the backup fails.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
-/// Time for a node to apply what the leader has.
-pub(crate) const CATCH_UP_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to wait for a node to catch up with the leader's log.
+pub(crate) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval at which `KV.BACKUP OPEN` is repeated, so that the nodes keep the snapshots of their ranges.
 const RENEW_INTERVAL: Duration = Duration::from_secs(2);
 /// A cluster must differ from its archive in this many checks in a row before a backup is refused.
@@ -65,7 +66,7 @@ pub struct Look {
 /// How far a backup has come.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Progress<'a> {
-    /// Records are read.
+    /// The snapshot's records are being downloaded.
     Reading {
         /// The node that the records come from.
         node: &'a str,
@@ -83,9 +84,9 @@ pub enum Progress<'a> {
     /// The set of ranges whose logs cannot be read has changed. Holds these ranges, each with the time until which it is archived. All other ranges
     /// are still archived.
     Behind(&'a BTreeMap<u64, u64>),
-    /// All ranges are archived again.
+    /// No range lags any more: the logs of all ranges are being archived again.
     CaughtUp,
-    /// A [`Resumption`](crate::Resumption) has stored all that was written while no program archived.
+    /// A resumed archiver has stored all writes that were made while no archiver ran.
     Resumed,
     /// A node or the bucket has failed, and another attempt follows.
     Failed(&'a str),
@@ -93,7 +94,7 @@ pub enum Progress<'a> {
     NoSpool(&'a str),
 }
 
-/// A new backup.
+/// The result of taking a backup.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Taken {
     /// The backup's manifest, which is not stored yet.
@@ -113,29 +114,30 @@ pub fn take(
     began_ms: u64,
     show: &mut dyn FnMut(&Progress<'_>),
 ) -> anyhow::Result<Taken> {
-    let mut taker = Taker::new(cluster, show);
-    let manifest = taker.persist(PATIENCE, |taker| {
-        let (node, cluster, mut client) = taker.connect()?;
-        let download = Download::new(store.clone(), taker.cluster.bytes_per_second);
-        let (format, taken) = match taker.take_only_range((&node, &mut client), &cluster, &download) {
+    let mut session = BackupSession::new(cluster, show);
+    let manifest = session.retry(PROGRESS_TIMEOUT, |session| {
+        let (node, cluster, mut client) = session.connect()?;
+        let download = Download::new(store.clone(), session.cluster.bytes_per_second);
+        let (format, taken) = match session.back_up_single_range((&node, &mut client), &cluster, &download) {
             Err(error) if has_code(&error, SHARDED) => {
-                (FORMAT_WITH_POINTS, taker.take_all((&node, &mut client), &cluster, &download))
+                (FORMAT_MULTI_RANGE, session.back_up_all_ranges((&node, &mut client), &cluster, &download))
             }
             taken => (FORMAT, taken.map(|range| vec![range])),
         };
-        taker.written_bytes += download.sum(|cut| cut.written_bytes);
+        session.written_bytes += download.sum(|progress| progress.written_bytes);
         let manifest = taken.and_then(|ranges| {
             let manifest = Manifest { format, began_ms, cluster, ranges, begins_archive: false }.with_epoch();
             manifest.check_covers_all_keys().map_err(anyhow::Error::msg)?;
-            check_same_history(store, &manifest, || dial(&taker.cluster.target, &node))?;
+            check_same_history(store, &manifest, || dial(&session.cluster.target, &node))?;
             Ok(manifest)
         });
-        taker.blame(&node, manifest)
+        session.record_failure(&node, manifest)
     })?;
-    Ok(Taken { manifest, written_bytes: taker.written_bytes })
+    Ok(Taken { manifest, written_bytes: session.written_bytes })
 }
 
-/// Refuses a backup if the archived entries after it are not the cluster's. An archive that cannot be read prevents no backup.
+/// Fails if the archive has entries after the new backup that the cluster lacks, as after a disk rollback. An
+/// unreadable archive passes the check.
 fn check_same_history(
     store: &Store,
     backup: &Manifest,
@@ -150,22 +152,22 @@ fn check_same_history(
         return Ok(());
     }
     let client = &mut connect()?;
-    // A running archive may have an entry just before the leader applies it.
+    // Retry a mismatch: a running archiver may store an entry just before the leader applies it.
     for _ in 0..HISTORY_CHECKS {
         let mut agrees = true;
         if let Some((own, archived)) = stamps {
             agrees = own < archived && archived <= client.call_text(&["KV.STAMP"])?.parse::<u64>()?;
         }
         for (&range, &index) in end.iter().flat_map(|end| &end.indexes) {
-            let tip = tip(client, LogEnd { range, index, term: 0 })?;
-            agrees &= !tip.is_led || tip.index >= index;
+            let tip = commit_position(client, LogEnd { range, index, term: 0 })?;
+            agrees &= !tip.has_leader || tip.index >= index;
         }
         if agrees {
             return Ok(());
         }
         std::thread::sleep(RETRY_INTERVAL);
     }
-    Err(StoreError::OtherHistory { path: store.files().shown("") }.into())
+    Err(StoreError::OtherHistory { path: store.files().display_path("") }.into())
 }
 
 /// The ranges of a cluster, each with its first key.
@@ -181,7 +183,7 @@ fn ranges(client: &mut Client) -> anyhow::Result<Vec<(RangeId, Bytes)>> {
     ranges.into_iter().map(range).collect()
 }
 
-/// Requests a complete point: consistent log positions of all ranges. Also returns the range ids by first key.
+/// Requests a complete restore point: consistent log positions of all ranges. Also returns the range ids by first key.
 pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Bytes, RangeId>)> {
     let reply = client.call(&["KV.BACKUP", "POINT"]).context("it cannot confirm one moment of all ranges")?;
     let Reply::Array(parts) = reply else { bail!("a point is described by {reply:?}") };
@@ -196,25 +198,26 @@ pub(crate) fn point(client: &mut Client) -> anyhow::Result<(Point, BTreeMap<Byte
     Ok((point, starts))
 }
 
-pub(crate) struct Taker<'a> {
+/// The state that taking a backup and archiving both need: node selection, retries and progress reports.
+pub(crate) struct BackupSession<'a> {
     pub(crate) cluster: &'a Cluster<'a>,
     pub(crate) show: &'a mut dyn FnMut(&Progress<'_>),
     /// How often each node has failed.
     pub(crate) failures: BTreeMap<String, usize>,
-    /// When something was last stored.
+    /// When the backup or the archiver last made progress. The retry timeout counts from this time.
     pub(crate) progressed: Instant,
     written_bytes: u64,
 }
 
-impl<'a> Taker<'a> {
-    pub(crate) fn new(cluster: &'a Cluster<'a>, show: &'a mut dyn FnMut(&Progress<'_>)) -> Taker<'a> {
-        Taker { cluster, show, failures: BTreeMap::new(), progressed: Instant::now(), written_bytes: 0 }
+impl<'a> BackupSession<'a> {
+    pub(crate) fn new(cluster: &'a Cluster<'a>, show: &'a mut dyn FnMut(&Progress<'_>)) -> BackupSession<'a> {
+        BackupSession { cluster, show, failures: BTreeMap::new(), progressed: Instant::now(), written_bytes: 0 }
     }
 
-    /// Retries `step` until it succeeds, fails permanently, or has made no progress for `patience`.
-    pub(crate) fn persist<T>(
+    /// Retries `step` until it succeeds, fails permanently, or has made no progress for `timeout`.
+    pub(crate) fn retry<T>(
         &mut self,
-        patience: Duration,
+        timeout: Duration,
         mut step: impl FnMut(&mut Self) -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
         self.progressed = Instant::now();
@@ -222,7 +225,7 @@ impl<'a> Taker<'a> {
         loop {
             let error = match step(self) {
                 Ok(done) => return Ok(done),
-                Err(error) if is_final(&error) || self.progressed.elapsed() >= patience => return Err(error),
+                Err(error) if is_permanent(&error) || self.progressed.elapsed() >= timeout => return Err(error),
                 Err(error) => format!("{error:#}"),
             };
             if told != error {
@@ -233,18 +236,19 @@ impl<'a> Taker<'a> {
         }
     }
 
-    /// Connects to the best node: to one that has not failed, if there is any. Returns its address and the cluster's id too.
+    /// Connects to the reachable node with the fewest failures. Returns its address, the cluster's id and the
+    /// connection.
     pub(crate) fn connect(&mut self) -> anyhow::Result<(String, String, Client)> {
         let given = self.cluster.target.addresses.clone();
         let seen = self.cluster.seen.borrow().clone();
         let (first, mut client) =
             self.connect_to_one_of(given.clone()).or_else(|error| self.connect_to_one_of(seen).map_err(|_| error))?;
         let Look { cluster, mut nodes } = (self.cluster.look)(&client.call_text(&["INFO", "all"])?)?;
-        if !is_cluster(&cluster) {
+        if !is_cluster_id(&cluster) {
             bail!("`{}` is no id of a cluster", cluster.escape_debug());
         }
         self.cluster.seen.replace(nodes.clone());
-        // Nodes may have addresses that cannot be reached from here.
+        // Also try the seed addresses: the addresses that nodes advertise may be unreachable from this machine.
         nodes.extend(given);
         let failures = |node: &String| self.failures.get(node).copied().unwrap_or(0);
         nodes.sort_by_key(failures);
@@ -271,24 +275,24 @@ impl<'a> Taker<'a> {
     }
 
     /// Stores the range of a cluster that was never split. Other clusters answer [`SHARDED`].
-    fn take_only_range(
+    fn back_up_single_range(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
         download: &Download,
     ) -> anyhow::Result<RangeBackup> {
         let [(range, start)] = &ranges(client)?[..] else { bail!("it does not name one range") };
-        let position @ [index, term, _] = begin(client, *range)?;
-        self.begin_spool(node, cluster_id, Ends::OnlyRange(LogEnd { range: range.0, index, term }));
+        let position @ [index, term, _] = begin_snapshot(client, *range)?;
+        self.begin_spool(node, cluster_id, SpoolPositions::SingleRange(LogEnd { range: range.0, index, term }));
         download.range(client, (*range, start), position, || {
             self.progressed = Instant::now();
-            self.tell(node, download);
+            self.report_progress(node, download);
             Ok(())
         })
     }
 
-    /// Stores all ranges as they are at one point.
-    fn take_all(
+    /// Downloads and stores the snapshots of all ranges, taken at one consistent restore point.
+    fn back_up_all_ranges(
         &mut self,
         (node, client): (&str, &mut Client),
         cluster_id: &str,
@@ -297,7 +301,7 @@ impl<'a> Taker<'a> {
         let open = ["KV.BACKUP", "OPEN"];
         let [opened_at, id] = numbers(client.call(&open)?)?;
         let ((point, starts), target) = (point(client)?, &self.cluster.target);
-        self.begin_spool(node, cluster_id, Ends::at(&point.indexes));
+        self.begin_spool(node, cluster_id, SpoolPositions::at(&point.indexes));
         let read = |reader: &mut Option<Client>, (start, range): &(Bytes, RangeId), has_failed: &AtomicBool| {
             let reader = match reader {
                 Some(reader) => reader,
@@ -316,11 +320,11 @@ impl<'a> Taker<'a> {
         };
         let (mut renewed, mut read_bytes) = (Instant::now(), 0);
         in_parallel(&Vec::from_iter(starts), read, || {
-            let before = std::mem::replace(&mut read_bytes, download.sum(|cut| cut.read_bytes));
+            let before = std::mem::replace(&mut read_bytes, download.sum(|progress| progress.read_bytes));
             if before < read_bytes {
                 self.progressed = Instant::now();
             }
-            self.tell(node, download);
+            self.report_progress(node, download);
             if renewed.elapsed() >= RENEW_INTERVAL {
                 client.call(&open)?;
                 renewed = Instant::now();
@@ -329,7 +333,7 @@ impl<'a> Taker<'a> {
         })
     }
 
-    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: Ends) {
+    fn begin_spool(&mut self, node: &str, cluster_id: &str, ends: SpoolPositions) {
         let mut target = self.cluster.target.clone();
         target.addresses.insert(0, node.to_owned());
         target.addresses.extend(self.cluster.seen.borrow().iter().cloned());
@@ -339,7 +343,7 @@ impl<'a> Taker<'a> {
     }
 
     /// Counts an error in `result` as a failure of `node`, unless it comes from the store.
-    pub(crate) fn blame<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn record_failure<T>(&mut self, node: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         if let Err(error) = &result {
             if error.is::<StoreError>() {
                 return result;
@@ -350,29 +354,30 @@ impl<'a> Taker<'a> {
     }
 
     /// Moves `node` to the end of the connection order, however often the other nodes have failed.
-    pub(crate) fn try_last(&mut self, node: &str) {
+    pub(crate) fn deprioritize(&mut self, node: &str) {
         let most = self.failures.values().max().copied().unwrap_or(0);
         self.failures.insert(node.to_owned(), most + 1);
     }
 
-    fn tell(&mut self, node: &str, download: &Download) {
+    fn report_progress(&mut self, node: &str, download: &Download) {
         if let Some(error) = self.cluster.spool.take_failure() {
             (self.show)(&Progress::NoSpool(&error.to_string()));
         }
         (self.show)(&Progress::Reading {
             node,
-            keys: download.sum(|cut| cut.keys),
-            keys_total: download.sum(|cut| cut.keys_total),
-            read_bytes: download.sum(|cut| cut.read_bytes),
-            written_bytes: self.written_bytes + download.sum(|cut| cut.written_bytes),
+            keys: download.sum(|progress| progress.keys),
+            keys_total: download.sum(|progress| progress.keys_total),
+            read_bytes: download.sum(|progress| progress.read_bytes),
+            written_bytes: self.written_bytes + download.sum(|progress| progress.written_bytes),
         });
     }
 }
 
-/// Asks the node for a snapshot of a range with all acknowledged writes. Returns the position: index, term and stamp.
-fn begin(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
+/// Asks the node for a snapshot of a range with all acknowledged writes. Returns the position: index, term and
+/// timestamp.
+fn begin_snapshot(client: &mut Client, range: RangeId) -> anyhow::Result<[u64; 3]> {
     let newest = client.call_text(&["KV.STAMP"])?;
-    let until = Instant::now() + CATCH_UP_WITHIN;
+    let until = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
         match client.call(&["KV.BACKUP", "BEGIN", &range.0.to_string(), &newest]) {
             Ok(reply) => return numbers(reply),

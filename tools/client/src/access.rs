@@ -1,6 +1,6 @@
-//! How the tools name a cluster, and are let in by its nodes.
+//! Resolves the addresses and credentials with which a tool connects to a cluster.
 //!
-//! A flag wins over a part of the URL, and that over a variable of the environment.
+//! A flag takes precedence over the URL, and the URL over an environment variable.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -39,60 +39,62 @@ pub struct ConnectArgs {
     tls: TlsArgs,
 }
 
-/// Looks up a variable of the environment.
-type Environment<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+/// A function that looks up an environment variable. Tests pass their own.
+type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
-fn variable(name: &str) -> Option<OsString> {
+fn env_var(name: &str) -> Option<OsString> {
     std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 impl ConnectArgs {
-    /// The addresses that are named, which may be none, and how to be let in there.
+    /// Returns the configured node addresses, which may be empty, and the credentials for these nodes.
     ///
     /// # Errors
     ///
-    /// An address or a file cannot be used.
+    /// An address is malformed, or a password or TLS file is unusable.
     pub fn resolve(&self) -> anyhow::Result<(Vec<String>, Credentials)> {
-        self.resolve_in(&variable)
+        self.resolve_in(&env_var)
     }
 
-    /// The cluster that is named, or else the local node. Its connections are logged in when they are opened.
+    /// Returns the configured cluster, or the local node by default. The target authenticates each new connection.
     ///
     /// # Errors
     ///
-    /// An address or a file cannot be used.
+    /// An address is malformed, or a password or TLS file is unusable.
     pub fn target(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.resolve()?;
-        Ok(Target { addresses: or_local(addresses), login: Login::default(), dial: credentials.dialer() })
+        Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial: credentials.dialer() })
     }
 
-    /// The same for `dstore cluster`, which stays connected to a node that cannot confirm its users yet, and asks it again.
-    pub fn patient_target(&self) -> anyhow::Result<Target> {
+    /// As [`Self::target`], but keeps a connection whose AUTH fails with LOADING, because the node lacks a quorum to
+    /// confirm its ACL users. `dstore cluster` retries its request then.
+    pub fn target_tolerating_loading(&self) -> anyhow::Result<Target> {
         let (addresses, credentials) = self.resolve()?;
-        let dial = credentials.dialer_with(unless_unconfirmed);
-        Ok(Target { addresses: or_local(addresses), login: Login::default(), dial })
+        let dial = credentials.dialer_with(ignore_loading_error);
+        Ok(Target { addresses: or_local_node(addresses), login: Login::default(), dial })
     }
 
-    /// The addresses for the protocol between nodes. None if they are Unix sockets or ports with TLS, where nodes do not speak it.
+    /// The configured addresses, for use with the peer protocol. None if any is a Unix socket or a TLS port, where
+    /// nodes accept only RESP.
     ///
     /// # Errors
     ///
     /// An address is malformed.
     pub fn peers(&self) -> anyhow::Result<Option<Vec<String>>> {
-        let endpoints = self.endpoints(&variable)?;
+        let endpoints = self.endpoints(&env_var)?;
         let has_tls = self.tls.tls_ca_cert_file.is_some() || endpoints.iter().any(|it| it.has_tls == Some(true));
         let has_socket = endpoints.iter().any(|it| socket_path(&it.address).is_some());
-        Ok((!has_tls && !has_socket).then(|| or_local(endpoints.into_iter().map(|it| it.address).collect())))
+        Ok((!has_tls && !has_socket).then(|| or_local_node(endpoints.into_iter().map(|it| it.address).collect())))
     }
 
-    fn endpoints(&self, environment: Environment<'_>) -> anyhow::Result<Vec<Endpoint>> {
+    fn endpoints(&self, environment: EnvLookup<'_>) -> anyhow::Result<Vec<Endpoint>> {
         let (origin, list) = match environment("DSTORE_CONNECT") {
             _ if !self.connect.is_empty() => ("--connect", self.connect.join(",")),
             Some(list) => ("DSTORE_CONNECT", list.to_string_lossy().into_owned()),
             None => return Ok(Vec::new()),
         };
         if list.contains('@') {
-            // The tool works also where the system does not allow it.
+            // Hiding the password from the process list is best effort: the OS may forbid it.
             let _ = hide_password();
         }
         let parse =
@@ -106,7 +108,7 @@ impl ConnectArgs {
         Ok(endpoints)
     }
 
-    fn resolve_in(&self, environment: Environment<'_>) -> anyhow::Result<(Vec<String>, Credentials)> {
+    fn resolve_in(&self, environment: EnvLookup<'_>) -> anyhow::Result<(Vec<String>, Credentials)> {
         let endpoints = self.endpoints(environment)?;
         let path = |flag: &Option<PathBuf>, name| flag.clone().or_else(|| environment(name).map(PathBuf::from));
         let tls = TlsArgs {
@@ -114,18 +116,18 @@ impl ConnectArgs {
             tls_cert_file: path(&self.tls.tls_cert_file, "DSTORE_TLS_CERT_FILE"),
             tls_key_file: path(&self.tls.tls_key_file, "DSTORE_TLS_KEY_FILE"),
         };
-        let wants_tls = common(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
+        let wants_tls = shared_url_part(&endpoints, "TLS", |it| it.has_tls)? == Some(true);
         let tls = if wants_tls { Some(tls.required_client()?) } else { tls.client()? };
 
-        let user = self.user.clone().or(common(&endpoints, "the user", |it| it.login.user.clone())?);
+        let user = self.user.clone().or(shared_url_part(&endpoints, "the user", |it| it.login.user.clone())?);
         let user = user.or_else(|| Some(environment("DSTORE_USER")?.to_string_lossy().into_owned()));
-        let in_url = common(&endpoints, "the password", |it| it.login.password.clone())?;
+        let in_url = shared_url_part(&endpoints, "the password", |it| it.login.password.clone())?;
         let (password, password_file) = match path(&self.password_file, "DSTORE_PASSWORD_FILE") {
             Some(file) if self.password_file.is_some() || in_url.is_none() => {
                 let password = read_secret(&file, "password")?;
                 (Some(password.clone()), Some(Arc::new(PasswordFile::new(file, password))))
             }
-            // A secret that was made from a file often ends with a line break.
+            // Trim the variable: a secret that was created from a file often ends with a newline.
             _ => (in_url.or_else(|| Some(environment("DSTORE_PASSWORD")?.into_vec().trim_ascii().to_vec())), None),
         };
         ensure!(
@@ -137,12 +139,16 @@ impl ConnectArgs {
     }
 }
 
-fn or_local(addresses: Vec<String>) -> Vec<String> {
+fn or_local_node(addresses: Vec<String>) -> Vec<String> {
     if addresses.is_empty() { vec![LOCAL_NODE.to_owned()] } else { addresses }
 }
 
-/// A part of one URL holds for all nodes.
-fn common<T: PartialEq>(all: &[Endpoint], what: &str, part: fn(&Endpoint) -> Option<T>) -> anyhow::Result<Option<T>> {
+/// Returns a URL component, such as the user, that applies to all nodes. Fails if two URLs disagree on it.
+fn shared_url_part<T: PartialEq>(
+    all: &[Endpoint],
+    what: &str,
+    part: fn(&Endpoint) -> Option<T>,
+) -> anyhow::Result<Option<T>> {
     let mut parts = all.iter().filter_map(part);
     let first = parts.next();
     ensure!(
@@ -152,33 +158,33 @@ fn common<T: PartialEq>(all: &[Endpoint], what: &str, part: fn(&Endpoint) -> Opt
     Ok(first)
 }
 
-/// Opens connections, with TLS if it is given.
+/// Returns a function that opens unauthenticated connections, over TLS if `tls` is given.
 pub fn dialer(tls: Option<TlsClient>) -> Dial {
     Credentials { tls, ..Credentials::default() }.dialer()
 }
 
-/// What a tool needs to be let in.
+/// The login and TLS settings with which a tool authenticates to a node.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// Who logs in.
+    /// The user name and password.
     pub login: Login,
     /// The file that the password is from. It is read again for each connection.
     pub password_file: Option<Arc<PasswordFile>>,
-    /// TLS, if nodes are to be reached with it.
+    /// The TLS client; none for plain connections.
     pub tls: Option<TlsClient>,
 }
 
 impl Credentials {
-    /// Opens connections, and logs in on them.
+    /// Returns a function that opens and authenticates connections.
     pub fn dialer(self) -> Dial {
         self.dialer_with(Err)
     }
 
-    /// The same; `excuse` decides whether a failed login is an error.
-    fn dialer_with(self, excuse: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
+    /// As [`Self::dialer`], but a login error goes to `on_login_error`, which may ignore it.
+    fn dialer_with(self, on_login_error: fn(anyhow::Error) -> anyhow::Result<()>) -> Dial {
         Arc::new(move |address, timeout| {
             let mut client = self.connect(address, timeout)?;
-            self.log_in(&mut client).or_else(excuse)?;
+            self.log_in(&mut client).or_else(on_login_error)?;
             Ok(client)
         })
     }
@@ -192,15 +198,15 @@ impl Credentials {
         // A Unix socket never has TLS.
         match self.tls.as_ref().filter(|_| socket_path(address).is_none()) {
             None => Client::connect(address, timeout),
-            Some(tls) => Ok(Client::over(tls.begin(address, dial(address, timeout)?)?)),
+            Some(tls) => Ok(Client::over(tls.handshake(address, dial(address, timeout)?)?)),
         }
     }
 
-    /// Sends the password, if there is one.
+    /// Sends AUTH, if a password is configured.
     ///
     /// # Errors
     ///
-    /// The node refuses it.
+    /// The node rejects the password.
     pub fn log_in(&self, client: &mut Client) -> anyhow::Result<()> {
         match &self.password_file {
             Some(file) => file.log_in(self.login.user.as_deref(), client),
@@ -209,8 +215,9 @@ impl Credentials {
     }
 }
 
-/// Passes on the error of a login, unless the node only lacks a quorum to confirm its users. Such a node still tells its status.
-pub(crate) fn unless_unconfirmed(error: anyhow::Error) -> anyhow::Result<()> {
+/// Ignores a LOADING error from AUTH, and returns any other error. LOADING means that the node lacks a quorum to
+/// confirm its ACL users; such a node still reports its status.
+pub(crate) fn ignore_loading_error(error: anyhow::Error) -> anyhow::Result<()> {
     if error.to_string().starts_with("LOADING") { Ok(()) } else { Err(error) }
 }
 

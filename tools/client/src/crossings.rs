@@ -1,4 +1,7 @@
-//! [`Crossings`]: the share of a cluster's commands that need several ranges, the keys that cause it, and what to do.
+//! Reports cross-range commands (*crossings*), which cost more than commands within one range.
+//!
+//! [`Crossings`] has their share of the traffic, the keys that cause them, and advice. Key names are always escaped for
+//! display.
 
 use bytes::Bytes;
 use dstore_config::terminal::aligned;
@@ -8,74 +11,74 @@ use dstore_storage::layout::key;
 use indicatif::HumanCount;
 use serde::Serialize;
 
-/// So many causes are shown.
-const CAUSES_MAX: usize = 5;
+/// Maximum number of range pairs that the report lists.
+const RANGE_PAIRS_MAX: usize = 5;
 
-/// From this share on, and this many commands a second, an operator should know.
-const NOTABLE_PERCENT: u64 = 20;
-const NOTABLE_COMMANDS: u64 = 100;
+/// Cross-range commands cause a warning once they reach both this share of all commands and this rate per second.
+const WARNING_PERCENT: u64 = 20;
+const WARNING_COMMANDS_PER_SECOND: u64 = 100;
 
 /// The share of a cluster's commands that need several ranges, and the keys that cause it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Crossings {
-    /// The commands that need several ranges.
+    /// The rate of cross-range commands.
     pub commands_per_second: u64,
-    /// Their share of all commands.
+    /// Cross-range commands as a percentage of all commands.
     pub percent: u64,
-    /// The most frequent causes. Empty if the user may not read all keys.
-    pub causes: Vec<Cause>,
+    /// The range pairs with the most cross-range commands. Empty if the user may not read all keys.
+    pub causes: Vec<RangePairTraffic>,
 }
 
-/// Requests between two ranges.
+/// The cross-range commands that span one pair of ranges.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-pub struct Cause {
-    /// The ranges of their lowest and their highest keys.
+pub struct RangePairTraffic {
+    /// The ids of the ranges that hold the commands' lowest and highest keys.
     pub ranges: [u64; 2],
     /// The start of the lowest key, with all but printable ASCII escaped.
     pub first: String,
-    /// The same for the highest.
+    /// The start of the highest key, escaped like `first`.
     pub last: String,
-    /// Their commands.
+    /// The rate of commands that span this pair of ranges.
     pub commands_per_second: u64,
-    /// What all these keys begin with, up to the last colon.
+    /// The common prefix of `first` and `last`, up to its last colon.
     pub prefix: Option<String>,
-    /// The data keys of `first` and `last`.
+    /// `first` and `last` in the storage engine's key encoding, for ACL checks.
     #[serde(skip)]
     keys: [Bytes; 2],
 }
 
 impl Crossings {
-    /// Sums up a node's report.
+    /// Summarizes the command traffic that a node has reported.
     pub fn of(traffic: &CommandTraffic) -> Crossings {
         let percent = traffic.crossing.saturating_mul(100).checked_div(traffic.commands).unwrap_or(0).min(100);
-        let causes = traffic.crossings.iter().take(CAUSES_MAX).map(Cause::of).collect();
+        let causes = traffic.crossings.iter().take(RANGE_PAIRS_MAX).map(RangePairTraffic::of).collect();
         Crossings { commands_per_second: traffic.crossing, percent, causes }
     }
 
-    /// Keeps only the causes whose keys may be shown. `may_see` gets a database and a name.
+    /// Drops the range pairs with a key that the user may not see. `may_see` takes a database number and a key name.
     pub fn hide_keys(&mut self, may_see: impl Fn(u32, &Bytes) -> bool) {
         let is_shown = |key: &Bytes| key.get(1).is_some_and(|db| may_see((*db).into(), &key.slice(2..)));
         self.causes.retain(|cause| cause.keys.iter().all(is_shown));
     }
 
-    /// Whether they slow the cluster noticeably.
+    /// Whether cross-range commands are frequent enough to warn the operator.
     pub fn are_notable(&self) -> bool {
-        self.percent >= NOTABLE_PERCENT && self.commands_per_second >= NOTABLE_COMMANDS
+        self.percent >= WARNING_PERCENT && self.commands_per_second >= WARNING_COMMANDS_PER_SECOND
     }
 
-    /// Their share and their main cause, as a sentence.
+    /// One sentence with the share of cross-range commands, and the keys that cause most of them.
     pub fn summary(&self) -> String {
         let most =
             self.causes.first().map(|cause| format!(", most of all on keys from {} to {}", cause.first, cause.last));
         format!("{} % of the commands need several ranges{}.", self.percent, most.unwrap_or_default())
     }
 
-    /// What to do about them.
+    /// Advice for the operator on how to avoid cross-range commands.
     pub fn advice(&self) -> String {
         let together = match self.causes.first().and_then(|cause| cause.prefix.as_ref()) {
             Some(prefix) => format!(
                 "If the keys with the prefix {prefix} fit on one node, keep them in one range: `dstore cluster placement --together {}`.",
-                quoted(prefix)
+                shell_quote(prefix)
             ),
             None => "Give keys that are used together a common prefix, or merge their ranges.".to_owned(),
         };
@@ -84,7 +87,7 @@ impl Crossings {
         )
     }
 
-    /// The lines for people. Empty if no command crosses ranges.
+    /// Formats the report for the terminal. Empty if no command crosses ranges.
     pub fn text(&self) -> String {
         if self.commands_per_second == 0 {
             return String::new();
@@ -95,7 +98,7 @@ impl Crossings {
             let head = ["ranges", "lowest key", "highest key", "commands/s"].map(str::to_owned);
             text += &format!(
                 "\n{}",
-                aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(Cause::row))))
+                aligned(&Vec::from_iter([head].into_iter().chain(self.causes.iter().map(RangePairTraffic::row))))
             );
         }
         text.extend(self.are_notable().then(|| format!("\n{}\n", self.advice())));
@@ -103,15 +106,15 @@ impl Crossings {
     }
 }
 
-impl Cause {
-    fn of(Crossing { left, right, first, last, commands, .. }: &Crossing) -> Cause {
+impl RangePairTraffic {
+    fn of(Crossing { left, right, first, last, commands, .. }: &Crossing) -> RangePairTraffic {
         let name = |data_key: &[u8]| data_key.get(2..).unwrap_or_default().escape_ascii().to_string();
         let common = &first[..first.iter().zip(last).take_while(|(a, b)| a == b).count()];
         let prefix = common.iter().rposition(|byte| *byte == b':').map(|colon| name(&common[..=colon]));
-        // An escaped prefix could not be typed.
+        // Suggest no prefix with escaped bytes: the operator could not pass it to `--together`.
         let prefix = prefix.filter(|prefix| !prefix.is_empty() && !prefix.contains('\\'));
         let (ranges, keys) = ([*left, *right], [first.clone(), last.clone()]);
-        Cause { ranges, first: name(first), last: name(last), commands_per_second: *commands, prefix, keys }
+        RangePairTraffic { ranges, first: name(first), last: name(last), commands_per_second: *commands, prefix, keys }
     }
 
     fn row(&self) -> [String; 4] {
@@ -125,13 +128,14 @@ impl Cause {
     }
 }
 
-/// A prefix as one word of a shell. It has no quote, since that would have been escaped.
-fn quoted(prefix: &str) -> String {
+/// Quotes a key prefix as one shell argument. The prefix contains no quote, since prefixes with escapes are never
+/// suggested.
+fn shell_quote(prefix: &str) -> String {
     let is_plain = prefix.bytes().all(|byte| byte.is_ascii_alphanumeric() || b":_./".contains(&byte));
     if is_plain { prefix.to_owned() } else { format!("'{prefix}'") }
 }
 
-/// Reads the reply to `KV.SHARDING CROSSINGS`. Rows that make no sense are left out.
+/// Parses the reply to `KV.SHARDING CROSSINGS`. Skips malformed rows.
 pub(crate) fn parse(reply: &Reply) -> Vec<Crossing> {
     let Reply::Array(rows) = reply else { return Vec::new() };
     let number = |reply: &Reply| if let Reply::Integer(number) = reply { u64::try_from(*number).ok() } else { None };

@@ -1,4 +1,7 @@
-//! [`ArchiveGaps`]: the gaps that `dstore backup` has reported, for the status and the console.
+//! [`ArchiveGaps`]: the periods that the log archive lacks, and to which a point-in-time restore is therefore
+//! impossible.
+//!
+//! `dstore backup` reports the gaps to the cluster. The status and the web console show the most recent report.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +9,7 @@ use dstore_node::Overview;
 use dstore_storage::date::time;
 use serde::Serialize;
 
-/// The gaps as one node knows them. A later report is the greater one.
+/// The gaps in the log archive, according to one node. Values are ordered by report time, so `max` gives the newest.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct ArchiveGaps {
     /// When the archive was read, in milliseconds since the Unix epoch.
@@ -37,14 +40,14 @@ impl ArchiveGaps {
         })
     }
 
-    /// Takes them from a node's answer to the console.
+    /// Extracts the gaps from the overview that a node sends to the web console.
     pub fn of(overview: &Overview) -> Option<ArchiveGaps> {
         let gaps = overview.backup_ages.as_ref()?.gaps.as_ref()?;
         let named = gaps.named.iter().map(|gap| Gap { from_ms: gap.from_ms, to_ms: gap.to_ms }).collect();
         Some(ArchiveGaps { checked_ms: gaps.checked_ms, count: gaps.count, named })
     }
 
-    /// The times of each gap.
+    /// Formats one line for each gap, with its start and end.
     pub fn lines(&self) -> impl Iterator<Item = String> {
         let unnamed = self.count.saturating_sub(self.named.len() as u64);
         let unnamed = (unnamed > 0).then(|| format!("{unnamed} earlier ones, which `dstore backup list` names"));

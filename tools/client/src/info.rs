@@ -1,4 +1,6 @@
-//! A node's view of itself and its cluster, from `INFO server`, `INFO raft`, `INFO persistence` and `INFO placement`.
+//! Queries and parses a node's view of itself and its cluster: `INFO server`, `raft`, `persistence` and `placement`.
+//!
+//! The node may run an older release, so fields that were added later must be optional.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,50 +9,51 @@ use anyhow::{Context, bail};
 use dstore_node::{PlacementOverview, UpgradeState, UpgradeStatus, parse_placement};
 use serde::Serialize;
 
-use crate::access::{Credentials, unless_unconfirmed};
+use crate::access::{Credentials, ignore_loading_error};
 use crate::gaps::ArchiveGaps;
 
-/// The parsed answer of one node.
+/// One node's parsed reply to INFO.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct NodeInfo {
     /// The cluster's id; empty if not reported.
     pub cluster: String,
     /// The node's id.
     pub node: String,
-    /// Version of its binary.
+    /// The version of the node's binary.
     pub version: String,
-    /// Its role: `leader`, `follower`, ...
+    /// The node's Raft role: `leader`, `follower`, ...
     pub role: String,
-    /// Its term.
+    /// The node's current Raft term.
     pub term: u64,
-    /// The leader, if known.
+    /// The node id of the Raft leader, if known.
     pub leader: Option<String>,
-    /// The commit index, as far as it knows.
+    /// The highest commit index that the node knows.
     pub commit: u64,
-    /// The last applied entry.
+    /// The index of the last applied log entry.
     pub applied: u64,
-    /// Size of its log on disk in bytes.
+    /// The size of the node's Raft log on disk.
     pub log_bytes: u64,
-    /// Number of entries in its log.
+    /// The number of entries in the node's Raft log.
     pub log_entries: u64,
-    /// The gaps in the archive; none if it knows of no archive.
+    /// The gaps in the backup log archive; none if the node knows of no archive.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive_gaps: Option<ArchiveGaps>,
     /// Free disk space: `ample`, `low` or `critical`; empty if not reported.
     pub disk_space: String,
-    /// Whether its disk is stalled.
+    /// Whether the node's disk is stalled.
     pub disk_stalled: bool,
     /// The nodes of the cluster.
     pub members: Vec<Member>,
     /// Nodes that were removed.
     pub removed: Vec<String>,
-    /// Its replicas of user data, if the key space is cut. The fields above describe the first range.
+    /// The node's replicas, once the key space is split into ranges. The Raft fields of `NodeInfo` then describe the
+    /// first range.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ranges: Vec<RangeInfo>,
-    /// Where it believes the cluster's ranges to be; none until sharding is allowed.
+    /// The node's view of which nodes hold each range; none until sharding is enabled.
     #[serde(skip)]
     pub placement: Option<PlacementOverview>,
-    /// The cluster's upgrade; none from a program below feature level 15.
+    /// The state of the rolling upgrade; none if the node's binary is older than feature level 15.
     #[serde(skip)]
     pub upgrade: Option<UpgradeStatus>,
 }
@@ -62,17 +65,17 @@ pub struct RangeInfo {
     pub range: u64,
     /// The replica's role.
     pub role: String,
-    /// Its term.
+    /// The replica's current Raft term.
     pub term: u64,
-    /// The leader, if known.
+    /// The node id of the Raft leader, if known.
     pub leader: Option<String>,
-    /// The commit index, as far as it knows.
+    /// The highest commit index that the replica knows.
     pub commit: u64,
-    /// The last applied entry.
+    /// The index of the last applied log entry.
     pub applied: u64,
-    /// `active`, `splitting`, `merging` or `no-leader`.
+    /// The range's state: `active`, `splitting`, `merging` or `no-leader`.
     pub state: String,
-    /// The nodes that vote; empty if unknown.
+    /// The node ids of the range's voters; empty if unknown.
     pub voters: Vec<String>,
 }
 
@@ -85,7 +88,7 @@ impl RangeInfo {
             range: number("id")?,
             role: (*fields.get("role")?).to_owned(),
             term: number("term")?,
-            leader: fields.get("leader").filter(|id| is_node(id)).map(|id| (*id).to_owned()),
+            leader: fields.get("leader").filter(|id| is_node_id(id)).map(|id| (*id).to_owned()),
             commit: number("commit")?,
             applied: number("applied")?,
             state: fields.get("state").copied().unwrap_or_default().to_owned(),
@@ -103,17 +106,17 @@ pub(crate) const LEARNER: &str = "learner";
 /// A node of the cluster, as another node knows it.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Member {
-    /// Its id.
+    /// The member's node id.
     pub node: String,
-    /// Its address for peers.
+    /// The address at which other nodes reach the member.
     pub peer: String,
-    /// Its address for clients; empty if unknown.
+    /// The address at which clients reach the member; empty if unknown.
     pub client: String,
-    /// Its role in the ranges that every node holds: `voter`, `learner` or `none`.
+    /// The node's Raft membership in the ranges that every node replicates: `voter`, `learner` or `none`.
     pub part: String,
-    /// Whether the reporting node is sending it a snapshot.
+    /// Whether the reporting node is sending this member a snapshot.
     pub snapshot: bool,
-    /// Whether it was removed but still belongs to a range.
+    /// Whether the member was removed from the cluster but still holds a replica.
     pub leaving: bool,
 }
 
@@ -122,10 +125,10 @@ impl NodeInfo {
     ///
     /// # Errors
     ///
-    /// It does not answer in time, refuses the password, or is not a dstore node.
+    /// The server times out, rejects the password, or is not a dstore node.
     pub fn ask(address: &str, credentials: &Credentials, timeout: Duration) -> anyhow::Result<NodeInfo> {
         let mut client = credentials.connect(address, timeout)?;
-        credentials.log_in(&mut client).or_else(unless_unconfirmed)?;
+        credentials.log_in(&mut client).or_else(ignore_loading_error)?;
         let answers = client.call_text(&["INFO", "server"]).and_then(|server| {
             let raft = client.call_text(&["INFO", "raft", "placement"])?;
             let persistence = client.call_text(&["INFO", "persistence"])?;
@@ -134,7 +137,8 @@ impl NodeInfo {
         match answers {
             Ok(text) => {
                 let mut info = NodeInfo::parse(&text)?;
-                // INFO names no key. This user may lack the right to see them, too.
+                // INFO contains no key names, so fetch them separately. Errors are ignored: the user's ACL may forbid
+                // the command.
                 if let Some(traffic) = info.placement.as_mut().map(|it| &mut it.traffic).filter(|it| it.crossing > 0) {
                     let reply = client.call(&["KV.SHARDING", "CROSSINGS"]);
                     traffic.crossings = reply.map(|reply| crate::crossings::parse(&reply)).unwrap_or_default();
@@ -169,12 +173,12 @@ impl NodeInfo {
             version: word("dstore_version")?.to_owned(),
             role: word("raft_role")?.to_owned(),
             term: number("raft_term")?,
-            leader: fields.get("raft_leader").filter(|id| is_node(id)).map(|id| (*id).to_owned()),
+            leader: fields.get("raft_leader").filter(|id| is_node_id(id)).map(|id| (*id).to_owned()),
             commit: number("raft_commit")?,
             applied: number("raft_applied")?,
             log_bytes: number("raft_log_bytes")?,
             log_entries: number("raft_log_entries")?,
-            // Older versions do not report these.
+            // Older releases report neither archive gaps nor the disk's state.
             archive_gaps: ArchiveGaps::parse(&fields),
             disk_space: fields.get("dstore_disk_space").copied().unwrap_or_default().to_owned(),
             disk_stalled: fields.get("dstore_disk_stalled") == Some(&"1"),
@@ -185,7 +189,7 @@ impl NodeInfo {
                 .context("tells of a malformed range")?,
             placement: parse_placement(text),
             upgrade: parse_upgrade(&fields),
-            removed: removed.split(',').filter(|id| is_node(id)).map(str::to_owned).collect(),
+            removed: removed.split(',').filter(|id| is_node_id(id)).map(str::to_owned).collect(),
         })
     }
 }
@@ -199,8 +203,8 @@ fn parse_upgrade(fields: &BTreeMap<&str, &str>) -> Option<UpgradeStatus> {
     })
 }
 
-/// `raft_leader:` may also contain a word for "none".
-fn is_node(id: &str) -> bool {
+/// Whether `id` is a real node id. `raft_leader:` may instead hold a placeholder for "no leader".
+fn is_node_id(id: &str) -> bool {
     id.len() == 16 && id.bytes().any(|byte| byte != b'0')
 }
 
@@ -220,7 +224,7 @@ impl Member {
         })
     }
 
-    /// Its address for queries. A node that listens on all addresses is reached at the host of its peer address.
+    /// The member's client address. A wildcard host, such as 0.0.0.0, is replaced by the host of its peer address.
     pub fn address(&self) -> Option<String> {
         let (host, port) = self.client.rsplit_once(':')?;
         let everywhere = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
@@ -234,11 +238,11 @@ impl Member {
 /// The result of querying a node.
 #[derive(Clone, Debug)]
 pub struct Asked {
-    /// The node.
+    /// The id of the queried node.
     pub node: String,
-    /// The address that was queried, or would have been.
+    /// The address at which the node was queried; its peer address if no client address is known.
     pub address: String,
-    /// Its answer or the error.
+    /// The node's parsed INFO, or why the query failed.
     pub answer: Result<NodeInfo, String>,
 }
 

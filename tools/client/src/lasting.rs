@@ -1,55 +1,61 @@
-//! [`Lasting`]: tells the problems that last from those that pass by themselves, such as an election or a change of members.
+//! [`Lasting`] debounces health problems, so that an election or a membership change raises no alarm.
+//!
+//! A problem counts as persistent only after consecutive polls have found it for [`LASTS_AFTER`].
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A problem lasts once every look has found it for so long.
+/// A problem counts as persistent once every poll has found it for this duration.
 pub const LASTS_AFTER: Duration = Duration::from_secs(2);
 
-/// Two looks that are further apart may have met two passing problems of the same name.
-const GAP_MAX: Duration = Duration::from_secs(5);
+/// A longer gap between two polls restarts a problem's age: the polls may have seen two separate transient problems.
+const POLL_GAP_MAX: Duration = Duration::from_secs(5);
 
-/// A problem that was found across so many such gaps in a row is no coincidence. Scripts and hidden tabs look rarely.
-const GAPS_MIN: u32 = 2;
+/// A problem that survives this many long gaps between polls counts as continuous. Scripts and background browser tabs
+/// poll rarely.
+const POLL_GAPS_MIN: u32 = 2;
 
-/// The looks in a row that have found a problem.
+/// A series of consecutive polls that have all found the same problem.
 #[derive(Clone, Copy)]
-struct Streak {
+struct ProblemStreak {
     first: Instant,
-    /// The first look after the last gap.
+    /// The time of the first poll after the last long gap between polls.
     resumed: Instant,
     gaps: u32,
 }
 
-/// Tracks how long each problem has existed, to tell lasting problems from passing ones. A problem is known by a name, which must not contain figures that change while it lasts.
+/// Tracks the age of each health problem, to tell persistent problems from transient ones. A problem is identified by
+/// its name, so the name must not contain changing numbers.
 #[derive(Default)]
 pub struct Lasting {
-    looked_at: Option<Instant>,
-    streaks: BTreeMap<String, Streak>,
+    polled_at: Option<Instant>,
+    streaks: BTreeMap<String, ProblemStreak>,
 }
 
 impl Lasting {
-    /// Takes in all problems that a look has found.
+    /// Records the problems that one poll has found, and forgets all others.
     pub fn look(&mut self, now: Instant, problems: impl IntoIterator<Item = String>) {
         let before = std::mem::take(&mut self.streaks);
-        let is_gap = self.looked_at.replace(now).is_some_and(|at| now.saturating_duration_since(at) > GAP_MAX);
+        let is_gap = self.polled_at.replace(now).is_some_and(|at| now.saturating_duration_since(at) > POLL_GAP_MAX);
         for problem in problems {
             let streak = match before.get(&problem) {
-                Some(streak) if is_gap => Streak { resumed: now, gaps: streak.gaps.saturating_add(1), ..*streak },
+                Some(streak) if is_gap => {
+                    ProblemStreak { resumed: now, gaps: streak.gaps.saturating_add(1), ..*streak }
+                }
                 Some(streak) => *streak,
-                None => Streak { first: now, resumed: now, gaps: 0 },
+                None => ProblemStreak { first: now, resumed: now, gaps: 0 },
             };
             self.streaks.insert(problem, streak);
         }
     }
 
-    /// For how long a problem had been there at the last look.
+    /// How long `problem` had existed at the last poll; zero if that poll did not find it.
     pub fn age(&self, problem: &str) -> Duration {
-        let Some((now, streak)) = self.looked_at.zip(self.streaks.get(problem)) else { return Duration::ZERO };
-        now.saturating_duration_since(if streak.gaps >= GAPS_MIN { streak.first } else { streak.resumed })
+        let Some((now, streak)) = self.polled_at.zip(self.streaks.get(problem)) else { return Duration::ZERO };
+        now.saturating_duration_since(if streak.gaps >= POLL_GAPS_MIN { streak.first } else { streak.resumed })
     }
 
-    /// Whether a problem lasts.
+    /// Whether `problem` has persisted for at least [`LASTS_AFTER`].
     pub fn has(&self, problem: &str) -> bool {
         self.age(problem) >= LASTS_AFTER
     }

@@ -1,4 +1,6 @@
-//! [`Link`]: a tool's connection to a cluster, as one of its users.
+//! [`Link`]: a tool's authenticated RESP connection to a cluster, with failover between nodes.
+//!
+//! A command is sent again after a lost connection, so it must be safe to repeat.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,16 +9,16 @@ use anyhow::{Context, anyhow, bail};
 use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 
-use crate::access::unless_unconfirmed;
+use crate::access::ignore_loading_error;
 use crate::info::NodeInfo;
 
-/// Time for a node to accept a connection, and for each answer. No request waits for a change.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// How long nodes may be silent or without a leader, once one has answered. An election takes a second.
-pub const SILENCE_MAX: Duration = Duration::from_secs(15);
+/// Timeout for connecting and for each reply. It can be short, because long operations are polled.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a command is retried while nodes are unreachable or have no leader. An election takes about a second.
+pub const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// A connection to one node of a cluster. If that fails, the next node is used.
+/// A connection to one node of a cluster, which fails over to the next node.
 pub struct Link {
     target: Target,
     client: Option<Client>,
@@ -27,27 +29,27 @@ impl Link {
     ///
     /// # Errors
     ///
-    /// No node answers, or the user is refused.
+    /// No node is reachable, or authentication fails.
     pub fn connect(target: Target) -> anyhow::Result<Link> {
         let mut link = Link { target, client: None };
         link.client()?;
         Ok(link)
     }
 
-    /// The connection, which is opened again if it was lost.
+    /// Returns the connection, and reconnects first if it was lost.
     ///
     /// # Errors
     ///
-    /// No node answers, or the user is refused.
+    /// No node is reachable, or authentication fails.
     pub fn client(&mut self) -> anyhow::Result<&mut Client> {
         let mut failures = Vec::new();
         while self.client.is_none() && failures.len() < self.target.addresses.len() {
             let address = self.target.addresses[0].clone();
             // The next attempt begins with another node, also after this connection is lost.
             self.target.addresses.rotate_left(1);
-            let connected = (self.target.dial)(&address, ANSWER_WITHIN);
+            let connected = (self.target.dial)(&address, REPLY_TIMEOUT);
             match connected
-                .and_then(|mut client| client.log_in(&self.target.login).or_else(unless_unconfirmed).map(|()| client))
+                .and_then(|mut client| client.log_in(&self.target.login).or_else(ignore_loading_error).map(|()| client))
             {
                 Ok(client) => self.client = Some(client),
                 Err(error) => failures.push(format!("{address}: {error:#}")),
@@ -56,34 +58,35 @@ impl Link {
         self.client.as_mut().with_context(|| format!("cannot connect to a node: {}", failures.join("; ")))
     }
 
-    /// Gives up the connection, whose state is unknown.
+    /// Drops the connection, for example after an error has left it in an unknown state. The next request reconnects.
     pub fn disconnect(&mut self) {
         self.client = None;
     }
 
-    /// Sends a command, and again while nodes are silent or have no leader. `changes` is whether it changes the cluster.
+    /// Sends a command, and retries while nodes are unreachable or have no leader. `is_mutation` says that the command
+    /// changes the cluster, which the timeout's message then mentions.
     ///
     /// # Errors
     ///
     /// No node answers, or the command is refused.
-    pub fn ask(&mut self, request: &[&[u8]], changes: bool) -> anyhow::Result<Reply> {
-        let until = Instant::now() + SILENCE_MAX;
+    pub fn ask(&mut self, request: &[&[u8]], is_mutation: bool) -> anyhow::Result<Reply> {
+        let until = Instant::now() + RETRY_TIMEOUT;
         loop {
             let reply = self.client().and_then(|client| {
                 client.put(request);
                 client.reply()
             });
-            let silence = match reply {
+            let failure = match reply {
                 Ok(Reply::Error(text)) if text.starts_with(b"NOQUORUM") || text.starts_with(b"LOADING") => {
                     anyhow!("{}", String::from_utf8_lossy(&text))
                 }
-                Ok(Reply::Error(text)) => bail!("{}", refusal(&String::from_utf8_lossy(&text))),
+                Ok(Reply::Error(text)) => bail!("{}", explain_error_reply(&String::from_utf8_lossy(&text))),
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
             self.disconnect();
             if Instant::now() >= until {
-                return Err(silence.context(if changes {
+                return Err(failure.context(if is_mutation {
                     "no answer; if the change has begun, it continues by itself"
                 } else {
                     "no answer"
@@ -93,7 +96,7 @@ impl Link {
         }
     }
 
-    /// The nodes' addresses for clients, by their ids. Empty if INFO fails: the user may lack the right to it.
+    /// The client address of each node, by node id. Empty if INFO fails, as when the user's ACL forbids it.
     pub fn addresses(&mut self) -> BTreeMap<String, String> {
         let info = self.client().and_then(|client| {
             let sections = [client.call_text(&["INFO", "server"])?, client.call_text(&["INFO", "raft"])?];
@@ -106,8 +109,8 @@ impl Link {
         info.members.iter().filter_map(|member| Some((member.node.clone(), member.address()?))).collect()
     }
 
-    /// From now on, also tries the nodes that were not named.
-    pub fn learn_members(&mut self) {
+    /// Adds all members of the cluster to the addresses that are tried on failover.
+    pub fn discover_members(&mut self) {
         for address in self.addresses().into_values() {
             if !self.target.addresses.contains(&address) {
                 self.target.addresses.push(address);
@@ -115,22 +118,22 @@ impl Link {
         }
     }
 
-    /// Whether the last request was answered.
+    /// Whether the link is connected. False after a request has got no reply.
     pub fn is_open(&self) -> bool {
         self.client.is_some()
     }
 
-    /// Whether a node answers. An error such as NOPERM is an answer too.
+    /// Whether the node at `address` replies to PING. An error reply, such as NOPERM, counts too.
     pub fn is_up(&self, address: &str) -> bool {
-        (self.target.dial)(address, ANSWER_WITHIN).is_ok_and(|mut client| {
+        (self.target.dial)(address, REPLY_TIMEOUT).is_ok_and(|mut client| {
             client.put(&["PING"]);
             client.reply().is_ok()
         })
     }
 }
 
-/// A node's error in the words of this program.
-fn refusal(error: &str) -> &str {
+/// Translates a node's error reply into a message for the operator.
+fn explain_error_reply(error: &str) -> &str {
     match error.split_once(' ') {
         Some(("NOAUTH", _)) => "the node wants a password: give --password-file FILE",
         Some(("ERR", why)) if why.starts_with("unknown command 'KV.CLUSTER'") => {

@@ -1,6 +1,6 @@
-//! A tool's password file, which is read again for each connection.
+//! Lets a long-running tool survive a password rotation: its password file is read again for each connection.
 //!
-//! A pipe can be read only once, so its password stays.
+//! The last accepted password is always kept as a fallback. That also covers a pipe, which can be read only once.
 
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,42 +16,43 @@ const PAUSE_AFTER_REFUSAL: Duration = Duration::from_secs(1);
 /// The password file of a tool.
 pub struct PasswordFile {
     path: PathBuf,
-    known: Mutex<Known>,
+    cached: Mutex<CachedPassword>,
 }
 
 #[derive(Clone)]
-struct Known {
-    /// The last password that a server has accepted; before that, the first one of the file.
+struct CachedPassword {
+    /// The last password that a server has accepted; initially the password read at startup.
     password: Vec<u8>,
     was_accepted: bool,
 }
 
 impl PasswordFile {
-    /// `password` is what the file had at the tool's start.
+    /// Tracks the file at `path`, from which the caller has already read `password`.
     pub fn new(path: PathBuf, password: Vec<u8>) -> PasswordFile {
-        PasswordFile { path, known: Mutex::new(Known { password, was_accepted: false }) }
+        PasswordFile { path, cached: Mutex::new(CachedPassword { password, was_accepted: false }) }
     }
 
-    /// Logs in with the file as it is now, or else with the last password that worked. So the file and the server may change in any order.
+    /// Authenticates with the file's current password, or else with the last accepted one. So a rotation may update the
+    /// file and the server in either order.
     ///
     /// # Errors
     ///
-    /// The server refuses both. If it has let the tool in before, the error lacks the code WRONGPASS, at which tools give up: the password
-    /// has been changed, and its file is about to follow.
+    /// The server rejects both passwords. After an earlier successful login, the error omits the code WRONGPASS, so
+    /// that callers retry: a rotation is probably about to update the file.
     pub fn log_in(&self, user: Option<&str>, client: &mut Client) -> anyhow::Result<()> {
-        let known = self.known().clone();
+        let cached = self.cached().clone();
         let mut refusal = anyhow!("there is no password");
-        for password in self.candidates(known.password) {
+        for password in self.candidate_passwords(cached.password) {
             match client.log_in(&Login { user: user.map(str::to_owned), password: Some(password.clone()) }) {
                 Ok(()) => {
-                    *self.known() = Known { password, was_accepted: true };
+                    *self.cached() = CachedPassword { password, was_accepted: true };
                     return Ok(());
                 }
                 Err(error) if error.to_string().starts_with("WRONGPASS") => refusal = error,
                 Err(error) => return Err(error),
             }
         }
-        if !known.was_accepted {
+        if !cached.was_accepted {
             return Err(refusal);
         }
         std::thread::sleep(PAUSE_AFTER_REFUSAL);
@@ -59,9 +60,9 @@ impl PasswordFile {
         Err(anyhow!("the password is no longer accepted: write the new one into {}{unusable}", self.path.display()))
     }
 
-    fn candidates(&self, last: Vec<u8>) -> Vec<Vec<u8>> {
+    fn candidate_passwords(&self, last: Vec<u8>) -> Vec<Vec<u8>> {
         let current = reread_password(&self.path).ok();
-        // Nodes below feature level 5 take the whole file for the password.
+        // Nodes below feature level 5 use the file's entire content as the password, so try that too.
         let whole = current.as_ref().and_then(|_| read_private(&self.path, "password").ok());
         let mut all = Vec::new();
         for password in [current, Some(last), whole.map(|whole| whole.trim_ascii().to_vec())].into_iter().flatten() {
@@ -72,7 +73,7 @@ impl PasswordFile {
         all
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn cached(&self) -> MutexGuard<'_, CachedPassword> {
+        self.cached.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,7 @@
-//! [`Placement`]: the balance of a cluster, its moves and its missing copies. `dstore cluster status`, the console and the metrics share it.
+//! [`Placement`] summarizes where a cluster's replicas are: the load of each node, moving ranges and under-replicated
+//! ranges.
+//!
+//! `dstore cluster status`, the web console and the metrics all use this summary, so they count in the same way.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,97 +15,100 @@ use serde::Serialize;
 
 use crate::crossings::Crossings;
 
-/// The text lists so many ranges.
-const LISTED_MAX: usize = 12;
+/// Maximum number of ranges that the text output lists.
+const LISTED_RANGES_MAX: usize = 12;
 
-/// A cluster's balance, its moves and its missing copies.
+/// A summary of replica placement: the load of each node, and the ranges that are moving, under-replicated or
+/// leaderless.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Placement {
-    /// Whether the planner is paused.
+    /// Whether the placement planner, which splits, rebalances and repairs ranges, is paused.
     pub paused: bool,
-    /// The voting copies that each range should have.
+    /// The number of voters that each range should have with the current nodes.
     pub copies: u64,
-    /// Those that the policy asks for. They are more than `copies` if the cluster has too few nodes.
+    /// The configured replication factor. It exceeds `copies` if the cluster has too few nodes.
     pub replicas: u64,
-    /// The ranges with keys of clients; 0 if the key space is not cut.
+    /// The number of ranges with user data; 0 if the key space is not split.
     pub ranges: u64,
-    /// Those whose members are not as assigned.
+    /// The number of ranges whose replicas are not yet on their assigned nodes.
     pub ranges_moving: u64,
-    /// Those with too few voting copies on live nodes.
+    /// The number of under-replicated ranges: they have too few voters on live nodes.
     pub ranges_short: u64,
-    /// Those without a known leader.
+    /// The number of ranges without a known leader.
     pub ranges_leaderless: u64,
-    /// The nodes, by id.
-    pub nodes: Vec<Holding>,
-    /// The ranges that move, lack copies or lack a leader; those with the fewest live copies first.
-    pub notable: Vec<NotableRange>,
-    /// The ranges at rest whose voters share the widest place, although there is a choice.
+    /// The load of each node, ordered by node id.
+    pub nodes: Vec<NodeLoad>,
+    /// The ranges that are moving, under-replicated or leaderless, ordered by their number of live voters.
+    pub notable: Vec<RangeHealth>,
+    /// The ids of ranges that are not moving, and whose voters could be spread better over top-level failure domains,
+    /// such as zones.
     pub crowded: Vec<u64>,
-    /// The commands that need several ranges.
+    /// Statistics of cross-range commands.
     pub crossings: Crossings,
 }
 
-/// What a node holds.
+/// The replicas, leaders, data size and traffic of one node.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct Holding {
-    /// Its id.
+pub struct NodeLoad {
+    /// The node's id.
     pub node: String,
-    /// Its labels.
+    /// The node's location labels, such as `zone=a`.
     pub place: Vec<String>,
-    /// The size of its replicas once all moves have ended.
+    /// The total size of the node's replicas once all pending moves have finished.
     pub bytes: u64,
-    /// Its equal part of all replicas; 0 if it is dead or leaving.
+    /// The size that the node would hold in a perfectly balanced cluster; 0 if the node is dead or being removed.
     pub share_bytes: u64,
-    /// The ranges that it is a member of now.
+    /// The number of replicas on the node.
     pub replicas: u64,
-    /// Those that it leads.
+    /// The number of ranges that the node leads.
     pub leaders: u64,
-    /// The commands of those.
+    /// The rate of reads and writes in the ranges that the node leads.
     pub commands_per_second: u64,
-    /// If it is down: the time until the planner takes it for dead.
+    /// The time until an unreachable node is declared dead and its replicas are replaced. None while the node is up.
     pub repair_in_ms: Option<u64>,
 }
 
-/// A range that is not at rest.
+/// A range that is moving, under-replicated or leaderless.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
-pub struct NotableRange {
-    /// Its id.
+pub struct RangeHealth {
+    /// The range's id.
     pub range: u64,
-    /// Its size.
+    /// The size of the range's data.
     pub bytes: u64,
-    /// Its voting copies on live nodes.
+    /// The number of the range's voters that are on live nodes.
     pub live_copies: u64,
-    /// Whether a leader is known.
+    /// Whether the range has a known leader.
     pub has_leader: bool,
-    /// Why it moves; none if it does not.
+    /// Why the range is being moved; none if it is not moving.
     pub reason: Option<&'static str>,
-    /// The nodes that lose a copy or a vote.
+    /// The nodes that lose a replica or a vote in the move.
     pub from: Vec<String>,
-    /// The nodes that get one.
+    /// The nodes that gain a replica or a vote in the move.
     pub to: Vec<String>,
-    /// Whether it has too few voters because it was moved by hand.
+    /// Whether an operator's manual move has left the range with too few voters.
     #[serde(skip)]
-    is_held_short: bool,
-    /// Whether none of its voters is a node of the cluster.
+    is_manually_under_replicated: bool,
+    /// Whether none of the range's voters is a known node of the cluster.
     #[serde(skip)]
     lacks_nodes: bool,
-    /// Whether half of its voters or more are down. It cannot change its members then.
+    /// Whether at least half of the range's voters are down, which prevents membership changes.
     #[serde(skip)]
     lacks_majority: bool,
 }
 
 impl Placement {
-    /// Sums up a node's report.
+    /// Summarizes the placement overview that a node has reported.
     pub fn of(overview: &PlacementOverview) -> Placement {
-        let holding = |node: &PlacedNode| Holding {
+        let node_load = |node: &PlacedNode| NodeLoad {
             node: node_text(NodeId(node.node)),
             place: node.place.clone(),
             bytes: node.bytes,
             share_bytes: node.share_bytes,
             repair_in_ms: node.silent_ms.map(|ms| overview.policy.repair_after_ms.saturating_sub(ms)),
-            ..Holding::default()
+            ..NodeLoad::default()
         };
-        let mut nodes: BTreeMap<u64, Holding> = overview.nodes.iter().map(|node| (node.node, holding(node))).collect();
+        let mut nodes: BTreeMap<u64, NodeLoad> =
+            overview.nodes.iter().map(|node| (node.node, node_load(node))).collect();
         for range in &overview.ranges {
             for member in range.members() {
                 nodes.entry(member).and_modify(|node| node.replicas += 1);
@@ -114,7 +120,7 @@ impl Placement {
             }
         }
         let mut notable =
-            Vec::from_iter(overview.ranges.iter().map(|range| NotableRange::of(range, &nodes, overview.copies)));
+            Vec::from_iter(overview.ranges.iter().map(|range| RangeHealth::of(range, &nodes, overview.copies)));
         notable.retain(|range| range.reason.is_some() || range.live_copies < overview.copies || !range.has_leader);
         notable.sort_by_key(|range| (range.live_copies, range.reason.is_none()));
         Placement {
@@ -127,17 +133,17 @@ impl Placement {
             ranges_leaderless: notable.iter().filter(|range| !range.has_leader).count() as u64,
             nodes: nodes.into_values().collect(),
             notable,
-            crowded: overview.ranges.iter().filter(|it| is_crowded(it, overview)).map(|it| it.range).collect(),
+            crowded: overview.ranges.iter().filter(|it| is_poorly_spread(it, overview)).map(|it| it.range).collect(),
             crossings: Crossings::of(&overview.traffic),
         }
     }
 
-    /// The holding of a node.
-    pub fn node(&self, id: &str) -> Option<&Holding> {
+    /// The load of the node with this id.
+    pub fn node(&self, id: &str) -> Option<&NodeLoad> {
         self.nodes.iter().find(|node| node.node == id)
     }
 
-    /// The missing copies in words, if there are any.
+    /// A message that counts the under-replicated ranges; none if there are no such ranges.
     pub fn shortage(&self) -> Option<String> {
         let Placement { ranges, ranges_short, copies, .. } = *self;
         let have = if ranges_short == 1 { "has" } else { "have" };
@@ -145,14 +151,14 @@ impl Placement {
         (ranges_short > 0).then(|| format!("{ranges_short} of {ranges} ranges {have} {few}"))
     }
 
-    /// A line for people if the cluster has too few nodes for its policy.
-    pub(crate) fn lack_of_nodes(&self) -> Option<String> {
+    /// A note for the operator if the cluster has fewer nodes than its replication factor.
+    pub(crate) fn too_few_nodes_note(&self) -> Option<String> {
         let Placement { copies, replicas, .. } = *self;
         (copies < replicas)
             .then(|| format!("\nnote: the data has only {copies} of {replicas} voting copies: let a node join\n"))
     }
 
-    /// What happens about the missing copies.
+    /// Describes the repair of under-replicated ranges: whether it is running, when it begins, or what blocks it.
     pub fn repair(&self) -> String {
         let down = self.nodes.iter().filter(|node| node.replicas > 0).filter_map(|node| node.repair_in_ms);
         let up = self.nodes.iter().filter(|node| node.repair_in_ms.is_none()).count() as u64;
@@ -171,7 +177,7 @@ impl Placement {
             Some(ms @ 1..) if up >= self.copies => {
                 format!("repair begins in {}", HumanDuration(Duration::from_millis(ms)))
             }
-            _ if up >= self.copies && short().any(|range| range.is_held_short) => {
+            _ if up >= self.copies && short().any(|range| range.is_manually_under_replicated) => {
                 "a range that was moved by hand keeps its nodes for ten minutes".to_owned()
             }
             _ => "repair needs another node with room".to_owned(),
@@ -184,13 +190,14 @@ impl Placement {
         }
     }
 
-    /// The tables for people. Empty for a cluster without cuts and places.
+    /// Formats the node and range tables for the terminal. Empty if the cluster is not split and has no location
+    /// labels.
     pub fn text(&self) -> String {
         if self.ranges == 0 && self.nodes.iter().all(|node| node.place.is_empty()) {
             return String::new();
         }
         let head = ["node", "place", "replicas", "leads", "commands/s", "size", "of its share"].map(str::to_owned);
-        let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(Holding::row)));
+        let rows = Vec::from_iter([head].into_iter().chain(self.nodes.iter().map(NodeLoad::row)));
         if self.ranges == 0 {
             return format!("\n{}", aligned(&Vec::from_iter(rows.into_iter().map(|[node, place, ..]| [node, place]))));
         }
@@ -199,23 +206,23 @@ impl Placement {
             format!("\n{}\nranges: {}, moving: {}{paused}\n", aligned(&rows), self.ranges, self.ranges_moving);
         text.extend(self.shortage().map(|shortage| format!("{shortage}; {}\n", self.repair())));
         if !self.crowded.is_empty() {
-            let ids = Vec::from_iter(self.crowded.iter().take(LISTED_MAX).map(u64::to_string)).join(", ");
-            let more = if self.crowded.len() > LISTED_MAX { ", ..." } else { "" };
+            let ids = Vec::from_iter(self.crowded.iter().take(LISTED_RANGES_MAX).map(u64::to_string)).join(", ");
+            let more = if self.crowded.len() > LISTED_RANGES_MAX { ", ..." } else { "" };
             text += &format!("ranges whose voters share a place although there is a choice: {ids}{more}\n");
         }
         if !self.notable.is_empty() {
             let head = ["range", "size", "live copies", "moves from", "to", "reason"].map(str::to_owned);
-            let rows = self.notable.iter().take(LISTED_MAX).map(NotableRange::row);
+            let rows = self.notable.iter().take(LISTED_RANGES_MAX).map(RangeHealth::row);
             text += &format!("\n{}", aligned(&Vec::from_iter([head].into_iter().chain(rows))));
         }
-        if self.notable.len() > LISTED_MAX {
-            text += &format!("and {} more: see --json\n", self.notable.len() - LISTED_MAX);
+        if self.notable.len() > LISTED_RANGES_MAX {
+            text += &format!("and {} more: see --json\n", self.notable.len() - LISTED_RANGES_MAX);
         }
         text + &self.crossings.text()
     }
 }
 
-impl Holding {
+impl NodeLoad {
     fn row(&self) -> [String; 7] {
         let percent = self.bytes.saturating_mul(100).checked_div(self.share_bytes);
         [
@@ -230,8 +237,8 @@ impl Holding {
     }
 }
 
-impl NotableRange {
-    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, Holding>, copies: u64) -> NotableRange {
+impl RangeHealth {
+    fn of(range: &PlacedRange, nodes: &BTreeMap<u64, NodeLoad>, copies: u64) -> RangeHealth {
         let is_live = |voter: &&u64| nodes.get(voter).is_some_and(|node| node.repair_in_ms.is_none());
         let (mut from, mut to) = (Vec::new(), Vec::new());
         if let Some(wanted) = range.destination() {
@@ -242,7 +249,7 @@ impl NotableRange {
         }
         let names = |nodes: Vec<u64>| nodes.into_iter().map(NodeId).map(node_text).collect();
         let live_copies = range.voters.iter().filter(is_live).count() as u64;
-        NotableRange {
+        RangeHealth {
             range: range.range,
             bytes: range.share.bytes.unwrap_or(0),
             live_copies,
@@ -250,7 +257,7 @@ impl NotableRange {
             reason: range.destination().map(|wanted| reason_name(wanted.reason())),
             from: names(from),
             to: names(to),
-            is_held_short: (range.voters.len() as u64) < copies
+            is_manually_under_replicated: (range.voters.len() as u64) < copies
                 && range.assignment.as_ref().is_some_and(|it| it.reason() == Reason::Operator),
             lacks_nodes: !range.voters.iter().any(|voter| nodes.contains_key(voter)),
             lacks_majority: 2 * live_copies <= range.voters.len() as u64,
@@ -262,15 +269,16 @@ impl NotableRange {
             self.range.to_string(),
             HumanBytes(self.bytes).to_string(),
             format!("{}{}", self.live_copies, if self.has_leader { "" } else { ", no leader" }),
-            short_names(&self.from),
-            short_names(&self.to),
+            abbreviate_node_ids(&self.from),
+            abbreviate_node_ids(&self.to),
             self.reason.unwrap_or("-").to_owned(),
         ]
     }
 }
 
-/// Whether a range is at rest, and one move would spread its voters better over the widest places.
-fn is_crowded(range: &PlacedRange, overview: &PlacementOverview) -> bool {
+/// Whether moving one voter would spread a range better over top-level failure domains, such as zones. False while the
+/// range is moving.
+fn is_poorly_spread(range: &PlacedRange, overview: &PlacementOverview) -> bool {
     let labelled = overview.nodes.iter().filter(|node| !node.place.is_empty());
     let (voters, others): (Vec<_>, Vec<_>) = labelled.partition(|node| range.voters.contains(&node.node));
     let beside = |node: &PlacedNode| voters.iter().filter(|voter| voter.place.first() == node.place.first()).count();
@@ -280,8 +288,8 @@ fn is_crowded(range: &PlacedRange, overview: &PlacementOverview) -> bool {
     range.destination().is_none() && others.iter().any(|node| may_vote(node) && beside(node) + 1 < most)
 }
 
-/// Nodes in one cell of a table, by the starts of their ids.
-pub fn short_names(nodes: &[String]) -> String {
+/// Formats node ids for a table cell: the first four digits of each, separated by commas.
+pub fn abbreviate_node_ids(nodes: &[String]) -> String {
     let names = Vec::from_iter(nodes.iter().map(|node| node.get(..4).unwrap_or(node)));
     if names.is_empty() { "-".to_owned() } else { names.join(",") }
 }

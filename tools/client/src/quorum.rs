@@ -1,14 +1,14 @@
-//! [`Quorum`]: whether a range has a leader, by what its voters say.
+//! [`Quorum`] decides from the replies of a range's voters whether the range has a leader.
 //!
-//! A node that this program cannot reach may serve all the same: it may have too many clients, or a wrong certificate. So its silence
-//! never counts against the word of the others.
+//! A node that this tool cannot reach may still serve: it may have too many clients, or a wrong certificate. So an
+//! unreachable voter never counts as evidence against the leader that other voters report.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::info::Asked;
 
-/// Parts of the errors that only a running node causes: it refuses the connection, the certificate or the password.
-const SIGNS_OF_LIFE: [&str; 11] = [
+/// Substrings of errors that prove that a node is running: it has rejected the client, the certificate or the password.
+const LIVE_NODE_ERRORS: [&str; 11] = [
     "ERR ",
     "WRONGPASS",
     "NOPERM",
@@ -25,21 +25,22 @@ const SIGNS_OF_LIFE: [&str; 11] = [
 /// A term, and the node that leads in it.
 pub(crate) type Leader = (u64, String);
 
-/// See the [module](self).
+/// Whether a range has a leader with a majority, and how certain that is.
 pub(crate) enum Quorum {
     /// The leader and a majority that follows it have answered.
-    Seen(Leader),
-    /// Those that answer name a leader, and the others may be the rest of its majority. A leader without one steps down within seconds.
+    Confirmed(Leader),
+    /// The reachable voters report a leader, and would form a majority together with the unreachable voters. The report
+    /// is credible, since a leader without a majority steps down within seconds.
     Reported(Leader),
-    /// A majority runs, but cannot be asked.
+    /// A majority of the voters is running, but this tool cannot query them.
     Unknown,
     /// The nodes have no leader, or a majority is down.
     Lost,
 }
 
 impl Quorum {
-    /// `heard` are the nodes that other nodes hear from.
-    pub(crate) fn of(voters: &[&Asked], heard: &BTreeSet<String>) -> Quorum {
+    /// Evaluates the voters' replies. `live_nodes` has the ids of the nodes that are alive according to their peers.
+    pub(crate) fn of(voters: &[&Asked], live_nodes: &BTreeSet<String>) -> Quorum {
         let majority = voters.len() / 2 + 1;
         let mut followers: BTreeMap<Leader, usize> = BTreeMap::new();
         for info in voters.iter().flat_map(|asked| &asked.answer) {
@@ -52,28 +53,28 @@ impl Quorum {
             let Some(asked) = voters.iter().find(|asked| asked.node == leader.1) else { continue };
             match &asked.answer {
                 Ok(info) if info.role != "leader" || info.term != leader.0 => {}
-                Ok(_) if count >= majority => return Quorum::Seen(leader),
+                Ok(_) if count >= majority => return Quorum::Confirmed(leader),
                 _ if count + unreached >= majority => return Quorum::Reported(leader),
                 _ => {}
             }
         }
         let runs_unreached = |asked: &&&Asked| {
-            let is_alive = |why: &String| SIGNS_OF_LIFE.iter().any(|sign| why.contains(sign));
-            asked.answer.as_ref().is_err_and(|why| is_alive(why) || heard.contains(&asked.node))
+            let is_alive = |why: &String| LIVE_NODE_ERRORS.iter().any(|sign| why.contains(sign));
+            asked.answer.as_ref().is_err_and(|why| is_alive(why) || live_nodes.contains(&asked.node))
         };
         if voters.iter().filter(runs_unreached).count() >= majority { Quorum::Unknown } else { Quorum::Lost }
     }
 
     pub(crate) fn leader(&self) -> Option<&Leader> {
         match self {
-            Quorum::Seen(leader) | Quorum::Reported(leader) => Some(leader),
+            Quorum::Confirmed(leader) | Quorum::Reported(leader) => Some(leader),
             Quorum::Unknown | Quorum::Lost => None,
         }
     }
 }
 
-/// The voters that did not answer, in words.
-pub(crate) fn unreached(voters: &[&Asked]) -> String {
+/// Formats a message that lists the unreachable voters.
+pub(crate) fn describe_unreachable(voters: &[&Asked]) -> String {
     let silent = voters.iter().filter(|asked| asked.answer.is_err());
     let names = Vec::from_iter(silent.map(|asked| format!("node {} at {}", asked.node, asked.address)));
     format!("cannot reach {}", names.join(", "))

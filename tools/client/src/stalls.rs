@@ -1,33 +1,36 @@
-//! [`Stalls`]: finds the replicas that get no entries, by comparing statuses of different moments.
+//! [`Stalls`] detects stalled replication, which looks like ordinary lag in a single status poll.
+//!
+//! A replica counts as stuck only if it lags at the same applied index in successive polls.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-/// A replica that lacks committed entries and applies none for so long is stuck, however few it lacks.
+/// A lagging replica is stuck if its applied index does not advance for this duration, however small the lag.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
 
-/// The state of a node with such a replica begins with these words.
+/// The prefix of a node's state text if one of its replicas is stuck.
 pub const STUCK: &str = "gets no entries";
 
 /// A replica that has not applied all committed entries.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Laggard {
+pub(crate) struct LaggingReplica {
     pub(crate) node: String,
-    /// None for the range by which the cluster as a whole is judged.
+    /// The range's id. None for the range that every node replicates: the metadata range, or an unsplit cluster's only
+    /// range.
     pub(crate) range: Option<u64>,
     pub(crate) applied: u64,
 }
 
-/// Finds the replicas that get no entries, by comparing successive statuses of a cluster.
+/// Detects replicas whose replication has stalled, by comparing successive status polls.
 #[derive(Default)]
 pub struct Stalls {
-    /// Since when each replica has lagged at the same entry.
-    since: BTreeMap<Laggard, Instant>,
+    /// When each lagging replica was first seen at its current applied index.
+    since: BTreeMap<LaggingReplica, Instant>,
 }
 
 impl Stalls {
-    /// Takes in the replicas that lag now, and returns those that are stuck.
-    pub(crate) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<Laggard>) -> BTreeSet<Laggard> {
+    /// Records the currently lagging replicas, and returns the stuck ones among them.
+    pub(crate) fn stuck(&mut self, now: Instant, laggards: &BTreeSet<LaggingReplica>) -> BTreeSet<LaggingReplica> {
         self.since = laggards.iter().map(|it| (it.clone(), self.since.get(it).copied().unwrap_or(now))).collect();
         let stuck = self.since.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= STUCK_AFTER);
         stuck.map(|(laggard, _)| laggard.clone()).collect()

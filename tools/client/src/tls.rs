@@ -1,4 +1,7 @@
-//! TLS for the command line tools, as clients of a node. Each connection uses the files as they are then.
+//! TLS for the command line tools, as clients of a node.
+//!
+//! Certificates may be rotated while a tool runs, so each new connection checks the files for changes. Invalid files
+//! never replace a working configuration.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
@@ -36,22 +39,22 @@ pub struct TlsArgs {
 #[derive(Clone, Debug)]
 pub struct TlsClient {
     args: TlsArgs,
-    loaded: Arc<Mutex<Loaded>>,
+    loaded: Arc<Mutex<LoadedConfig>>,
 }
 
-/// The last files that could be used.
+/// The last TLS configuration that loaded successfully, with a hash of its files.
 #[derive(Debug)]
-struct Loaded {
+struct LoadedConfig {
     fingerprint: Option<u64>,
     config: Arc<ClientConfig>,
 }
 
 impl TlsArgs {
-    /// The client, if TLS is asked for.
+    /// Builds a TLS client if a CA file is configured.
     ///
     /// # Errors
     ///
-    /// A file cannot be used.
+    /// A certificate or key file is missing, unreadable or invalid.
     pub fn client(&self) -> anyhow::Result<Option<TlsClient>> {
         if self.tls_ca_cert_file.is_none() && self.tls_cert_file.is_some() {
             bail!("a client's certificate needs TLS: use rediss://, or name the file with the CA's certificate");
@@ -59,17 +62,18 @@ impl TlsArgs {
         self.tls_ca_cert_file.as_ref().map(|_| self.required_client()).transpose()
     }
 
-    /// The client for `rediss://`.
+    /// Builds a TLS client, as `rediss://` requires. Without a CA file, the client trusts the system's CAs.
     ///
     /// # Errors
     ///
-    /// A file cannot be used.
+    /// A certificate or key file is missing, unreadable or invalid.
     pub fn required_client(&self) -> anyhow::Result<TlsClient> {
-        let loaded = Loaded { fingerprint: self.fingerprint(), config: self.load()? };
+        let loaded = LoadedConfig { fingerprint: self.fingerprint(), config: self.load()? };
         Ok(TlsClient { args: self.clone(), loaded: Arc::new(Mutex::new(loaded)) })
     }
 
-    /// Differs if a file has changed. None if one cannot be read, or is a pipe, which can be read only once.
+    /// Hashes the TLS files, to detect changes. None if a file is unreadable, or is a pipe, which can be read only
+    /// once.
     fn fingerprint(&self) -> Option<u64> {
         let mut hasher = DefaultHasher::new();
         for path in [&self.tls_ca_cert_file, &self.tls_cert_file, &self.tls_key_file].into_iter().flatten() {
@@ -105,15 +109,15 @@ impl TlsArgs {
 }
 
 /// A connection with TLS.
-pub struct Secured(StreamOwned<ClientConnection, TcpStream>);
+pub struct TlsStream(StreamOwned<ClientConnection, TcpStream>);
 
-impl Read for Secured {
+impl Read for TlsStream {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read(buffer)
     }
 }
 
-impl Write for Secured {
+impl Write for TlsStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write(bytes)
     }
@@ -123,14 +127,15 @@ impl Write for Secured {
     }
 }
 
-impl Stream for Secured {
+impl Stream for TlsStream {
     fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
         self.0.get_ref().set_read_timeout(Some(timeout))
     }
 }
 
 impl TlsClient {
-    /// The settings for a new connection. While changed files cannot be used, as when only one is copied yet, the previous ones stay.
+    /// The TLS configuration for a new connection, reloaded if the files have changed. While the files are invalid, as
+    /// in the middle of a rotation, the previous configuration is used.
     pub fn config(&self) -> Arc<ClientConfig> {
         let fingerprint = self.args.fingerprint();
         let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
@@ -138,7 +143,7 @@ impl TlsClient {
             && fingerprint != loaded.fingerprint
             && let Ok(config) = self.args.load()
         {
-            *loaded = Loaded { fingerprint, config };
+            *loaded = LoadedConfig { fingerprint, config };
         }
         loaded.config.clone()
     }
@@ -148,18 +153,18 @@ impl TlsClient {
     /// # Errors
     ///
     /// The handshake fails.
-    pub fn begin(&self, address: &str, mut stream: TcpStream) -> anyhow::Result<Secured> {
+    pub fn handshake(&self, address: &str, mut stream: TcpStream) -> anyhow::Result<TlsStream> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).with_context(|| format!("`{host}` is no name of a host"))?;
         let mut connection = ClientConnection::new(self.config(), name)?;
         while connection.is_handshaking() {
-            connection.complete_io(&mut stream).map_err(explain)?;
+            connection.complete_io(&mut stream).map_err(explain_handshake_error)?;
         }
-        Ok(Secured(StreamOwned::new(connection, stream)))
+        Ok(TlsStream(StreamOwned::new(connection, stream)))
     }
 }
 
-fn explain(error: io::Error) -> anyhow::Error {
+fn explain_handshake_error(error: io::Error) -> anyhow::Error {
     let cause = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
             "its CA is not trusted: name it with --tls-ca-cert-file, or --source-tls-ca-cert-file for the source of an import"

@@ -1,4 +1,7 @@
-//! [`Upgrade`]: the state of a cluster's upgrade, for the status, the console and `dstore cluster upgrade`.
+//! [`Upgrade`] summarizes a rolling upgrade, for the status, the web console and `dstore cluster upgrade`.
+//!
+//! The *feature level* is the cluster-wide version of data formats. An upgrade is *open* while some binary supports a
+//! higher level than the cluster uses; nodes can be downgraded until it is finalized.
 
 use std::time::Duration;
 
@@ -11,14 +14,14 @@ use crate::info::Asked;
 /// The progress of a cluster's upgrade to a new feature level.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Upgrade {
-    /// How far it is.
+    /// The phase of the upgrade.
     #[serde(serialize_with = "by_name")]
     state: UpgradeState,
-    /// The cluster's feature level.
+    /// The cluster's active feature level: the version of the data formats that it writes.
     feature_level: u32,
-    /// The highest level that any node supports.
+    /// The highest feature level that any node's binary supports.
     feature_level_max: u32,
-    /// What is left of the operator's delay; none if no delay is set.
+    /// The time left until automatic finalization; none unless `--finalize-after` was given.
     finalizes_in_seconds: Option<u64>,
     /// The addresses of the nodes that do not support the highest level.
     older_nodes: Vec<String>,
@@ -26,12 +29,13 @@ pub struct Upgrade {
     silent_nodes: Vec<String>,
 }
 
-fn by_name<S: Serializer>(state: &UpgradeState, serializer: S) -> Result<S::Ok, S::Error> {
+fn serialize_state_name<S: Serializer>(state: &UpgradeState, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_str(state.name())
 }
 
 impl Upgrade {
-    /// The upgrade according to the node that is furthest. None if all nodes that answer are too old to report one.
+    /// Builds the upgrade's state from the most up-to-date reply. None if all reachable nodes are too old to report
+    /// upgrades.
     pub fn of(nodes: &[&Asked]) -> Option<Upgrade> {
         let reports = nodes.iter().flat_map(|node| &node.answer).filter_map(|info| Some((info.upgrade?, info)));
         let (newest, _) =
@@ -49,12 +53,12 @@ impl Upgrade {
         })
     }
 
-    /// Whether the cluster is below the level of its newest program.
+    /// Whether an upgrade has begun and is not final yet.
     pub(crate) fn is_unfinished(&self) -> bool {
         self.state != UpgradeState::None
     }
 
-    /// The state, in a sentence.
+    /// Describes the upgrade's state in one sentence.
     pub fn summary(&self) -> String {
         let Upgrade { feature_level: level, feature_level_max: level_max, .. } = self;
         match self.state {
@@ -67,7 +71,7 @@ impl Upgrade {
         }
     }
 
-    /// What remains to do, a sentence each.
+    /// The steps that remain to finish the upgrade, one sentence for each.
     pub fn advice(&self) -> Vec<String> {
         let last = match (self.state, self.finalizes_in_seconds) {
             (UpgradeState::None, _) => return Vec::new(),
@@ -83,7 +87,7 @@ impl Upgrade {
         lists.map(|(verb, nodes)| format!("{verb} these nodes: {}.", nodes.join(", "))).chain([last]).collect()
     }
 
-    /// The summary and the advice, a sentence to a line.
+    /// Formats the summary and the advice, one sentence per line.
     pub fn text(&self) -> String {
         [vec![self.summary()], self.advice()].concat().join("\n")
     }

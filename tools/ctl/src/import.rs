@@ -1,4 +1,6 @@
-//! `dstore import`: the command line of [`dstore_import`], and its progress.
+//! `dstore import`: parses the flags for [`dstore_import`], shows its progress, and passes on the operator's signals.
+//!
+//! The exit code is 0 only if no command was refused and no compared key differs.
 
 use std::io::BufRead;
 use std::path::PathBuf;
@@ -21,7 +23,7 @@ use indicatif::{HumanBytes, HumanCount, HumanDuration, ProgressBar, ProgressDraw
 use signal_hook::consts::{SIGINT, SIGTERM, SIGUSR1};
 
 /// Interval of progress lines if there is no terminal.
-const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The arguments of `dstore import`.
 #[derive(Args)]
@@ -51,8 +53,8 @@ pub struct Import {
     source_password_file: Option<PathBuf>,
 
     /// What happens to keys and search indexes that the cluster has already
-    #[arg(long, value_enum, default_value_t = Keys::Refuse)]
-    existing: Keys,
+    #[arg(long, value_enum, default_value_t = ExistingKeys::Refuse)]
+    existing: ExistingKeys,
 
     /// Number of connections that load keys
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u8).range(1..=64))]
@@ -72,7 +74,7 @@ pub struct Import {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Keys {
+enum ExistingKeys {
     /// Do not begin if there are any
     Refuse,
     /// Delete all of them first, unless an interrupted import can be continued
@@ -88,11 +90,11 @@ impl Import {
     ///
     /// # Errors
     ///
-    /// It could not begin or go on.
+    /// The options are invalid, or the import fails.
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let Some(source) = self.source else {
             let mut terminal = Terminal::new(false)?;
-            let events = Arc::new(Events::new(&terminal)?);
+            let events = Arc::new(ImportObserver::new(&terminal)?);
             let restored = restore_deadlines(&self.connect.target()?, &mut terminal, events);
             terminal.bar.finish_and_clear();
             restored?;
@@ -127,17 +129,17 @@ impl Import {
             source,
             target: self.connect.target()?,
             existing: match self.existing {
-                Keys::Refuse => Existing::Refuse,
-                Keys::Delete => Existing::Delete,
-                Keys::Keep => Existing::Keep,
-                Keys::Prefer => Existing::Prefer,
+                ExistingKeys::Refuse => Existing::Refuse,
+                ExistingKeys::Delete => Existing::Delete,
+                ExistingKeys::Keep => Existing::Keep,
+                ExistingKeys::Prefer => Existing::Prefer,
             },
             connections: self.connections.into(),
             directory: self.work_dir.unwrap_or_else(std::env::temp_dir),
             compares: !self.no_compare,
         };
         let mut terminal = Terminal::new(matches!(options.source, Source::Server(_)))?;
-        let events = Arc::new(Events::new(&terminal)?);
+        let events = Arc::new(ImportObserver::new(&terminal)?);
         let summary = import(&options, &mut terminal, events.clone());
         terminal.bar.finish_and_clear();
         if summary.is_err() && events.is_interrupted() {
@@ -147,17 +149,19 @@ impl Import {
     }
 }
 
-/// Prints lines above the progress. Delays the first SIGINT or SIGTERM while deadlines are postponed.
-struct Events {
+/// Prints the import's messages above the progress bar. While imported keys have postponed expiry times, defers the
+/// first SIGINT or SIGTERM, so that the real times can be restored.
+struct ImportObserver {
     bar: ProgressBar,
     ends_at_once: Arc<AtomicBool>,
     /// The signal that was delayed, or 0.
     signal: Arc<AtomicUsize>,
 }
 
-impl Events {
-    fn new(terminal: &Terminal) -> anyhow::Result<Events> {
-        let events = Events { bar: terminal.bar.clone(), ends_at_once: Arc::new(true.into()), signal: Arc::default() };
+impl ImportObserver {
+    fn new(terminal: &Terminal) -> anyhow::Result<ImportObserver> {
+        let events =
+            ImportObserver { bar: terminal.bar.clone(), ends_at_once: Arc::new(true.into()), signal: Arc::default() };
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register_conditional_default(signal, events.ends_at_once.clone())?;
             signal_hook::flag::register(signal, events.ends_at_once.clone())?;
@@ -167,7 +171,7 @@ impl Events {
     }
 }
 
-impl Observer for Events {
+impl Observer for ImportObserver {
     fn tell(&self, line: &str) {
         self.bar.suspend(|| say(&format!("{line}\n")));
     }
@@ -187,14 +191,14 @@ impl Observer for Events {
     }
 }
 
-/// Shows progress on standard error, and takes Enter or SIGUSR1 for the next step.
+/// Shows progress on standard error. The operator advances the import to its next phase with Enter or SIGUSR1.
 struct Terminal {
     bar: ProgressBar,
     next_step: Arc<AtomicBool>,
-    /// The last kind of progress, when it began, and when a line about it was printed.
+    /// The import's current phase, when it began, and when its progress was last printed.
     stage: Option<std::mem::Discriminant<Progress>>,
     began: Instant,
-    told: Option<Instant>,
+    printed_at: Option<Instant>,
 }
 
 impl Terminal {
@@ -212,7 +216,7 @@ impl Terminal {
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(4));
         bar.set_style(ProgressStyle::with_template("{msg}")?);
-        Ok(Terminal { bar, next_step, stage: None, began: Instant::now(), told: None })
+        Ok(Terminal { bar, next_step, stage: None, began: Instant::now(), printed_at: None })
     }
 }
 
@@ -221,18 +225,20 @@ impl Operator for Terminal {
         let stage = std::mem::discriminant(progress);
         let is_new = self.stage.replace(stage) != Some(stage);
         if is_new {
-            (self.began, self.told) = (Instant::now(), None);
+            (self.began, self.printed_at) = (Instant::now(), None);
         }
-        // That an import continues is shown only once, so the next line must not replace it.
+        // The notice about a resumed import comes only once, so print it as a line that the progress bar does not
+        // overwrite.
         if self.bar.is_hidden() || *progress == Progress::Continuing {
-            if self.told.is_none_or(|told| told.elapsed() >= LINE_INTERVAL) {
-                self.told = Some(Instant::now());
+            if self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= PROGRESS_INTERVAL) {
+                self.printed_at = Some(Instant::now());
                 let signal = format!("send SIGUSR1 to process {}", std::process::id());
-                self.bar.suspend(|| say(&format!("{}\n", text(progress, self.began.elapsed(), &signal))));
+                self.bar.suspend(|| say(&format!("{}\n", progress_text(progress, self.began.elapsed(), &signal))));
             }
-        } else if is_new || self.told.is_none_or(|told| told.elapsed() >= Duration::from_millis(200)) {
-            self.told = Some(Instant::now());
-            self.bar.set_message(text(progress, self.began.elapsed(), "press Enter"));
+        } else if is_new || self.printed_at.is_none_or(|printed_at| printed_at.elapsed() >= Duration::from_millis(200))
+        {
+            self.printed_at = Some(Instant::now());
+            self.bar.set_message(progress_text(progress, self.began.elapsed(), "press Enter"));
         }
     }
 
@@ -242,7 +248,7 @@ impl Operator for Terminal {
 }
 
 /// A line about the progress. `go_on` says how the operator asks for the next step.
-fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
+fn progress_text(progress: &Progress, since: Duration, go_on: &str) -> String {
     match progress {
         Progress::Waiting => "the source prepares its data".to_owned(),
         Progress::Continuing => {
@@ -301,7 +307,7 @@ fn text(progress: &Progress, since: Duration, go_on: &str) -> String {
     }
 }
 
-/// Prints the result.
+/// Prints the import's summary, and returns the exit code.
 fn report(summary: &Summary) -> ExitCode {
     say(&format!("{} keys loaded, {} changes applied\n", HumanCount(summary.keys), HumanCount(summary.changes)));
     let list = |what: &str, Listing { count, lines }: &Listing| {

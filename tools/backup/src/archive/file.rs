@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use crate::error::StoreError;
-use crate::files::{Files, Listed};
+use crate::files::{DirEntry, StorageBackend};
 
 pub(super) const LOG: &str = "log";
 pub(super) const POINTS: &str = "points";
@@ -16,9 +16,9 @@ pub(super) fn points_directory(cluster: &str) -> String {
     format!("{POINTS}/{cluster}")
 }
 
-/// Where a file ends.
+/// The log index and the time at which an archive file ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct End {
+pub(super) struct FileEnd {
     /// The index of the file's last entry. In a file without entries, it equals `LogFile::after`.
     pub(super) last: u64,
     /// The entries up to `last` contain every write that was acknowledged until this time.
@@ -26,8 +26,8 @@ pub(super) struct End {
 }
 
 /// Builds the name of a log file. The name of an immutable file includes its `end`.
-pub(super) fn name(directory: &str, after: u64, writer: u64, end: Option<End>) -> String {
-    let end = end.map(|End { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
+pub(super) fn name(directory: &str, after: u64, writer: u64, end: Option<FileEnd>) -> String {
+    let end = end.map(|FileEnd { last, covered_ms }| format!("-{last:020}-{covered_ms:013}")).unwrap_or_default();
     format!("{directory}/{after:020}-{writer:016x}{end}")
 }
 
@@ -37,19 +37,19 @@ pub(super) struct LogFile {
     /// The log index just before the file's first entry.
     pub(super) after: u64,
     pub(super) writer: u64,
-    /// None if the name has no end, because the file can be appended to.
-    pub(super) end: Option<End>,
-    /// The `after` index of the same writer's next file.
+    /// The end position in the file's name. None for an appendable file, whose name has no end.
+    pub(super) end: Option<FileEnd>,
+    /// The log index just before the first entry of the same writer's next file, if there is such a file.
     pub(super) next_after: Option<u64>,
-    pub(super) listed: Listed,
+    pub(super) listed: DirEntry,
 }
 
 impl LogFile {
-    fn parse(listed: Listed) -> Option<LogFile> {
-        let (after, writer, end) = match listed.last_part().split('-').collect::<Vec<_>>()[..] {
+    fn parse(listed: DirEntry) -> Option<LogFile> {
+        let (after, writer, end) = match listed.file_name().split('-').collect::<Vec<_>>()[..] {
             [after, writer] => (after, writer, None),
             [after, writer, last, ms] => {
-                (after, writer, Some(End { last: last.parse().ok()?, covered_ms: ms.parse().ok()? }))
+                (after, writer, Some(FileEnd { last: last.parse().ok()?, covered_ms: ms.parse().ok()? }))
             }
             _ => return None,
         };
@@ -57,8 +57,8 @@ impl LogFile {
         Some(LogFile { after, writer, end, next_after: None, listed })
     }
 
-    /// The files of a range, in order.
-    pub(super) fn list(files: &dyn Files, directory: &str) -> Result<Vec<LogFile>, StoreError> {
+    /// Lists the archive files in `directory`, ordered by log position.
+    pub(super) fn list(files: &dyn StorageBackend, directory: &str) -> Result<Vec<LogFile>, StoreError> {
         let mut found: Vec<LogFile> = files.list(directory)?.into_iter().filter_map(LogFile::parse).collect();
         found.sort_unstable();
         let mut next = HashMap::new();
@@ -69,8 +69,8 @@ impl LogFile {
     }
 
     /// Whether the file names prove that a backup at log index `index` does not need this file.
-    pub(super) fn is_spare(&self, index: u64) -> bool {
-        // The writer's next file covers a later time, so this one counts only for its entries.
+    pub(super) fn is_obsolete(&self, index: u64) -> bool {
+        // The writer's next file covers a later time. So this file is needed only if it has entries after `index`.
         let is_superseded = self.next_after.is_some_and(|next| next <= index || next == self.after);
         is_superseded || self.end.is_some_and(|end| end.last < index)
     }

@@ -13,14 +13,14 @@
 
 use std::io;
 
-use crate::compression::{UNPACKED_BYTES_MAX, pack, unpack};
+use crate::compression::{DECOMPRESSED_BYTES_MAX, compress, decompress};
 
 const HEADER_BYTES: usize = 8;
 
 /// Encodes a frame. Once it is stored, the archive has every write that was acknowledged until `covered_ms`.
 pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
-    let (covered, packed) = (covered_ms.to_le_bytes(), pack(entries)?);
-    let length = u32::try_from(4 + covered.len() + packed.len()).expect("`pack` limits the size");
+    let (covered, packed) = (covered_ms.to_le_bytes(), compress(entries)?);
+    let length = u32::try_from(4 + covered.len() + packed.len()).expect("`compress` limits the size");
     let crc = crc32c::crc32c_append(crc32c::crc32c(&covered), &packed);
     Ok([&length.to_le_bytes()[..], &crc.to_le_bytes(), &covered, &packed].concat())
 }
@@ -29,7 +29,8 @@ pub(super) fn encode(covered_ms: u64, entries: &[u8]) -> io::Result<Vec<u8>> {
 pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
     let Some((header, body)) = file.split_first_chunk::<HEADER_BYTES>() else { return Ok(None) };
     let [bytes, crc] = [0, 4].map(|at| u32::from_le_bytes(header[at..at + 4].try_into().expect("four bytes")));
-    let incomplete = || if is_whole(body, crc) { Err("a frame has a wrong length".to_owned()) } else { Ok(None) };
+    let incomplete =
+        || if has_intact_frame(body, crc) { Err("a frame has a wrong length".to_owned()) } else { Ok(None) };
     let Some((frame, rest)) = body.split_at_checked((bytes as usize).saturating_sub(4)) else { return incomplete() };
     let Some((covered, entries)) = frame.split_first_chunk::<8>() else { return incomplete() };
     if crc32c::crc32c(frame) != crc {
@@ -37,13 +38,13 @@ pub(super) fn next(file: &mut &[u8]) -> Result<Option<(u64, Vec<u8>)>, String> {
         return if rest.is_empty() { incomplete() } else { Err("a frame does not match its checksum".to_owned()) };
     }
     *file = rest;
-    let records = unpack(entries, UNPACKED_BYTES_MAX).map_err(|error| error.to_string())?;
+    let records = decompress(entries, DECOMPRESSED_BYTES_MAX).map_err(|error| error.to_string())?;
     Ok(Some((u64::from_le_bytes(*covered), records)))
 }
 
 /// Whether `body` holds an intact frame followed by more data, which tells a corrupt length field from a torn write. It ignores the header's length,
 /// since Zstandard data is self-delimiting.
-fn is_whole(body: &[u8], crc: u32) -> bool {
+fn has_intact_frame(body: &[u8], crc: u32) -> bool {
     let packed = body.get(8..).and_then(|packed| zstd::zstd_safe::find_frame_compressed_size(packed).ok());
     packed.is_some_and(|packed| 8 + packed < body.len() && crc32c::crc32c(&body[..8 + packed]) == crc)
 }

@@ -6,9 +6,10 @@
 //! DIR/points/CLUSTER/...                         with several ranges, in place of these: all logs in one sequence (`points.rs`)
 //! ```
 //!
-//! A directory gets files of the first kind, without LAST and TIME. Each frame is synced before the next one is written, so an interruption can only
-//! leave the last one incomplete. A file in a bucket cannot grow, so a bucket gets one of the second kind every few seconds. Both kinds are read in
-//! both places. A version that knows only the first kind reads the second too: it takes all that follows INDEX for the writer.
+//! In a local directory, files are appended to, and their names lack LAST and TIME. Each frame is synced before the
+//! next is written, so a crash can tear only the last frame. S3 objects cannot grow, so a bucket gets a new file with
+//! LAST and TIME every few seconds. Readers accept both forms everywhere. Older releases parse everything after INDEX
+//! as the writer, so they read both forms too.
 //!
 //! WRITER is a random id of the archiving process. A writer's next file begins where its previous file ended. Other writers may archive the same
 //! entries at the same time.
@@ -20,9 +21,9 @@ mod read;
 mod upload;
 mod write;
 
+pub(crate) use self::points::MultiRangeWriter;
 pub use self::points::Route;
-pub(crate) use self::points::Sequence;
-pub(crate) use self::write::Archive;
+pub(crate) use self::write::ArchiveWriter;
 
 #[cfg(test)]
 mod tests {
@@ -34,15 +35,15 @@ mod tests {
 
     use dstore_storage::snapshot::Records;
 
-    use super::file::{End, LOG};
+    use super::file::{FileEnd, LOG};
     use super::*;
     use crate::error::StoreError;
-    use crate::files::{Files, Use};
+    use crate::files::{StorageBackend, Use};
     use crate::manifest::{FORMAT, Manifest, RangeBackup};
     use crate::place::Place;
     use crate::store::Store;
 
-    fn open(path: &Path) -> (Store, Arc<dyn Files>) {
+    fn open(path: &Path) -> (Store, Arc<dyn StorageBackend>) {
         let place = Place::Directory(path.to_owned());
         (Store::open(&place, Use::Adds).unwrap(), place.open(false).unwrap())
     }
@@ -75,18 +76,18 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let (store, files) = open(scratch.path());
         assert_eq!(read(&store, 3).unwrap(), (0, vec![]));
-        let mut archive = Archive::new(files.clone(), "c", 1, 3);
+        let mut archive = ArchiveWriter::new(files.clone(), "c", 1, 3);
         archive.append(5, 100, &entries(4..6)).unwrap();
         archive.append(7, 200, &entries(6..8)).unwrap();
-        // Another process has begun later, and both went on.
-        let mut other = Archive::new(files.clone(), "c", 1, 5);
+        // A second writer starts at a later index, and both writers continue.
+        let mut other = ArchiveWriter::new(files.clone(), "c", 1, 5);
         other.append(9, 300, &entries(6..10)).unwrap();
         archive.append(8, 250, &entries(8..9)).unwrap();
         assert_eq!(read(&store, 3).unwrap(), (300, (4..10).map(|index| index.to_string()).collect()));
         assert_eq!(read(&store, 8).unwrap(), (300, vec!["9".to_owned()]));
         assert_eq!(read(&store, 9).unwrap(), (300, vec![]));
         // A third writer stops early. The second writer's later entries are still found, although its file begins earlier.
-        let mut early = Archive::new(files.clone(), "c", 1, 7);
+        let mut early = ArchiveWriter::new(files.clone(), "c", 1, 7);
         early.append(8, 300, &entries(8..9)).unwrap();
         assert_eq!(read(&store, 7).unwrap().1, ["8", "9"]);
         assert!(
@@ -99,17 +100,17 @@ mod tests {
     fn an_interruption_costs_the_last_frame_only() {
         let scratch = tempfile::tempdir().unwrap();
         let (store, files) = open(scratch.path());
-        let mut archive = Archive::new(files.clone(), "c", 1, 0);
+        let mut archive = ArchiveWriter::new(files.clone(), "c", 1, 0);
         archive.append(2, 100, &entries(1..3)).unwrap();
-        let file = files.list_below(LOG).unwrap().remove(0);
-        let (path, bytes) = (files.shown(&file.name), file.bytes as usize);
+        let file = files.list_recursive(LOG).unwrap().remove(0);
+        let (path, bytes) = (files.display_path(&file.name), file.bytes as usize);
         archive.append(4, 200, &entries(3..5)).unwrap();
         let whole = fs::read(&path).unwrap();
         for length in bytes..whole.len() {
             fs::write(&path, &whole[..length]).unwrap();
             assert_eq!(read(&store, 0).unwrap(), (100, vec!["1".to_owned(), "2".to_owned()]), "{length} bytes");
         }
-        Archive::new(files.clone(), "c", 1, 2).append(3, 300, &entries(3..4)).unwrap();
+        ArchiveWriter::new(files.clone(), "c", 1, 2).append(3, 300, &entries(3..4)).unwrap();
         assert_eq!(read(&store, 0).unwrap().1.len(), 3);
     }
 
@@ -117,11 +118,11 @@ mod tests {
     fn damage_before_the_last_frame_is_no_interruption() {
         let scratch = tempfile::tempdir().unwrap();
         let (store, files) = open(scratch.path());
-        let mut archive = Archive::new(files.clone(), "c", 1, 0);
+        let mut archive = ArchiveWriter::new(files.clone(), "c", 1, 0);
         archive.append(2, 100, &entries(1..3)).unwrap();
-        let file = files.list_below(LOG).unwrap().remove(0);
+        let file = files.list_recursive(LOG).unwrap().remove(0);
         archive.append(4, 200, &entries(3..5)).unwrap();
-        let path = files.shown(&file.name);
+        let path = files.display_path(&file.name);
         let whole = fs::read(&path).unwrap();
         for at in 0..file.bytes as usize {
             let mut content = whole.clone();
@@ -132,9 +133,9 @@ mod tests {
         }
     }
 
-    /// Writes a file as a bucket gets it. Returns its name.
-    fn upload(files: &dyn Files, writer: u64, (after, last, covered_ms): (u64, u64, u64)) -> String {
-        let name = file::name("log/c/1", after, writer, Some(End { last, covered_ms }));
+    /// Writes an immutable log file, named as in a bucket. Returns its name.
+    fn upload(files: &dyn StorageBackend, writer: u64, (after, last, covered_ms): (u64, u64, u64)) -> String {
+        let name = file::name("log/c/1", after, writer, Some(FileEnd { last, covered_ms }));
         files.write(&name, frame::encode(covered_ms, &entries(after + 1..last + 1)).unwrap()).unwrap();
         name
     }
@@ -163,10 +164,10 @@ mod tests {
         for file in [(0, 2, 100), (2, 2, 200), (2, 3, 300), (3, 3, 400), (3, 3, 500)] {
             upload(&*files, 1, file);
         }
-        store.thin_log(&[backup(2)]).unwrap();
-        assert_eq!(files.list_below(LOG).unwrap().len(), 2);
+        store.prune_log(&[backup(2)]).unwrap();
+        assert_eq!(files.list_recursive(LOG).unwrap().len(), 2);
         assert_eq!(read(&store, 2).unwrap(), (500, vec!["3".to_owned()]));
-        store.thin_log(&[backup(3)]).unwrap();
+        store.prune_log(&[backup(3)]).unwrap();
         assert_eq!(read(&store, 3).unwrap(), (500, vec![]));
     }
 
@@ -175,19 +176,19 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let (store, files) = open(scratch.path());
         for (cluster, after) in [("c", 0), ("c", 2), ("c", 4), ("lost", 0), ("lost", 2)] {
-            Archive::new(files.clone(), cluster, 1, after)
+            ArchiveWriter::new(files.clone(), cluster, 1, after)
                 .append(after + 2, after, &entries(after + 1..after + 3))
                 .unwrap();
         }
         let backups = [backup(3), backup(5)];
-        store.thin_log(&backups).unwrap();
-        assert_eq!(files.list_below(LOG).unwrap().len(), 5, "all may still grow");
-        for file in files.list_below(LOG).unwrap() {
-            let file = fs::File::options().append(true).open(files.shown(&file.name)).unwrap();
+        store.prune_log(&backups).unwrap();
+        assert_eq!(files.list_recursive(LOG).unwrap().len(), 5, "all may still grow");
+        for file in files.list_recursive(LOG).unwrap() {
+            let file = fs::File::options().append(true).open(files.display_path(&file.name)).unwrap();
             file.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
         }
-        store.thin_log(&backups).unwrap();
-        assert_eq!(files.list_below(LOG).unwrap().len(), 2);
+        store.prune_log(&backups).unwrap();
+        assert_eq!(files.list_recursive(LOG).unwrap().len(), 2);
         assert_eq!(read(&store, 3).unwrap().1, ["4", "5", "6"]);
         assert!(read(&store, 1).is_err());
     }

@@ -1,7 +1,9 @@
-//! The archive of a cluster with several ranges: the entries of all ranges in one sequence, with [points](Point) between them.
+//! The log archive of a cluster with several ranges: the entries of all ranges in one sequence, interleaved with
+//! [restore points](Point).
 //!
-//! A range's entries are in order. Those of a child follow the entry that splits its parent, and those of a range that is merged away precede the
-//! entry that absorbs it. So each key's changes are in order, and the entries up to a complete point form a consistent snapshot.
+//! Each range's entries are in log order. A new range's entries follow the split that creates it, and an absorbed
+//! range's entries precede the merge. So each key's changes are in order, and the entries up to a complete restore
+//! point form a consistent snapshot.
 //!
 //! Files are named and framed as in the archive of a single range. A frame has these records:
 //!
@@ -11,10 +13,12 @@
 //! "point"                                               last, if at all: a complete point. Its time is that of the frame
 //! ```
 //!
-//! Older releases take the details for an entry of an unknown range, and skip them. So they still restore the complete points.
+//! Older releases parse a restore point's details record as an entry of an unknown range, and skip it. So they can
+//! still restore to complete restore points.
 //!
-//! In place of an index, a frame has a *number*: its time as a stamp, or the number before it plus one if that is higher. A writer begins
-//! with the point of its backup, or with the last complete point of the writer that it continues.
+//! Frames have sequence numbers in place of log indexes: the frame's time as an HLC timestamp, or the previous number
+//! plus one if that is higher. A writer's first frame holds the restore point of its backup, or the last complete
+//! restore point of the writer that it resumes.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -26,50 +30,55 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::file::{End, LogFile, POINTS, points_directory};
+use super::file::{FileEnd, LogFile, POINTS, points_directory};
 use super::read::is_abandoned;
-use super::{Archive, frame};
+use super::{ArchiveWriter, frame};
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
-use crate::files::Files;
-use crate::ledger::{Ledger, Settlement};
+use crate::files::StorageBackend;
+use crate::ledger::{Settlement, TransactionTracker};
 use crate::manifest::{Manifest, RangeBackup};
-use crate::point::{Indexes, Point, advance};
+use crate::point::{LogIndexes, Point, advance};
 use crate::store::Store;
 
 const POINT_KEY: &[u8] = b"point";
 const DETAILS_KEY: &[u8] = &[u8::MAX; 16];
 
-/// Buffered entries are written as a frame when they reach this size, or with the next point.
+/// Buffered entries are written as a frame when they reach this size, or with the next restore point.
 const FRAME_BYTES: usize = 1 << 20;
 
-fn number_behind(previous: u64, at_ms: u64) -> u64 {
+fn next_frame_number(previous: u64, at_ms: u64) -> u64 {
     Stamp::from_ms(at_ms.min(Stamp::MS_MAX)).as_u64().max(previous.saturating_add(1))
 }
 
-/// A lower bound on the times of the file's points.
+/// A lower bound on the times of the file's restore points.
 fn earliest_ms(file: &LogFile) -> u64 {
     Stamp::from_u64(file.after).ms()
 }
 
-/// The writer of a multi-range archive: appends the entries of all ranges, and the points between them, to one sequence of frames.
+/// The writer of a multi-range archive: appends the entries of all ranges, and the restore points between them, to one
+/// sequence of frames.
 #[derive(Debug)]
-pub(crate) struct Sequence {
-    pub(crate) archive: Archive,
+pub(crate) struct MultiRangeWriter {
+    pub(crate) archive: ArchiveWriter,
     /// The records of the next frame.
     records: Vec<u8>,
 }
 
-impl Sequence {
-    /// Starts a sequence at the log positions of a backup.
-    pub(crate) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> Result<Sequence, StoreError> {
-        Sequence::begin_at(files, &backup.cluster, &backup.point())
+impl MultiRangeWriter {
+    /// Starts a multi-range archive at the log positions of a backup.
+    pub(crate) fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> Result<MultiRangeWriter, StoreError> {
+        MultiRangeWriter::begin_at(files, &backup.cluster, &backup.point())
     }
 
-    /// Starts a sequence at a complete point, which becomes its first frame.
-    pub(crate) fn begin_at(files: Arc<dyn Files>, cluster: &str, point: &Point) -> Result<Sequence, StoreError> {
-        let archive = Archive::of_points(files, cluster, number_behind(0, point.at_ms));
-        let mut sequence = Sequence { archive, records: Vec::new() };
+    /// Starts a multi-range archive at a complete restore point, which becomes its first frame.
+    pub(crate) fn begin_at(
+        files: Arc<dyn StorageBackend>,
+        cluster: &str,
+        point: &Point,
+    ) -> Result<MultiRangeWriter, StoreError> {
+        let archive = ArchiveWriter::multi_range(files, cluster, next_frame_number(0, point.at_ms));
+        let mut sequence = MultiRangeWriter { archive, records: Vec::new() };
         sequence.add_point(point)?;
         Ok(sequence)
     }
@@ -79,7 +88,8 @@ impl Sequence {
         if self.records.len() >= FRAME_BYTES { self.write(self.archive.covered_ms()) } else { Ok(()) }
     }
 
-    /// Writes the buffered entries and `point` as one frame. The point must not be earlier than the previous point.
+    /// Writes the buffered entries and `point` as one frame. The restore point must not be earlier than the previous
+    /// point.
     pub(crate) fn add_point(&mut self, point: &Point) -> Result<(), StoreError> {
         Records::push(&mut self.records, DETAILS_KEY, &point.encode_details());
         if point.is_complete() {
@@ -90,62 +100,64 @@ impl Sequence {
     }
 
     fn write(&mut self, at_ms: u64) -> Result<(), StoreError> {
-        self.archive.append(number_behind(self.archive.last(), at_ms), at_ms, &std::mem::take(&mut self.records))
+        self.archive.append(next_frame_number(self.archive.last(), at_ms), at_ms, &std::mem::take(&mut self.records))
     }
 }
 
-/// A decoded frame.
+/// A decoded block of the multi-range archive: log entries, optionally followed by a restore point.
 struct Frame {
     number: u64,
-    /// Range, index and payload.
+    /// The frame's log entries, as ((range id, log index), payload).
     entries: Vec<((u64, u64), Bytes)>,
     point: Option<Point>,
 }
 
-/// A replay plan (*route*): the archive files that lead from a backup to a point.
+/// A replay plan (*route*): the archive files that lead from a backup to a restore point.
 #[derive(Debug, Default)]
 pub struct Route {
-    /// Only the last leg may end at a partial point.
-    legs: Vec<Leg>,
-    /// A file beyond a gap: it has later points up to the requested time, but does not continue the last leg.
+    /// The segments to replay, in order. Only the last segment may end at a partial restore point.
+    segments: Vec<ReplaySegment>,
+    /// The name of a file after a gap in the archive: it has later restore points up to the requested time, but does
+    /// not continue the last segment.
     gap: Option<String>,
 }
 
-/// One segment of a route: consecutive files of one writer, and the frames to replay from them.
+/// One segment of a replay plan: consecutive files of one writer, and the frames to replay from them.
 #[derive(Debug)]
-struct Leg {
+struct ReplaySegment {
     files: Vec<LogFile>,
-    /// The replay covers the frame numbers after `from`, up to and including `to`. Both frames have points.
+    /// The replay covers the frame numbers after `from`, up to and including `to`. Both frames have restore points.
     from: u64,
     to: u64,
     end: Point,
 }
 
-/// How a run of one writer's files extends the state that a route has reached.
-enum Adds {
+/// Whether one writer's consecutive files can extend a replay plan.
+enum PlanExtension {
     Nothing,
-    Leg(Leg),
-    /// The files have later points, but lack the entries that lead to them.
-    BehindGap,
+    ReplaySegment(ReplaySegment),
+    /// The files have later restore points, but lack the entries that lead to them.
+    AfterGap,
 }
 
 impl Route {
-    /// The time of the route's last point, in milliseconds since the Unix epoch; none if there is only the backup.
+    /// The time of the replay plan's last restore point, in milliseconds since the Unix epoch; none if there is only
+    /// the backup.
     pub fn end_ms(&self) -> Option<u64> {
         self.end().map(|end| end.at_ms)
     }
 
-    /// The time of the route's last complete point; none if no complete point follows the backup.
+    /// The time of the replay plan's last complete restore point; none if no complete point follows the backup.
     pub fn complete_ms(&self) -> Option<u64> {
         self.last_complete().map(|point| point.at_ms)
     }
 
     pub(crate) fn last_complete(&self) -> Option<&Point> {
-        self.legs.iter().map(|leg| &leg.end).rfind(|end| end.is_complete())
+        self.segments.iter().map(|segment| &segment.end).rfind(|end| end.is_complete())
     }
 
-    /// Moves the positions of a backup to the last complete point, so that a later route begins there. The manifest loses its chunks, and serves only
-    /// as a cursor.
+    /// Advances a manifest's log positions to this plan's last complete restore point, so that the next replay begins
+    /// there. The manifest loses its chunks, and serves only as a cursor.
     pub(crate) fn advance(&self, position: &mut Manifest) {
         let Some(point) = self.last_complete() else { return };
         let stamp = Stamp::from_ms(point.at_ms.min(Stamp::MS_MAX)).as_u64();
@@ -159,14 +171,14 @@ impl Route {
         position.ranges = point.indexes.iter().map(range).collect();
     }
 
-    /// The point at which the route ends.
+    /// The restore point at which the replay plan ends.
     pub fn end(&self) -> Option<&Point> {
-        self.legs.last().map(|leg| &leg.end)
+        self.segments.last().map(|segment| &segment.end)
     }
 }
 
 /// Groups files into *runs*: consecutive files of one writer. A run ends where the names show that a file is missing.
-fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
+fn contiguous_runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
     let mut writers: BTreeMap<u64, Vec<LogFile>> = BTreeMap::new();
     files.iter().for_each(|file| writers.entry(file.writer).or_default().push(file.clone()));
     let follows = |file: &LogFile, next: &LogFile| file.end.is_none_or(|end| end.last == next.after);
@@ -174,7 +186,7 @@ fn runs(files: &[LogFile]) -> Vec<Vec<LogFile>> {
 }
 
 impl Store {
-    /// Plans the replay from a backup to the last point at or before `until_ms`, which may be a partial point.
+    /// Plans the replay from a backup to the last restore point at or before `until_ms`, which may be a partial point.
     ///
     /// # Errors
     ///
@@ -182,16 +194,17 @@ impl Store {
     pub fn route(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
         let route = self.route_until_gap(backup, until_ms)?;
         let Some(next) = &route.gap else { return Ok(route) };
-        // A writer's first point has the time of the last write before its backup. That may lie between two points of another writer,
-        // and then only the later of these shows that no entry is missing.
+        // The gap may be spurious. A writer's first restore point has the time of the last write before its backup,
+        // which may lie between two restore points of another writer. Plan beyond `until_ms` to see whether that writer
+        // covers the time.
         if self.route_until_gap(backup, u64::MAX)?.end_ms().is_some_and(|end_ms| end_ms >= until_ms) {
             return Ok(route);
         }
         let end_ms = route.end_ms().unwrap_or(0).max(backup.state_ms());
-        Err(StoreError::Interrupted { end_ms, path: self.files().shown(next) })
+        Err(StoreError::Interrupted { end_ms, path: self.files().display_path(next) })
     }
 
-    /// As [`Store::route`], but a gap only ends the route.
+    /// As [`Store::route`], but a gap in the archive ends the plan instead of causing an error.
     ///
     /// # Errors
     ///
@@ -199,51 +212,53 @@ impl Store {
     pub fn route_until_gap(&self, backup: &Manifest, until_ms: u64) -> Result<Route, StoreError> {
         let mut files = LogFile::list(self.files(), &points_directory(&backup.cluster))?;
         files.retain(|file| earliest_ms(file) <= until_ms);
-        let (mut route, mut reached, mut runs) = (Route::default(), backup.point(), runs(&files));
+        let (mut route, mut reached, mut runs) = (Route::default(), backup.point(), contiguous_runs(&files));
         let mut partial_ends = Vec::new();
         loop {
-            let (mut legs, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
+            let (mut segments, now_ms) = (Vec::new(), reached.at_ms.max(backup.state_ms()));
             route.gap = None;
-            // Each restart adds a run. A run that adds nothing to this state adds nothing to a later one, so it is not read again.
+            // Each restart of the archiver adds a series of files. A series that cannot extend the plan now cannot
+            // extend it later, so it is dropped.
             for run in std::mem::take(&mut runs) {
-                match self.leg(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
-                    Adds::Nothing => continue,
-                    Adds::Leg(leg) => legs.push((runs.len(), leg)),
-                    Adds::BehindGap => route.gap = Some(run[0].listed.name.clone()),
+                match self.find_segment(&run, (&reached, now_ms), until_ms, &mut partial_ends)? {
+                    PlanExtension::Nothing => continue,
+                    PlanExtension::ReplaySegment(segment) => segments.push((runs.len(), segment)),
+                    PlanExtension::AfterGap => route.gap = Some(run[0].listed.name.clone()),
                 }
                 runs.push(run);
             }
-            let Some((at, leg)) = legs.into_iter().max_by_key(|(_, leg)| leg.end.at_ms) else { break };
+            let Some((at, segment)) = segments.into_iter().max_by_key(|(_, segment)| segment.end.at_ms) else { break };
             runs.swap_remove(at);
-            reached = leg.end.clone();
-            route.legs.push(leg);
+            reached = segment.end.clone();
+            route.segments.push(segment);
         }
         let now_ms = reached.at_ms.max(backup.state_ms());
         partial_ends.sort_by_key(|last| last.end.at_ms);
         while let Some(last) = partial_ends.pop().filter(|last| last.end.at_ms > now_ms) {
-            if let Adds::Leg(leg) = self.connect(last, (&reached, now_ms))? {
-                route.legs.push(leg);
+            if let PlanExtension::ReplaySegment(segment) = self.trim_segment(last, (&reached, now_ms))? {
+                route.segments.push(segment);
                 break;
             }
         }
         Ok(route)
     }
 
-    /// Finds the leg from `state`, which is current at `now_ms`, to the run's last complete point up to `until_ms`. If a partial point follows, the
-    /// leg to that point is pushed to `partial_ends`.
-    fn leg(
+    /// Finds the segment of `run` that leads from `state`, which is current at `now_ms`, to the last complete restore
+    /// point up to `until_ms`. If a partial restore point follows, its segment is pushed to `partial_ends`.
+    fn find_segment(
         &self,
         run: &[LogFile],
         (state, now_ms): (&Point, u64),
         until_ms: u64,
-        partial_ends: &mut Vec<Leg>,
-    ) -> Result<Adds, StoreError> {
+        partial_ends: &mut Vec<ReplaySegment>,
+    ) -> Result<PlanExtension, StoreError> {
         if run.last().and_then(|file| file.end).is_some_and(|end| end.covered_ms <= state.at_ms) {
-            return Ok(Adds::Nothing);
+            return Ok(PlanExtension::Nothing);
         } else if earliest_ms(&run[0]) > now_ms {
-            return Ok(Adds::BehindGap);
+            return Ok(PlanExtension::AfterGap);
         }
-        let up_to = |(last, to, end): (usize, u64, Point)| Leg { files: run[..=last].to_vec(), from: 0, to, end };
+        let up_to =
+            |(last, to, end): (usize, u64, Point)| ReplaySegment { files: run[..=last].to_vec(), from: 0, to, end };
         let mut last = self.last_point_in(run, |point| point.at_ms <= until_ms)?.map(up_to);
         if let Some(partial) = last.take_if(|last| !last.end.is_complete() && last.end.at_ms > state.at_ms) {
             last =
@@ -251,31 +266,50 @@ impl Store {
             partial_ends.push(partial);
         }
         last.filter(|last| last.end.at_ms > state.at_ms)
-            .map_or(Ok(Adds::Nothing), |last| self.connect(last, (state, now_ms)))
+            .map_or(Ok(PlanExtension::Nothing), |last| self.trim_segment(last, (state, now_ms)))
     }
 
-    /// Trims the start of a leg, which begins at the start of its run, so that it continues `state`. That state is current at `now_ms`.
-    fn connect(&self, Leg { files, to, end, .. }: Leg, (state, now_ms): (&Point, u64)) -> Result<Adds, StoreError> {
-        if end.contradicts(state) {
-            return Ok(if end.replaces(state) && end.at_ms > now_ms { Adds::BehindGap } else { Adds::Nothing });
+    /// Trims the start of a replay segment so that it continues from `state`, the log positions reached at `now_ms`.
+    fn trim_segment(
+        &self,
+        ReplaySegment { files, to, end, .. }: ReplaySegment,
+        (state, now_ms): (&Point, u64),
+    ) -> Result<PlanExtension, StoreError> {
+        if end.diverges_from(state) {
+            return Ok(if end.replaces(state) && end.at_ms > now_ms {
+                PlanExtension::AfterGap
+            } else {
+                PlanExtension::Nothing
+            });
         }
-        Ok(match self.start_in(&files, (state, now_ms.min(end.at_ms)))? {
-            Some((first, from)) => Adds::Leg(Leg { files: files[first..].to_vec(), from, to, end }),
-            None if end.at_ms > now_ms => Adds::BehindGap,
-            None => Adds::Nothing,
+        Ok(match self.find_replay_start(&files, (state, now_ms.min(end.at_ms)))? {
+            Some((first, from)) => {
+                PlanExtension::ReplaySegment(ReplaySegment { files: files[first..].to_vec(), from, to, end })
+            }
+            None if end.at_ms > now_ms => PlanExtension::AfterGap,
+            None => PlanExtension::Nothing,
         })
     }
 
-    /// Finds where a replay from `state` starts: the last complete point up to `now_ms` that `state` contains. Returns its file and frame number.
-    fn start_in(&self, run: &[LogFile], (state, now_ms): (&Point, u64)) -> Result<Option<(usize, u64)>, StoreError> {
+    /// Finds where a replay from `state` starts: the last complete restore point up to `now_ms` that `state` contains.
+    /// Returns its file and frame number.
+    fn find_replay_start(
+        &self,
+        run: &[LogFile],
+        (state, now_ms): (&Point, u64),
+    ) -> Result<Option<(usize, u64)>, StoreError> {
         let earlier = &run[..run.partition_point(|file| earliest_ms(file) <= now_ms)];
         let start = self.last_point_in(earlier, |point| {
-            point.is_complete() && point.at_ms <= now_ms && point.is_within(&state.indexes) && !point.contradicts(state)
+            point.is_complete()
+                && point.at_ms <= now_ms
+                && point.is_within(&state.indexes)
+                && !point.diverges_from(state)
         })?;
         Ok(start.map(|(file, number, _)| (file, number)))
     }
 
-    /// The last point that `fits`, with its file and the number of its frame.
+    /// Finds the last restore point in `run` for which `fits` is true. Returns its file's position, its frame number
+    /// and the point.
     fn last_point_in(
         &self,
         run: &[LogFile],
@@ -283,7 +317,7 @@ impl Store {
     ) -> Result<Option<(usize, u64, Point)>, StoreError> {
         for (at, file) in run.iter().enumerate().rev() {
             let mut found = None;
-            self.frames_in(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| {
+            self.for_each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| {
                 found = frame.point.filter(&fits).map(|point| (at, frame.number, point)).or(found.take());
                 Ok::<_, StoreError>(ControlFlow::Continue(()))
             })?;
@@ -294,7 +328,7 @@ impl Store {
         Ok(None)
     }
 
-    /// Passes each non-empty entry between a backup and the end of its route to `take`.
+    /// Passes each non-empty entry between a backup and the end of its replay plan to `take`.
     ///
     /// # Errors
     ///
@@ -313,55 +347,58 @@ impl Store {
         (backup, route): (&Manifest, &Route),
         mut take: impl FnMut((u64, u64), Entry) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.replay_legs(&backup.point(), &route.legs, |at, _, entry| entry.map_or(Ok(()), |entry| take(at, entry)))
-            .map(drop)
+        self.replay_segments(&backup.point(), &route.segments, |at, _, entry| {
+            entry.map_or(Ok(()), |entry| take(at, entry))
+        })
+        .map(drop)
     }
 
-    /// The open transactions and lagging ranges that a restore must resolve or report after [`Store::replay`]. None unless the route ends at a
-    /// partial point.
+    /// The open transactions and lagging ranges that a restore must resolve or report after [`Store::replay`]. None
+    /// unless the replay plan ends at a partial restore point.
     ///
     /// # Errors
     ///
     /// A file cannot be read, or entries are missing.
     pub fn settlement(&self, (backup, route): (&Manifest, &Route)) -> Result<Option<Settlement>, StoreError> {
-        let Some((last, earlier)) = route.legs.split_last() else { return Ok(None) };
+        let Some((last, earlier)) = route.segments.split_last() else { return Ok(None) };
         let Some(behind) = &last.end.behind else { return Ok(None) };
-        let complete = earlier.last().map_or_else(|| backup.point(), |leg| leg.end.clone());
-        let mut ledger = Ledger::default();
-        let reached = self.replay_last_leg(&complete, route, |(range, _), _, entry| {
+        let complete = earlier.last().map_or_else(|| backup.point(), |segment| segment.end.clone());
+        let mut transactions = TransactionTracker::default();
+        let reached = self.replay_last_segment(&complete, route, |(range, _), _, entry| {
             let Some(entry) = entry else { return Ok(()) };
-            ledger.note(range, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
+            transactions.note(range, &entry).map_err(|why| self.damaged(&points_directory(&backup.cluster), why))
         })?;
         let complete_ms = complete.at_ms.max(backup.state_ms());
-        // The backup may have a range that the writer has never seen.
+        // A range of the backup that the archiver never saw counts as lagging too.
         let unseen = reached.into_keys().filter(|range| !last.end.indexes.contains_key(range));
         let behind = behind.iter().map(|(range, end_ms)| (*range, complete_ms.max(*end_ms)));
-        Ok(Some(ledger.settle(complete_ms, behind.chain(unseen.map(|range| (range, complete_ms))).collect())))
+        Ok(Some(transactions.settle(complete_ms, behind.chain(unseen.map(|range| (range, complete_ms))).collect())))
     }
 
-    /// Passes range and index, payload and effects of each entry of a route's last leg to `take`. Returns where the logs end.
-    pub(crate) fn replay_last_leg<E: From<StoreError>>(
+    /// Replays only the plan's last segment: passes each entry's range, index, payload and decoded form to `take`.
+    /// Returns the last index of each range.
+    pub(crate) fn replay_last_segment<E: From<StoreError>>(
         &self,
         start: &Point,
         route: &Route,
         take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
-    ) -> Result<Indexes, E> {
-        self.replay_legs(start, &route.legs[route.legs.len().saturating_sub(1)..], take)
+    ) -> Result<LogIndexes, E> {
+        self.replay_segments(start, &route.segments[route.segments.len().saturating_sub(1)..], take)
     }
 
-    fn replay_legs<E: From<StoreError>>(
+    fn replay_segments<E: From<StoreError>>(
         &self,
         start: &Point,
-        legs: &[Leg],
+        segments: &[ReplaySegment],
         mut take: impl FnMut((u64, u64), &[u8], Option<Entry>) -> Result<(), E>,
-    ) -> Result<Indexes, E> {
+    ) -> Result<LogIndexes, E> {
         let mut reached = start.indexes.clone();
-        let starts = std::iter::once(start).chain(legs.iter().map(|leg| &leg.end));
-        for (Leg { files, from, to, end }, start) in legs.iter().zip(starts) {
+        let starts = std::iter::once(start).chain(segments.iter().map(|segment| &segment.end));
+        for (ReplaySegment { files, from, to, end }, start) in segments.iter().zip(starts) {
             self.each_file(files, |file, content| {
                 let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-                self.frames_in(file, &content, |frame| {
-                    if frame.point.is_some_and(|point| point.contradicts(start)) {
+                self.for_each_frame(file, &content, |frame| {
+                    if frame.point.is_some_and(|point| point.diverges_from(start)) {
                         return Err(damaged("a recovered range has another log in it than in the backup".to_owned()));
                     }
                     for ((range, index), payload) in frame.entries.into_iter().filter(|_| frame.number > *from) {
@@ -378,7 +415,7 @@ impl Store {
                 })?;
                 Ok::<_, E>(ControlFlow::Continue(()))
             })?;
-            // The backup is a point too. If it is later than `end`, then `end` adds no change of data.
+            // The replay must have reached `end`. It may be beyond `end`, if the backup itself is newer.
             if !end.is_within(&reached) {
                 let name = files.last().map_or("", |file| &file.listed.name);
                 return Err(self.damaged(name, "entries before its point are missing".to_owned()).into());
@@ -387,27 +424,28 @@ impl Store {
         Ok(reached)
     }
 
-    /// Reads all files with points, and checks that no entry is missing after these backups. Returns the number of files.
-    pub(super) fn verify_points(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
+    /// Verifies all files of the multi-range archives, and checks that no entry is missing after `backups`. Returns the
+    /// number of files.
+    pub(super) fn verify_multi_range_archives(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
         let mut count = 0;
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
             let files = LogFile::list(self.files(), &directory.name)?;
             self.each_file(&files, |file, content| {
-                self.frames_in::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
+                self.for_each_frame::<StoreError>(file, &content, |_| Ok(ControlFlow::Continue(())))
                     .map(ControlFlow::Continue)
             })?;
             let own = backups
                 .iter()
                 .filter(|backup| backup.has_points() && points_directory(&backup.cluster) == directory.name);
             let oldest_ms = own.map(Manifest::state_ms).min().unwrap_or(u64::MAX);
-            for run in runs(&files).iter().filter(|run| run[0].after > number_behind(0, oldest_ms)) {
+            for run in contiguous_runs(&files).iter().filter(|run| run[0].after > next_frame_number(0, oldest_ms)) {
                 self.check_is_first(&run[0])?;
             }
             count += files.len();
         }
         for (at, backup) in backups.iter().enumerate().filter(|(_, backup)| backup.has_points()) {
             let mut later = backups[at + 1..].iter().filter(|later| later.cluster == backup.cluster);
-            // A gap between two runs is no damage: the second one begins with a backup.
+            // A gap between two runs of the archiver is not corruption, since the later run begins with a new backup.
             let route = match later.next() {
                 Some(next) => self.route_until_gap(backup, next.state_ms())?,
                 None => self.route(backup, u64::MAX)?,
@@ -417,20 +455,21 @@ impl Store {
         Ok(count)
     }
 
-    /// Fails unless a file is the first of its writer: only a first file begins with a point of the time in its name.
+    /// Fails unless a file is the first of its writer: only a first file begins with a restore point of the time in its
+    /// name.
     fn check_is_first(&self, file: &LogFile) -> Result<(), StoreError> {
-        self.frames_in(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| match frame.point {
+        self.for_each_frame(file, &self.fetch(file, FILE_BYTES_MAX)?, |frame| match frame.point {
             Some(point) if point.at_ms == earliest_ms(file) => Ok(ControlFlow::Break(())),
             _ => Err(self.damaged(&file.listed.name, "the file before it is missing".to_owned())),
         })
     }
 
     /// Removes the files that no backup of their cluster needs.
-    pub(super) fn thin_points(&self, backups: &[Manifest]) -> Result<(), StoreError> {
+    pub(super) fn prune_multi_range_archives(&self, backups: &[Manifest]) -> Result<(), StoreError> {
         for directory in self.files().list(POINTS)?.iter().filter(|listed| listed.is_directory) {
             let is_own =
                 |backup: &&Manifest| backup.has_points() && points_directory(&backup.cluster) == directory.name;
-            for run in runs(&LogFile::list(self.files(), &directory.name)?) {
+            for run in contiguous_runs(&LogFile::list(self.files(), &directory.name)?) {
                 let needed = backups.iter().filter(is_own).map(|backup| self.first_needed(&run, backup));
                 let needed = match needed.collect::<Result<Vec<usize>, _>>() {
                     // A damaged archive must not prevent the removal of backups.
@@ -439,7 +478,7 @@ impl Store {
                 };
                 let may_grow = |file: &LogFile| (file.end, file.next_after) == (None, None) && !is_abandoned(file);
                 for file in run[..needed].iter().filter(|file| !may_grow(file)) {
-                    self.check_claim()?;
+                    self.check_lock()?;
                     self.files().remove(&file.listed.name)?;
                 }
             }
@@ -447,30 +486,31 @@ impl Store {
         Ok(())
     }
 
-    /// The number of files at the beginning of a run that a backup does not need.
+    /// Counts the leading files of one writer's series, `run`, that a restore from `backup` does not need.
     fn first_needed(&self, run: &[LogFile], backup: &Manifest) -> Result<usize, StoreError> {
         let state @ Point { at_ms, .. } = &backup.point();
         let Some(last) = run.last() else { return Ok(0) };
         // In a bucket, only the age of the last file shows that its writer has stopped.
-        let is_over = is_abandoned(&LogFile { end: None, ..last.clone() });
-        if is_over && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms) {
+        let has_writer_stopped = is_abandoned(&LogFile { end: None, ..last.clone() });
+        if has_writer_stopped && self.last_point_in(run, |_| true)?.is_none_or(|(_, _, end)| end.at_ms < *at_ms) {
             return Ok(run.len());
         }
-        // A route that ends before the time of the backup's state starts earlier too.
-        Ok(self.start_in(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
+        // Search from the backup's last write, not its start time: a replay that ends between the two needs earlier
+        // files.
+        Ok(self.find_replay_start(run, (state, *at_ms))?.map_or(0, |(first, _)| first))
     }
 
     /// Checks the frames of a file, and passes them to `take` until it breaks.
-    fn frames_in<E: From<StoreError>>(
+    fn for_each_frame<E: From<StoreError>>(
         &self,
         file: &LogFile,
         mut content: &[u8],
         mut take: impl FnMut(Frame) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
         let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-        let mut end = End { last: file.after, covered_ms: 0 };
+        let mut end = FileEnd { last: file.after, covered_ms: 0 };
         while let Some((at_ms, records)) = frame::next(&mut content).map_err(damaged)? {
-            end = End { last: number_behind(end.last, at_ms), covered_ms: at_ms };
+            end = FileEnd { last: next_frame_number(end.last, at_ms), covered_ms: at_ms };
             if take(Frame::decode(end, &records.into()).map_err(damaged)?)?.is_break() {
                 return Ok(());
             }
@@ -486,7 +526,7 @@ impl Store {
 }
 
 impl Frame {
-    fn decode(End { last: number, covered_ms }: End, records: &Bytes) -> Result<Frame, String> {
+    fn decode(FileEnd { last: number, covered_ms }: FileEnd, records: &Bytes) -> Result<Frame, String> {
         let mut frame = Frame { number, entries: Vec::new(), point: None };
         for (key, value) in Records::parse(records)? {
             match key.as_chunks::<8>() {

@@ -1,4 +1,6 @@
-//! Reads the archived log: to replay it, to find how far it reaches, to check it, and to remove what no backup needs.
+//! Replays, verifies and prunes the archived Raft log.
+//!
+//! The files of several writers may overlap. A replay delivers each entry once, in order, and never skips a gap.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -7,9 +9,9 @@ use bytes::Bytes;
 use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
-use super::file::{End, LOG, LogFile, directory};
+use super::file::{FileEnd, LOG, LogFile, directory};
 use super::frame;
-use crate::ahead::files_in_order;
+use crate::ahead::read_files_in_order;
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::now_ms;
@@ -20,32 +22,33 @@ use crate::store::Store;
 /// An archiver writes every few seconds. After this time without a write, it counts as stopped.
 const ABANDONED_AFTER_MS: u64 = 60 * 60_000;
 
-/// Whether this is the last file of a writer that has ended. Only its content tells where it ends.
+/// Whether `file` is the last appendable file of an archiver that has stopped writing. File names do not give such a
+/// file's end index.
 pub(super) fn is_abandoned(file: &LogFile) -> bool {
     (file.end, file.next_after) == (None, None) && file.listed.changed_ms + ABANDONED_AFTER_MS < now_ms()
 }
 
 /// How far the archived log after a backup extends without a gap.
-struct Reach<'a> {
-    end: End,
+struct Coverage<'a> {
+    end: FileEnd,
     /// The file after the first gap, and whether its writer has files before the gap too.
     gap: Option<(&'a LogFile, bool)>,
 }
 
-fn reach<'a>(files: &'a [LogFile], ends: &[End], index: u64) -> Reach<'a> {
-    let (mut end, mut writers) = (End { last: index, covered_ms: 0 }, HashSet::new());
+fn coverage<'a>(files: &'a [LogFile], ends: &[FileEnd], index: u64) -> Coverage<'a> {
+    let (mut end, mut writers) = (FileEnd { last: index, covered_ms: 0 }, HashSet::new());
     for (file, own) in files.iter().zip(ends).filter(|(_, own)| own.last >= index) {
         let has_earlier = !writers.insert(file.writer);
         if file.after > end.last {
-            return Reach { end, gap: Some((file, has_earlier)) };
+            return Coverage { end, gap: Some((file, has_earlier)) };
         }
-        end = End { last: end.last.max(own.last), covered_ms: end.covered_ms.max(own.covered_ms) };
+        end = FileEnd { last: end.last.max(own.last), covered_ms: end.covered_ms.max(own.covered_ms) };
     }
-    Reach { end, gap: None }
+    Coverage { end, gap: None }
 }
 
-/// The indexes of the backups, by the directory of their log.
-fn indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
+/// The log indexes of the single-range backups, grouped by the directory of their archived log.
+fn backup_indexes(backups: &[Manifest]) -> BTreeMap<String, Vec<u64>> {
     let mut found: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for backup in backups.iter().filter(|backup| !backup.has_points()) {
         for range in &backup.ranges {
@@ -68,11 +71,11 @@ impl Store {
         until_ms: u64,
         mut take: impl FnMut(&[u8]) -> Result<ControlFlow<()>, E>,
     ) -> Result<u64, E> {
-        let files = self.files_behind((manifest, range))?;
-        let mut end = End { last: range.index, covered_ms: 0 };
+        let files = self.files_after((manifest, range))?;
+        let mut end = FileEnd { last: range.index, covered_ms: 0 };
         self.each_file(&files, |file, content| {
             if file.after > end.last {
-                return Err(E::from(self.gap(end, file)));
+                return Err(E::from(self.gap_error(end, file)));
             }
             let flow = self.each_frame(file, &content, |covered_ms, entries| {
                 end.covered_ms = end.covered_ms.max(covered_ms);
@@ -100,11 +103,11 @@ impl Store {
     /// The log cannot be read.
     pub fn archived_until(&self, backups: &[Manifest]) -> Result<Vec<u64>, StoreError> {
         let mut until = BTreeMap::new();
-        for (directory, indexes) in indexes(backups) {
+        for (directory, indexes) in backup_indexes(backups) {
             let files = LogFile::list(self.files(), &directory)?;
             let ends = self.ends_of(&files)?;
             for index in indexes {
-                until.insert((directory.clone(), index), reach(&files, &ends, index).end.covered_ms);
+                until.insert((directory.clone(), index), coverage(&files, &ends, index).end.covered_ms);
             }
         }
         let of = |backup: &Manifest| {
@@ -122,8 +125,8 @@ impl Store {
         let Some(range) = backup.ranges.first().filter(|_| !backup.has_points()) else {
             return Ok(self.route_until_gap(backup, u64::MAX)?.last_complete().cloned());
         };
-        let files = self.files_behind((backup, range))?;
-        let End { last, covered_ms } = reach(&files, &self.ends_of(&files)?, range.index).end;
+        let files = self.files_after((backup, range))?;
+        let FileEnd { last, covered_ms } = coverage(&files, &self.ends_of(&files)?, range.index).end;
         Ok((covered_ms > 0).then(|| Point {
             at_ms: covered_ms,
             indexes: [(range.range, last)].into(),
@@ -131,11 +134,11 @@ impl Store {
         }))
     }
 
-    /// The last index and the last stamp that the archive of a cluster's only range reaches without a gap.
+    /// The last index and the last timestamp that the archive of an unsplit cluster's range reaches without a gap.
     pub(crate) fn last_entry(&self, backup @ (_, range): (&Manifest, &RangeBackup)) -> Result<(u64, u64), StoreError> {
-        let files = self.files_behind(backup)?;
+        let files = self.files_after(backup)?;
         let ends = self.ends_of(&files)?;
-        let last = reach(&files, &ends, range.index).end.last;
+        let last = coverage(&files, &ends, range.index).end.last;
         let (mut stamped, mut stamp) = (range.index, range.stamp);
         for (file, end) in files.iter().zip(&ends).rev() {
             if file.after >= last || end.last <= stamped.max(file.after) {
@@ -155,16 +158,16 @@ impl Store {
         Ok((last, stamp))
     }
 
-    /// The files that the backup of a cluster's only range may need.
-    fn files_behind(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
+    /// Lists the archive files that a replay after a single-range backup may need.
+    fn files_after(&self, (backup, range): (&Manifest, &RangeBackup)) -> Result<Vec<LogFile>, StoreError> {
         let mut files = LogFile::list(self.files(), &directory(&backup.cluster, range.range))?;
-        files.retain(|file| !file.is_spare(range.index));
+        files.retain(|file| !file.is_obsolete(range.index));
         Ok(files)
     }
 
     /// The end of each file. A file is read only if the file names do not give its end.
-    fn ends_of(&self, files: &[LogFile]) -> Result<Vec<End>, StoreError> {
-        let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| End { last, covered_ms: 0 })) {
+    fn ends_of(&self, files: &[LogFile]) -> Result<Vec<FileEnd>, StoreError> {
+        let end = |file: &LogFile| match file.end.or(file.next_after.map(|last| FileEnd { last, covered_ms: 0 })) {
             Some(end) => Ok(end),
             None => self.end_of(file, &self.fetch(file, FILE_BYTES_MAX)?),
         };
@@ -173,7 +176,7 @@ impl Store {
 
     /// Reads all files of the archived logs, and checks that none is missing after these backups. Returns the number of files.
     pub(crate) fn verify_logs(&self, backups: &[Manifest]) -> Result<usize, StoreError> {
-        let (mut indexes, mut count) = (indexes(backups), 0);
+        let (mut indexes, mut count) = (backup_indexes(backups), 0);
         for directory in self.log_directories()? {
             let (files, mut ends) = (LogFile::list(self.files(), &directory)?, Vec::new());
             self.each_file(&files, |file, content| {
@@ -182,34 +185,36 @@ impl Store {
             })?;
             let indexes = indexes.remove(&directory).unwrap_or_default();
             for index in &indexes {
-                // A gap between two runs is no damage: the second one begins with a backup.
-                if let Reach { end, gap: Some((file, is_within_run)) } = reach(&files, &ends, *index)
+                // A gap between two runs of the archiver is not corruption, since the later run begins with a new
+                // backup.
+                if let Coverage { end, gap: Some((file, is_within_run)) } = coverage(&files, &ends, *index)
                     && (is_within_run || indexes.iter().all(|index| *index < file.after))
                 {
-                    return Err(self.gap(end, file));
+                    return Err(self.gap_error(end, file));
                 }
             }
             count += files.len();
         }
-        Ok(count + if backups.iter().any(Manifest::has_points) { self.verify_points(backups)? } else { 0 })
+        Ok(count
+            + if backups.iter().any(Manifest::has_points) { self.verify_multi_range_archives(backups)? } else { 0 })
     }
 
     /// Removes archived entries that no backup needs.
-    pub(crate) fn thin_log(&self, backups: &[Manifest]) -> Result<(), StoreError> {
-        let mut indexes = indexes(backups);
+    pub(crate) fn prune_log(&self, backups: &[Manifest]) -> Result<(), StoreError> {
+        let mut indexes = backup_indexes(backups);
         for directory in self.log_directories()? {
             // The log of a cluster without a backup is not needed.
             let index = indexes.remove(&directory).into_iter().flatten().min().unwrap_or(u64::MAX);
             for file in LogFile::list(self.files(), &directory)? {
-                if file.is_spare(index)
+                if file.is_obsolete(index)
                     || is_abandoned(&file) && self.end_of(&file, &self.fetch(&file, FILE_BYTES_MAX)?)?.last < index
                 {
-                    self.check_claim()?;
+                    self.check_lock()?;
                     self.files().remove(&file.listed.name)?;
                 }
             }
         }
-        self.thin_points(backups)
+        self.prune_multi_range_archives(backups)
     }
 
     fn log_directories(&self) -> Result<Vec<String>, StoreError> {
@@ -221,11 +226,16 @@ impl Store {
         Ok(found)
     }
 
-    fn gap(&self, End { last, covered_ms }: End, next: &LogFile) -> StoreError {
-        StoreError::NotArchived { last, covered_ms, after: next.after, path: self.files().shown(&next.listed.name) }
+    fn gap_error(&self, FileEnd { last, covered_ms }: FileEnd, next: &LogFile) -> StoreError {
+        StoreError::NotArchived {
+            last,
+            covered_ms,
+            after: next.after,
+            path: self.files().display_path(&next.listed.name),
+        }
     }
 
-    /// The content of a file. It was listed, so it must exist.
+    /// Reads an archive file. Fails if the file is missing, or shorter than in the directory listing.
     pub(super) fn fetch(&self, file: &LogFile, bytes_max: u64) -> Result<Vec<u8>, StoreError> {
         let (name, bytes) = (&file.listed.name, file.listed.bytes);
         let content = self.read_file(name, if file.end.is_some() { bytes.min(bytes_max) } else { bytes_max })?;
@@ -240,7 +250,7 @@ impl Store {
         files: &[LogFile],
         take: impl FnMut(&LogFile, Vec<u8>) -> Result<ControlFlow<()>, E>,
     ) -> Result<(), E> {
-        files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.fetch(file, bytes_max), take)
+        read_files_in_order(files, FILE_BYTES_MAX, |file, bytes_max| self.fetch(file, bytes_max), take)
     }
 
     /// Checks the frames of a file, and passes the time and the entries of each to `take`. Returns the file's end, unless `take` breaks.
@@ -249,9 +259,9 @@ impl Store {
         file: &LogFile,
         mut content: &[u8],
         mut take: impl FnMut(u64, &mut dyn Iterator<Item = (u64, &[u8])>) -> Result<ControlFlow<()>, E>,
-    ) -> Result<ControlFlow<(), End>, E> {
+    ) -> Result<ControlFlow<(), FileEnd>, E> {
         let damaged = |why: String| E::from(self.damaged(&file.listed.name, why));
-        let mut end = End { last: file.after, covered_ms: 0 };
+        let mut end = FileEnd { last: file.after, covered_ms: 0 };
         while let Some((covered_ms, entries)) = frame::next(&mut content).map_err(damaged)? {
             let first = end.last.saturating_add(1);
             for (key, _) in Records::parse(&entries).map_err(damaged)? {
@@ -270,7 +280,7 @@ impl Store {
         Ok(ControlFlow::Continue(end))
     }
 
-    fn end_of(&self, file: &LogFile, content: &[u8]) -> Result<End, StoreError> {
+    fn end_of(&self, file: &LogFile, content: &[u8]) -> Result<FileEnd, StoreError> {
         let flow = self.each_frame(file, content, |_, _| Ok::<_, StoreError>(ControlFlow::Continue(())))?;
         Ok(flow.continue_value().expect("nothing breaks"))
     }

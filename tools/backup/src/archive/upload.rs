@@ -1,4 +1,4 @@
-//! [`Uploads`]: the queue of log files that are not yet uploaded to the bucket.
+//! [`UploadQueue`]: the queue of log files that are not yet uploaded to the bucket.
 //!
 //! A thread uploads them in order, and repeats each until it is stored. So the archive never has a gap, and the cluster's log is still read during
 //! an outage. A repeated upload has the same name and bytes, so it does no harm if the first one arrived after all.
@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
-use crate::files::{Files, lock};
+use crate::files::{StorageBackend, lock};
 
 /// Pause before an upload is repeated, after the S3 client has used up its retries or the service has refused the file.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The durable progress of an archive, and the state of its upload queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Stored {
+pub(crate) struct UploadStatus {
     /// Every write that was acknowledged until this time is durably stored.
     pub(crate) covered_ms: u64,
     /// Memory used by the queued files.
@@ -41,15 +41,15 @@ impl Upload {
 
 /// An upload queue with its thread. After the queue is dropped, the thread ends at the next failure or after the last file.
 #[derive(Debug)]
-pub(super) struct Uploads {
+pub(super) struct UploadQueue {
     queue: Sender<Upload>,
-    stored: Arc<Mutex<Stored>>,
+    stored: Arc<Mutex<UploadStatus>>,
 }
 
-impl Uploads {
-    pub(super) fn start(files: Arc<dyn Files>) -> Uploads {
-        let ((queue, waiting), stored) = (mpsc::channel::<Upload>(), Arc::<Mutex<Stored>>::default());
-        let uploads = Uploads { queue, stored: stored.clone() };
+impl UploadQueue {
+    pub(super) fn start(files: Arc<dyn StorageBackend>) -> UploadQueue {
+        let ((queue, waiting), stored) = (mpsc::channel::<Upload>(), Arc::<Mutex<UploadStatus>>::default());
+        let uploads = UploadQueue { queue, stored: stored.clone() };
         thread::spawn(move || {
             let warn = |why| lock(&stored).failure = Some(why);
             for upload in waiting {
@@ -63,7 +63,7 @@ impl Uploads {
                 }
                 let mut stored = lock(&stored);
                 let backlog_bytes = stored.backlog_bytes - upload.bytes();
-                *stored = Stored { covered_ms: upload.covered_ms, backlog_bytes, ..Stored::default() };
+                *stored = UploadStatus { covered_ms: upload.covered_ms, backlog_bytes, ..UploadStatus::default() };
             }
         });
         uploads
@@ -77,7 +77,7 @@ impl Uploads {
         self.queue.send(upload).expect("the thread runs as long as the queue exists");
     }
 
-    pub(super) fn stored(&self) -> Stored {
+    pub(super) fn upload_status(&self) -> UploadStatus {
         lock(&self.stored).clone()
     }
 }

@@ -1,13 +1,15 @@
-//! [`Archive`]: appends to the archived log of a range.
+//! [`ArchiveWriter`] appends log entries to the archive, and rotates its files.
+//!
+//! Each file begins where the writer's previous file ended, and the time that the archive covers never decreases.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::file::{End, directory, name, points_directory};
+use super::file::{FileEnd, directory, name, points_directory};
 use super::frame;
-use super::upload::{Stored, Uploads};
+use super::upload::{UploadQueue, UploadStatus};
 use crate::error::{StoreError, at};
-use crate::files::{Files, unique};
+use crate::files::{StorageBackend, random_id};
 
 /// A file is rotated when it reaches this size.
 const FILE_BYTES: usize = 4 << 20;
@@ -16,17 +18,17 @@ const UPLOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The writer of an archived log. It syncs each frame to a directory, or batches frames into files for a bucket.
 #[derive(Debug)]
-pub(crate) struct Archive {
-    files: Arc<dyn Files>,
+pub(crate) struct ArchiveWriter {
+    files: Arc<dyn StorageBackend>,
     directory: String,
     writer: u64,
     /// The current file: the index before its first entry, its size and its end.
     after: u64,
     bytes: usize,
-    end: End,
-    /// With several ranges: the time of the last complete point. Later frames lack the writes of some ranges.
+    end: FileEnd,
+    /// With several ranges: the time of the last complete restore point. Later frames lack the writes of some ranges.
     complete_ms: Option<u64>,
-    /// None in a directory, where each frame is written at once.
+    /// The frames that await upload to a bucket. None for a local directory, where each frame is written at once.
     batch: Option<Batch>,
 }
 
@@ -35,24 +37,25 @@ pub(crate) struct Archive {
 struct Batch {
     frames: Vec<u8>,
     due: Instant,
-    uploads: Uploads,
+    uploads: UploadQueue,
 }
 
-impl Archive {
+impl ArchiveWriter {
     /// Creates a writer for a range's entries after the index `after`. Nothing is written yet.
-    pub(crate) fn new(files: Arc<dyn Files>, cluster: &str, range: u64, after: u64) -> Archive {
-        Archive::in_directory(files, directory(cluster, range), after)
+    pub(crate) fn new(files: Arc<dyn StorageBackend>, cluster: &str, range: u64, after: u64) -> ArchiveWriter {
+        ArchiveWriter::in_directory(files, directory(cluster, range), after)
     }
 
-    /// The archive of a cluster's ranges and points. The numbers of frames take the place of indexes.
-    pub(super) fn of_points(files: Arc<dyn Files>, cluster: &str, after: u64) -> Archive {
-        Archive::in_directory(files, points_directory(cluster), after)
+    /// Creates a writer for a multi-range archive. Its positions, such as `after`, are frame numbers instead of log
+    /// indexes.
+    pub(super) fn multi_range(files: Arc<dyn StorageBackend>, cluster: &str, after: u64) -> ArchiveWriter {
+        ArchiveWriter::in_directory(files, points_directory(cluster), after)
     }
 
-    fn in_directory(files: Arc<dyn Files>, directory: String, after: u64) -> Archive {
-        let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: Uploads::start(files.clone()) };
-        let (batch, end) = ((!files.can_grow()).then(batch), End { last: after, covered_ms: 0 });
-        Archive { files, directory, writer: unique(), after, bytes: 0, end, complete_ms: None, batch }
+    fn in_directory(files: Arc<dyn StorageBackend>, directory: String, after: u64) -> ArchiveWriter {
+        let batch = || Batch { frames: Vec::new(), due: Instant::now(), uploads: UploadQueue::start(files.clone()) };
+        let (batch, end) = ((!files.supports_append()).then(batch), FileEnd { last: after, covered_ms: 0 });
+        ArchiveWriter { files, directory, writer: random_id(), after, bytes: 0, end, complete_ms: None, batch }
     }
 
     /// The index of the last appended entry.
@@ -60,7 +63,7 @@ impl Archive {
         self.end.last
     }
 
-    /// The covered time of the last appended frame, which may not be uploaded yet.
+    /// The time until which all acknowledged writes are appended, though perhaps not uploaded yet.
     pub(crate) fn covered_ms(&self) -> u64 {
         self.end.covered_ms
     }
@@ -70,21 +73,22 @@ impl Archive {
         self.complete_ms.unwrap_or(u64::MAX).min(self.end.covered_ms)
     }
 
-    /// Notes that the next frame has a complete point of the time `at_ms`.
+    /// Notes that the next frame has a complete restore point of the time `at_ms`.
     pub(super) fn expect_complete(&mut self, at_ms: u64) {
         self.complete_ms = Some(at_ms);
     }
 
     /// Appends the entries up to index `last` as one frame. The archive then has every write that was acknowledged until `covered_ms`.
     pub(crate) fn append(&mut self, last: u64, covered_ms: u64, entries: &[u8]) -> Result<(), StoreError> {
-        // The clocks of nodes differ.
+        // Keep the archive's time monotonic despite clock skew between nodes.
         let covered_ms = covered_ms.max(self.end.covered_ms);
-        let frame = frame::encode(covered_ms, entries).map_err(at("write", &self.files.shown(&self.directory)))?;
+        let frame =
+            frame::encode(covered_ms, entries).map_err(at("write", &self.files.display_path(&self.directory)))?;
         match &mut self.batch {
             Some(batch) => batch.frames.extend_from_slice(&frame),
             None => self.files.append(&name(&self.directory, self.after, self.writer, None), &frame, &|_| {})?,
         }
-        (self.bytes, self.end) = (self.bytes + frame.len(), End { last, covered_ms });
+        (self.bytes, self.end) = (self.bytes + frame.len(), FileEnd { last, covered_ms });
         if self.bytes >= FILE_BYTES {
             self.flush();
             (self.after, self.bytes) = (last, 0);
@@ -92,7 +96,7 @@ impl Archive {
         Ok(())
     }
 
-    /// Whether it is time for [`Archive::flush`].
+    /// Whether it is time for [`ArchiveWriter::flush`].
     pub(crate) fn is_due(&self) -> bool {
         self.batch.as_ref().is_some_and(|batch| Instant::now() >= batch.due)
     }
@@ -107,10 +111,10 @@ impl Archive {
         (self.after, self.bytes) = (self.end.last, 0);
     }
 
-    pub(crate) fn stored(&self) -> Stored {
+    pub(crate) fn upload_status(&self) -> UploadStatus {
         match &self.batch {
-            Some(batch) => batch.uploads.stored(),
-            None => Stored { covered_ms: self.complete_ms(), ..Stored::default() },
+            Some(batch) => batch.uploads.upload_status(),
+            None => UploadStatus { covered_ms: self.complete_ms(), ..UploadStatus::default() },
         }
     }
 }

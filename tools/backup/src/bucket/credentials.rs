@@ -1,6 +1,8 @@
-//! [`Credentials`]: keeps the current credentials, and decides when to renew them.
+//! [`Credentials`] caches the S3 credentials, and renews them before they expire. A failed renewal never discards valid
+//! credentials.
 //!
-//! The cache in `reqsign`'s signer does not serve a long run: it fails a request when a renewal fails, and never rereads keys without an expiry.
+//! The cache in `reqsign`'s signer does not suit a long-running process: it fails a request when a renewal fails, and
+//! never rereads keys without an expiry.
 
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use reqsign_core::SigningCredential;
 use reqsign_core::time::Timestamp;
 
 /// Temporary credentials are renewed this long before they expire.
-const RENEWED_BEFORE: Duration = Duration::from_secs(300);
+const RENEWAL_MARGIN: Duration = Duration::from_secs(300);
 /// Minimum time between attempts to renew credentials that expire soon.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// `reqsign` signs only with credentials that stay valid for at least this time.
@@ -34,7 +36,7 @@ impl Credentials {
         let usable = self.current.clone().filter(|current| current.is_valid_at(now + SIGNING_MARGIN));
         if let Some(usable) = &usable
             && !self.is_refused
-            && (usable.is_valid_at(now + RENEWED_BEFORE) || now < self.renewed_at + RENEWAL_INTERVAL)
+            && (usable.is_valid_at(now + RENEWAL_MARGIN) || now < self.renewed_at + RENEWAL_INTERVAL)
         {
             return Ok(usable.clone());
         }

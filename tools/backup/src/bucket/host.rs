@@ -1,6 +1,6 @@
 //! Implements the traits through which `reqsign` uses environment variables, files, subprocesses, hashes and HTTP.
 //!
-//! Its traits are asynchronous. These implementations block, so no runtime is needed.
+//! The traits of `reqsign` are asynchronous. These implementations block, so no async runtime is needed.
 
 use std::collections::HashMap;
 use std::env;
@@ -37,8 +37,8 @@ pub(super) fn context(variables: HashMap<String, String>) -> Context {
     Context::new().with_env(env).with_file_read(Host).with_command_execute(Host).with_crypto(Host)
 }
 
-/// Removes a BOM, CRs and comments. In a file of profiles, also stray lines and indentation that nests nothing: `reqsign` would join such lines to
-/// their neighbours.
+/// Strips a BOM, CRs and comments from an AWS configuration file. If the file has profiles, also strips stray lines and
+/// needless indentation, which `reqsign` would parse as continuation lines.
 fn normalize(text: &str) -> String {
     let mut out = String::new();
     // The indentation of a line such as `s3 =`, while its nested settings follow.
@@ -104,7 +104,7 @@ impl HttpSend for Http {
     async fn http_send(&self, request: Request<Bytes>) -> Result<Response<Bytes>> {
         let (head, body) = request.into_parts();
         let answer = self.send(Request::from_parts(head, &body[..]), MESSAGE_BYTES_MAX)?;
-        // Tokens and names of roles become parts of the next request.
+        // Trim whitespace: `reqsign` puts a returned token or role name into its next request.
         Ok(answer.map(|body| Bytes::copy_from_slice(body.trim_ascii())))
     }
 }

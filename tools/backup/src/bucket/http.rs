@@ -1,4 +1,5 @@
-//! [`Http`]: sends one HTTP request, and reads a bounded answer.
+//! [`Http`]: the blocking HTTP client for S3 and the credential services. Every request has a timeout, and every
+//! response a size limit.
 
 use std::io::{self, ErrorKind, Read};
 use std::sync::Arc;
@@ -12,19 +13,19 @@ use ureq::{Agent, Proxy, RequestExt, Timeout};
 use crate::compression::check_size;
 
 /// Maximum number of concurrent background requests, and of idle connections to a host.
-pub(super) const REQUESTS: usize = 8;
+pub(super) const CONCURRENT_REQUESTS_MAX: usize = 8;
 /// Maximum size of an answer that is neither a file nor a listing: an error, or credentials.
 pub(super) const MESSAGE_BYTES_MAX: u64 = 64 << 10;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a single socket read or write.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
+const SOCKET_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time for a request and its answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(600);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// Request timeout for the EC2 and ECS metadata services. It is short, because on other machines no reply ever comes.
-const ROLE_TIMEOUT: Duration = Duration::from_secs(2);
+const METADATA_SERVICE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An HTTP response with its body.
-pub(super) type Answer = Response<Vec<u8>>;
+pub(super) type HttpResponse = Response<Vec<u8>>;
 
 /// A blocking HTTP client with a connection pool. Can be used from several threads.
 #[derive(Clone, Debug)]
@@ -35,7 +36,7 @@ pub(super) struct Http {
 }
 
 /// The CA certificates in a file, or those that this machine trusts.
-fn authorities(file: Option<&str>) -> io::Result<RootCerts> {
+fn root_certificates(file: Option<&str>) -> io::Result<RootCerts> {
     let found = match file {
         Some(path) => rustls_native_certs::load_certs_from_paths(Some(path.as_ref()), None),
         None => rustls_native_certs::load_native_certs(),
@@ -73,27 +74,28 @@ impl Http {
     pub(super) fn new(ca_bundle: Option<&str>) -> io::Result<Http> {
         #[expect(deprecated, reason = "it has no post-quantum key exchange; providers that do take minutes to compile")]
         let provider = Arc::new(ring::default_provider());
-        let tls = TlsConfig::builder().unversioned_rustls_crypto_provider(provider).root_certs(authorities(ca_bundle)?);
+        let tls =
+            TlsConfig::builder().unversioned_rustls_crypto_provider(provider).root_certs(root_certificates(ca_bundle)?);
         let agent = Agent::config_builder()
             .tls_config(tls.build())
             .proxy(None)
             .http_status_as_error(false)
             .max_redirects(0)
-            .max_idle_connections_per_host(REQUESTS)
+            .max_idle_connections_per_host(CONCURRENT_REQUESTS_MAX)
             .user_agent(concat!("dstore/", env!("CARGO_PKG_VERSION")))
             .timeout_connect(Some(CONNECT_TIMEOUT))
-            .timeout_per_read(Some(SILENCE_TIMEOUT))
-            .timeout_per_write(Some(SILENCE_TIMEOUT));
-        Ok(Http { agent: agent.build().new_agent(), timeout: ANSWER_TIMEOUT, uses_proxy: true })
+            .timeout_per_read(Some(SOCKET_TIMEOUT))
+            .timeout_per_write(Some(SOCKET_TIMEOUT));
+        Ok(Http { agent: agent.build().new_agent(), timeout: REQUEST_TIMEOUT, uses_proxy: true })
     }
 
     /// A client for the EC2 or ECS metadata service. It uses no proxy, which would see the credentials or fetch those of its own machine.
-    pub(super) fn for_roles(&self) -> Http {
-        Http { agent: self.agent.clone(), timeout: ROLE_TIMEOUT, uses_proxy: false }
+    pub(super) fn for_metadata_service(&self) -> Http {
+        Http { agent: self.agent.clone(), timeout: METADATA_SERVICE_TIMEOUT, uses_proxy: false }
     }
 
     /// Sends a request once. A successful answer of more than `bytes_max` is [`ErrorKind::FileTooLarge`]; a long error body is truncated.
-    pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<Answer> {
+    pub(super) fn send(&self, request: Request<&[u8]>, bytes_max: u64) -> io::Result<HttpResponse> {
         let proxy = if self.uses_proxy { proxy_for(request.uri()) } else { None };
         let request = request.with_agent(&self.agent).configure().proxy(proxy).timeout_global(Some(self.timeout));
         let (head, body) = request.run().map_err(io_error)?.into_parts();

@@ -10,7 +10,8 @@
 //! | `host` | environment, files and hashes for `reqsign` |
 //! | `http` | sends one request |
 //!
-//! Each request takes a while, so several run at the same time.
+//! Writes and removals run concurrently in the background, to hide S3's latency. They are known to be durable only
+//! after `sync`.
 
 mod credentials;
 mod endpoint;
@@ -29,35 +30,36 @@ use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use self::http::REQUESTS;
-use self::remote::Remote;
+use self::http::CONCURRENT_REQUESTS_MAX;
+use self::remote::S3Client;
 use crate::error::{StoreError, at};
-use crate::files::{Claim, Files, Listed, Use, lock, now_ms, unique};
+use crate::files::{DirEntry, StorageBackend, StoreLock, Use, lock, now_ms, random_id};
 
-/// The directory of claims (leases): one file for each process that adds or removes files. The process renews its claim by rewriting the file.
-const CLAIMS: &str = "claims";
-const CLAIM_INTERVAL: Duration = Duration::from_secs(60);
-/// A claim expires if it is not renewed for this time: its process is assumed to have crashed.
-const CLAIM_MS_MAX: u64 = 10 * 60_000;
+/// The directory of leases: one file for each process that adds or removes files. The process renews its lease by
+/// rewriting the file.
+const LEASES_DIR: &str = "claims";
+const LEASE_RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+/// A lease expires if it is not renewed for this time: its process is assumed to have crashed.
+const LEASE_TTL_MS: u64 = 10 * 60_000;
 
-/// The S3 implementation of `Files`. Writes and removals run in the background, and `sync` waits for them.
+/// The S3 implementation of `StorageBackend`. Writes and removals run in the background, and `sync` waits for them.
 #[derive(Debug)]
 pub(crate) struct Bucket {
-    remote: Arc<Remote>,
-    running: Arc<Running>,
+    remote: Arc<S3Client>,
+    running: Arc<InFlightRequests>,
     /// A cache of file names for `has`, by top-level directory. The first lookup fills it, writes add to it, and `sync` clears it.
     known: Mutex<HashMap<String, HashSet<String>>>,
 }
 
 /// Tracks the background requests in flight.
 #[derive(Debug, Default)]
-struct Running {
-    state: Mutex<State>,
+struct InFlightRequests {
+    state: Mutex<InFlightState>,
     changed: Condvar,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct InFlightState {
     count: usize,
     /// The first failure, until it is returned to a caller.
     failure: Option<StoreError>,
@@ -67,16 +69,16 @@ struct State {
 
 impl Bucket {
     pub(crate) fn new(name: &str, prefix: &str) -> io::Result<Bucket> {
-        let remote = Arc::new(Remote::new(name, prefix).map_err(|error| io::Error::other(format!("{error:#}")))?);
+        let remote = Arc::new(S3Client::new(name, prefix).map_err(|error| io::Error::other(format!("{error:#}")))?);
         Ok(Bucket { remote, running: Arc::default(), known: Mutex::default() })
     }
 
-    /// Runs a request on another thread, as soon as fewer than [`REQUESTS`] run.
+    /// Runs a request on another thread, as soon as fewer than [`CONCURRENT_REQUESTS_MAX`] run.
     fn start(
         &self,
-        request: impl FnOnce(&Remote) -> Result<(), StoreError> + Send + 'static,
+        request: impl FnOnce(&S3Client) -> Result<(), StoreError> + Send + 'static,
     ) -> Result<(), StoreError> {
-        self.running.wait_until_below(REQUESTS)?;
+        self.running.wait_until_below(CONCURRENT_REQUESTS_MAX)?;
         lock(&self.running.state).count += 1;
         let (remote, running) = (self.remote.clone(), self.running.clone());
         thread::spawn(move || {
@@ -91,7 +93,7 @@ impl Bucket {
     }
 }
 
-impl Running {
+impl InFlightRequests {
     /// Waits until fewer than `count` requests are in flight. Fails if any request has failed.
     fn wait_until_below(&self, count: usize) -> Result<(), StoreError> {
         let state = self.changed.wait_while(lock(&self.state), |state| state.count >= count);
@@ -106,9 +108,9 @@ impl Running {
     }
 }
 
-impl Files for Bucket {
-    fn shown(&self, name: &str) -> PathBuf {
-        self.remote.shown(name)
+impl StorageBackend for Bucket {
+    fn display_path(&self, name: &str) -> PathBuf {
+        self.remote.display_path(name)
     }
 
     fn read(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, StoreError> {
@@ -119,7 +121,7 @@ impl Files for Bucket {
         let directory = name.split('/').next().unwrap_or_default();
         let mut known = lock(&self.known);
         if !known.contains_key(directory) {
-            let files = self.list_below(directory)?.into_iter().filter(|file| file.bytes > 0 && !file.is_cold);
+            let files = self.list_recursive(directory)?.into_iter().filter(|file| file.bytes > 0 && !file.is_cold);
             known.insert(directory.to_owned(), files.map(|file| file.name).collect());
         }
         Ok(known[directory].contains(name))
@@ -142,20 +144,20 @@ impl Files for Bucket {
         self.remote.put(name, bytes, warn)
     }
 
-    fn can_grow(&self) -> bool {
+    fn supports_append(&self) -> bool {
         false
     }
 
-    fn list(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
+    fn list(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError> {
         self.remote.list(directory, true)
     }
 
-    fn list_below(&self, directory: &str) -> Result<Vec<Listed>, StoreError> {
+    fn list_recursive(&self, directory: &str) -> Result<Vec<DirEntry>, StoreError> {
         self.remote.list(directory, false)
     }
 
     /// Does nothing: S3 creates an object atomically.
-    fn remove_unfinished(&self) -> Result<(), StoreError> {
+    fn remove_temp_files(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
@@ -164,83 +166,84 @@ impl Files for Bucket {
         self.start(move |remote| remote.delete(&name))
     }
 
-    /// Writes its own claim before it looks at those of others. So of two processes at the same time, at least one sees the other.
-    fn claim(&self, purpose: Use) -> Result<Box<dyn Claim>, StoreError> {
+    /// Writes this process's lease file before listing the others. So if two processes race, at least one sees the
+    /// conflict.
+    fn acquire_lock(&self, purpose: Use) -> Result<Box<dyn StoreLock>, StoreError> {
         let kind = match purpose {
-            // Readers take no claim. Their backup may be removed meanwhile, like any file of a bucket, but that harms no other process.
-            Use::Reads => return Ok(Box::new(Unclaimed)),
+            // Readers take no lease. A concurrent removal may make their read fail, but cannot corrupt the store.
+            Use::Reads => return Ok(Box::new(NoLease)),
             Use::Adds => "adds",
             Use::Removes => "removes",
         };
-        let name = format!("{CLAIMS}/{kind}-{:016x}", unique());
-        let claimed = Claimed::new(self.remote.clone(), self.running.clone(), name.clone())?;
-        let claims = self.list(CLAIMS)?;
+        let name = format!("{LEASES_DIR}/{kind}-{:016x}", random_id());
+        let claimed = BucketLease::new(self.remote.clone(), self.running.clone(), name.clone())?;
+        let claims = self.list(LEASES_DIR)?;
         let now_ms = claims.iter().find(|claim| claim.name == name).map_or(0, |claim| claim.changed_ms);
-        let conflicts = |claim: &Listed| {
-            let is_recent = claim.changed_ms + CLAIM_MS_MAX > now_ms;
-            let excludes = purpose == Use::Removes || claim.last_part().starts_with("removes");
-            claim.name != name && is_recent && excludes
+        let conflicts = |claim: &DirEntry| {
+            let is_unexpired = claim.changed_ms + LEASE_TTL_MS > now_ms;
+            let excludes = purpose == Use::Removes || claim.file_name().starts_with("removes");
+            claim.name != name && is_unexpired && excludes
         };
         if claims.iter().any(conflicts) {
-            return Err(StoreError::InUse { path: self.shown(""), may_be_dead: true });
+            return Err(StoreError::InUse { path: self.display_path(""), may_be_dead: true });
         }
         Ok(Box::new(claimed))
     }
 }
 
 #[derive(Debug)]
-struct Unclaimed;
+struct NoLease;
 
-impl Claim for Unclaimed {}
+impl StoreLock for NoLease {}
 
-/// A claim (lease) on a bucket. A thread renews its file, and removes the file on drop.
+/// A lease on a bucket. A thread renews its file, and removes the file on drop.
 #[derive(Debug)]
-struct Claimed {
-    running: Arc<Running>,
-    /// When the claim was last renewed. [`u64::MAX`] once it has expired.
+struct BucketLease {
+    running: Arc<InFlightRequests>,
+    /// When the lease was last renewed. [`u64::MAX`] once it has expired.
     renewed_ms: Arc<AtomicU64>,
-    /// Tells the thread to end, by being dropped.
-    is_over: Option<Sender<()>>,
+    /// Dropping this sender stops the thread that renews the lease.
+    stop_sender: Option<Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Claimed {
-    fn new(remote: Arc<Remote>, running: Arc<Running>, name: String) -> Result<Claimed, StoreError> {
+impl BucketLease {
+    fn new(remote: Arc<S3Client>, running: Arc<InFlightRequests>, name: String) -> Result<BucketLease, StoreError> {
         let renewed_ms = Arc::new(AtomicU64::new(now_ms()));
         remote.put(&name, &[], &|_| {})?;
-        let ((is_over, over), renewed) = (mpsc::channel(), renewed_ms.clone());
+        let ((stop_sender, over), renewed) = (mpsc::channel(), renewed_ms.clone());
         let thread = thread::spawn(move || {
-            while over.recv_timeout(CLAIM_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+            while over.recv_timeout(LEASE_RENEWAL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let begun_ms = now_ms();
-                if !is_recent(renewed.load(Ordering::Relaxed)) {
+                if !is_unexpired(renewed.load(Ordering::Relaxed)) {
                     renewed.store(u64::MAX, Ordering::Relaxed);
-                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_recent(renewed.load(Ordering::Relaxed)) {
+                } else if remote.put(&name, &[], &|_| {}).is_ok() && is_unexpired(renewed.load(Ordering::Relaxed)) {
                     renewed.store(begun_ms, Ordering::Relaxed);
                 }
             }
-            // If the removal fails, the claim expires after `CLAIM_MS_MAX`.
+            // If the removal fails, the lease expires after `LEASE_TTL_MS`.
             let _ = remote.delete(&name);
         });
-        Ok(Claimed { running, renewed_ms, is_over: Some(is_over), thread: Some(thread) })
+        Ok(BucketLease { running, renewed_ms, stop_sender: Some(stop_sender), thread: Some(thread) })
     }
 }
 
-/// Whether a claim that was renewed at `renewed_ms` has not expired, so that other processes still respect it.
-fn is_recent(renewed_ms: u64) -> bool {
-    renewed_ms.saturating_add(CLAIM_MS_MAX) > now_ms() && renewed_ms != u64::MAX
+/// Whether a lease that was renewed at `renewed_ms` has not expired, so that other processes still respect it.
+fn is_unexpired(renewed_ms: u64) -> bool {
+    renewed_ms.saturating_add(LEASE_TTL_MS) > now_ms() && renewed_ms != u64::MAX
 }
 
-impl Claim for Claimed {
+impl StoreLock for BucketLease {
     fn is_held(&self) -> bool {
-        is_recent(self.renewed_ms.load(Ordering::Relaxed))
+        is_unexpired(self.renewed_ms.load(Ordering::Relaxed))
     }
 }
 
-impl Drop for Claimed {
+impl Drop for BucketLease {
     fn drop(&mut self) {
-        // Requests in flight may remove files, so the claim must outlast them.
+        // Requests in flight may remove files, so the lease must outlast them.
         let _ = self.running.wait_until_below(1);
-        self.is_over = None;
+        self.stop_sender = None;
         if let Some(thread) = self.thread.take() {
             let _ = thread.join(); // it does not panic
         }

@@ -24,7 +24,7 @@ const NOT_FOUND: &str =
     "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or give this machine a role";
 
 /// The result of one credential provider. None if that provider is not configured.
-type Found = anyhow::Result<Option<Credential>>;
+type ProviderResult = anyhow::Result<Option<Credential>>;
 
 /// The chain of AWS credential providers.
 pub(super) struct Providers {
@@ -34,39 +34,45 @@ pub(super) struct Providers {
     region: String,
 }
 
-fn ask(context: &Context, provider: &impl ProvideCredential<Credential = Credential>) -> Found {
+fn query_provider(context: &Context, provider: &impl ProvideCredential<Credential = Credential>) -> ProviderResult {
     let backoff = ExponentialBuilder::new().with_min_delay(Duration::from_millis(100)).with_max_times(2);
     Ok((|| block_on(provider.provide_credential(context))).retry(backoff).when(Error::is_retryable).call()?)
 }
 
 impl Providers {
     pub(super) fn new(context: &Context, http: &Http, region: &str) -> Providers {
-        let [context, local] = [http.clone(), http.for_roles()].map(|http| context.clone().with_http_send(http));
+        let [context, local] =
+            [http.clone(), http.for_metadata_service()].map(|http| context.clone().with_http_send(http));
         Providers { context, local, region: region.to_owned() }
     }
 
     /// Reads or fetches credentials anew.
     pub(super) fn find(&self) -> anyhow::Result<Credential> {
-        let sources =
-            [Self::of_variables, Self::of_chosen_profile, Self::of_web_identity, Self::of_container, Self::of_machine];
+        let sources = [
+            Self::env_credentials,
+            Self::selected_profile_credentials,
+            Self::web_identity_credentials,
+            Self::ecs_credentials,
+            Self::ec2_credentials,
+        ];
         let mut found = sources.iter().find_map(|source| source(self).transpose()).context(NOT_FOUND)??;
         found.session_token.take_if(|token| token.is_empty());
         Ok(found)
     }
 
-    fn of_variables(&self) -> Found {
-        ask(&self.context, &EnvCredentialProvider::new())
+    fn env_credentials(&self) -> ProviderResult {
+        query_provider(&self.context, &EnvCredentialProvider::new())
     }
 
-    fn of_chosen_profile(&self) -> Found {
+    fn selected_profile_credentials(&self) -> ProviderResult {
         let chosen = self.context.env_var("AWS_PROFILE");
         let name = chosen.as_deref().unwrap_or("default");
-        let found = self.of_profile(name, 0).with_context(|| format!("the profile {name}"))?;
+        let found = self.profile_credentials(name, 0).with_context(|| format!("the profile {name}"))?;
         ensure!(found.is_some() || chosen.is_none(), "the file of credentials has no keys for the profile {name}");
         Ok(found)
     }
 
-    fn of_profile(&self, name: &str, depth: usize) -> Found {
+    fn profile_credentials(&self, name: &str, depth: usize) -> ProviderResult {
         ensure!(depth < PROFILES_MAX, "source_profile leads in a circle");
         let profile = block_on(SharedConfig::new().with_profile(name).load(&self.context))?;
         let Some(role) = profile.get("role_arn") else { return self.without_role(&profile) };
@@ -75,31 +81,32 @@ impl Providers {
         }
         let source = match (profile.get("source_profile"), profile.get("credential_source")) {
             (Some(source), _) if source == name => self.without_role(&profile),
-            (Some(source), _) => self.of_profile(source, depth + 1),
-            (None, Some("Environment")) => self.of_variables(),
-            (None, Some("EcsContainer")) => self.of_container(),
-            (None, Some("Ec2InstanceMetadata")) => self.of_machine(),
+            (Some(source), _) => self.profile_credentials(source, depth + 1),
+            (None, Some("Environment")) => self.env_credentials(),
+            (None, Some("EcsContainer")) => self.ecs_credentials(),
+            (None, Some("Ec2InstanceMetadata")) => self.ec2_credentials(),
             (None, Some(other)) => bail!("credential_source {other} is unknown"),
             // Some login tools note the role beside the keys that they have fetched for it.
             (None, None) => return self.without_role(&profile)?.context("role_arn needs a source_profile").map(Some),
         };
-        self.assume(role, &profile, &source?.context("the source of its role has no credentials")?)
+        self.assume_role(role, &profile, &source?.context("the source of its role has no credentials")?)
     }
 
-    fn without_role(&self, profile: &Profile) -> Found {
+    fn without_role(&self, profile: &Profile) -> ProviderResult {
         let name = profile.name();
         if profile.get("aws_access_key_id").is_some_and(|id| !id.is_empty()) {
-            ask(&self.context, &ProfileCredentialProvider::new().with_profile(name))
+            query_provider(&self.context, &ProfileCredentialProvider::new().with_profile(name))
         } else if let Some(command) = profile.get("credential_process") {
-            ask(&self.context, &ProcessCredentialProvider::new().with_command(command)).context("credential_process")
+            query_provider(&self.context, &ProcessCredentialProvider::new().with_command(command))
+                .context("credential_process")
         } else if profile.get("sso_account_id").is_some() {
-            ask(&self.context, &SSOCredentialProvider::new().with_profile(name))
+            query_provider(&self.context, &SSOCredentialProvider::new().with_profile(name))
         } else {
             Ok(None)
         }
     }
 
-    fn assume(&self, role: &str, profile: &Profile, source: &Credential) -> Found {
+    fn assume_role(&self, role: &str, profile: &Profile, source: &Credential) -> ProviderResult {
         let mut keys = StaticCredentialProvider::new(&source.access_key_id, &source.secret_access_key);
         if let Some(token) = &source.session_token {
             keys = keys.with_session_token(token);
@@ -112,24 +119,24 @@ impl Providers {
         if let Some(id) = profile.get("external_id") {
             provider = provider.with_external_id(id.to_owned());
         }
-        ask(&self.context, &provider)
+        query_provider(&self.context, &provider)
     }
 
-    fn of_web_identity(&self) -> Found {
+    fn web_identity_credentials(&self) -> ProviderResult {
         let Some(file) = self.context.env_var("AWS_WEB_IDENTITY_TOKEN_FILE") else { return Ok(None) };
         let role = self.context.env_var("AWS_ROLE_ARN").context("AWS_WEB_IDENTITY_TOKEN_FILE needs AWS_ROLE_ARN")?;
         self.exchange_token(&role, &file, self.context.env_var("AWS_ROLE_SESSION_NAME").as_deref())
     }
 
-    fn exchange_token(&self, role: &str, file: &str, session: Option<&str>) -> Found {
+    fn exchange_token(&self, role: &str, file: &str, session: Option<&str>) -> ProviderResult {
         let provider = AssumeRoleWithWebIdentityCredentialProvider::with_config(role.to_owned(), file.into())
             .with_role_session_name(session.unwrap_or(SESSION_NAME).to_owned())
             .with_region(self.region.clone())
             .with_regional_sts_endpoint();
-        ask(&self.context, &provider).with_context(|| format!("the web identity in {file}"))
+        query_provider(&self.context, &provider).with_context(|| format!("the web identity in {file}"))
     }
 
-    fn of_container(&self) -> Found {
+    fn ecs_credentials(&self) -> ProviderResult {
         // The relative URI takes precedence over the full URI, and the token file over the token, as in Amazon's tools.
         let mut provider = ECSCredentialProvider::new();
         if let Some(path) = self.local.env_var("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI") {
@@ -138,14 +145,14 @@ impl Providers {
         if let Some(file) = self.local.env_var("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE") {
             provider = provider.with_auth_token_file(file);
         }
-        ask(&self.local, &provider).context("the container's role service gave no credentials")
+        query_provider(&self.local, &provider).context("the container's role service gave no credentials")
     }
 
-    fn of_machine(&self) -> Found {
+    fn ec2_credentials(&self) -> ProviderResult {
         let mut provider = IMDSv2CredentialProvider::new();
         if let Some(url) = self.local.env_var("AWS_EC2_METADATA_SERVICE_ENDPOINT") {
             provider = provider.with_endpoint(url.trim_end_matches('/'));
         }
-        ask(&self.local, &provider).context(NOT_FOUND)
+        query_provider(&self.local, &provider).context(NOT_FOUND)
     }
 }

@@ -1,6 +1,6 @@
-//! [`Remote`]: the S3 requests GET, PUT, DELETE and LIST. Each is signed, checked, and retried after transient failures.
+//! [`S3Client`]: the S3 requests GET, PUT, DELETE and LIST. Each is signed, checked, and retried after transient failures.
 //!
-//! A status of 200 proves nothing: the body may be an error, or come from something that is no bucket.
+//! HTTP status 200 alone is never trusted: the body may be an S3 error, or come from a server that is not S3.
 
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -21,20 +21,20 @@ use ureq::http::{Method, Request};
 use super::credentials::Credentials;
 use super::endpoint::{Endpoint, encode};
 use super::host;
-use super::http::{Answer, Http};
+use super::http::{Http, HttpResponse};
 use super::providers::Providers;
-use super::xml::{Listing, PAGE_BYTES_MAX, Page, Refusal};
+use super::xml::{Listing, PAGE_BYTES_MAX, Page, S3Error};
 use crate::error::{StoreError, at};
-use crate::files::{Listed, lock};
-use crate::hash::{digits, hash};
+use crate::files::{DirEntry, lock};
+use crate::hash::{hash, to_hex};
 
-/// Time after which a request is not sent again.
-const RETRIES_FOR: Duration = Duration::from_secs(60);
+/// A failing request is retried for at most this time.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bounds of the exponential backoff. Jitter can double a pause.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
-/// Errors that new credentials may cure.
-const KEY_CODES: [&str; 5] =
+/// The S3 error codes that renewed credentials may fix.
+const CREDENTIAL_ERROR_CODES: [&str; 5] =
     ["ExpiredToken", "InvalidAccessKeyId", "InvalidToken", "SignatureDoesNotMatch", "TokenRefreshRequired"];
 /// Transient errors that have a status of 4xx.
 const TRANSIENT_CODES: [&str; 5] =
@@ -54,7 +54,7 @@ impl Failure {
 }
 
 /// A blocking S3 client for one bucket and prefix. Can be used from several threads.
-pub(super) struct Remote {
+pub(super) struct S3Client {
     http: Http,
     endpoint: Endpoint,
     bucket: String,
@@ -68,21 +68,21 @@ pub(super) struct Remote {
 }
 
 /// Prints only the endpoint: the context holds the environment variables, including the secret key.
-impl std::fmt::Debug for Remote {
+impl std::fmt::Debug for S3Client {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Remote").field("endpoint", &self.endpoint).finish_non_exhaustive()
     }
 }
 
-impl Remote {
-    pub(super) fn new(bucket: &str, prefix: &str) -> anyhow::Result<Remote> {
+impl S3Client {
+    pub(super) fn new(bucket: &str, prefix: &str) -> anyhow::Result<S3Client> {
         let context = host::context(host::variables());
         let endpoint = Endpoint::find(&context, bucket)?;
         let http = Http::new(endpoint.ca_bundle.as_deref())?;
         let attempts = context.env_var("AWS_MAX_ATTEMPTS").map_or(Ok(usize::MAX), |text| text.parse());
         let retries = attempts.context("AWS_MAX_ATTEMPTS")?.saturating_sub(1);
         let backoff = ExponentialBuilder::new().with_min_delay(BACKOFF_MIN).with_max_delay(BACKOFF_MAX);
-        Ok(Remote {
+        Ok(S3Client {
             providers: Providers::new(&context, &http, &endpoint.region),
             http,
             endpoint,
@@ -96,7 +96,7 @@ impl Remote {
     }
 
     /// The `s3://` URL of a file, for messages.
-    pub(super) fn shown(&self, name: &str) -> PathBuf {
+    pub(super) fn display_path(&self, name: &str) -> PathBuf {
         PathBuf::from(format!("s3://{}/{}{name}", self.bucket, self.prefix))
     }
 
@@ -106,7 +106,7 @@ impl Remote {
     }
 
     fn get_once(&self, name: &str, bytes_max: u64) -> Result<Option<Vec<u8>>, Failure> {
-        Ok(found(self.send(Method::GET, &self.url(name), &[], bytes_max))?.map(Answer::into_body))
+        Ok(none_if_missing(self.send(Method::GET, &self.url(name), &[], bytes_max))?.map(HttpResponse::into_body))
     }
 
     /// Writes a file. `warn` is told why an attempt is repeated.
@@ -126,21 +126,21 @@ impl Remote {
         self.retry(("remove", name), &|_| {}, || {
             // The removal must be certain: a surviving manifest would lose its chunks. S3 confirms with 204.
             let is_confirmed = self.send(Method::DELETE, &self.url(name), &[], 0).map(|answer| answer.status() == 204);
-            if found(is_confirmed)? == Some(true) || self.page(name, "")?.lacks(name) {
+            if none_if_missing(is_confirmed)? == Some(true) || self.page(name, "")?.lacks(name) {
                 return Ok(());
             }
             Err(Failure::transient("the service has kept the file"))
         })
     }
 
-    /// The files below a directory. With `is_flat`, its subdirectories stand for the files in them.
-    pub(super) fn list(&self, directory: &str, is_flat: bool) -> Result<Vec<Listed>, StoreError> {
+    /// Lists the files below a directory: recursively, or with `is_flat` only its own files and subdirectories.
+    pub(super) fn list(&self, directory: &str, is_flat: bool) -> Result<Vec<DirEntry>, StoreError> {
         let beginning = if directory.is_empty() { String::new() } else { format!("{directory}/") };
         let delimiter = if is_flat { "delimiter=%2F&" } else { "" };
         let (mut listing, mut query) = (Listing::default(), delimiter.to_owned());
         loop {
             let page = self.retry(("read", directory), &|_| {}, || self.page(&beginning, &query))?;
-            match listing.add(page).map_err(io::Error::other).map_err(at("read", &self.shown(directory)))? {
+            match listing.add(page).map_err(io::Error::other).map_err(at("read", &self.display_path(directory)))? {
                 Some(token) => query = format!("continuation-token={}&{delimiter}", encode(&token)),
                 None => return Ok(listing.finish()),
             }
@@ -166,10 +166,10 @@ impl Remote {
         warn: &dyn Fn(String),
         attempt: impl FnMut() -> Result<T, Failure>,
     ) -> Result<T, StoreError> {
-        let (began, path) = (Instant::now(), self.shown(name));
+        let (began, path) = (Instant::now(), self.display_path(name));
         let result = attempt
             .retry(self.backoff)
-            .when(|failure| failure.is_transient && began.elapsed() < RETRIES_FOR)
+            .when(|failure| failure.is_transient && began.elapsed() < RETRY_TIMEOUT)
             .notify(|failure, _| warn(format!("cannot {verb} {}: {}", path.display(), failure.error)))
             .call();
         result.map_err(|Failure { error, is_transient }| {
@@ -182,7 +182,7 @@ impl Remote {
     }
 
     /// Sends a request once. A missing file is [`ErrorKind::NotFound`].
-    fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<Answer, Failure> {
+    fn send(&self, method: Method, url: &str, body: &[u8], bytes_max: u64) -> Result<HttpResponse, Failure> {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, FileTooLarge, TimedOut, UnexpectedEof};
         let was_reached = self.is_reached.load(Ordering::Relaxed);
         let request = self.sign(method, url, body).map_err(|error| io::Error::other(format!("{error:#}")));
@@ -199,14 +199,14 @@ impl Remote {
             Failure { error, is_transient }
         })?;
         self.is_reached.store(true, Ordering::Relaxed);
-        match Refusal::parse(answer.body()) {
+        match S3Error::parse(answer.body()) {
             None if answer.status().is_success() => Ok(answer),
             refusal => Err(self.failure(&answer, refusal.unwrap_or_default(), was_reached)),
         }
     }
 
     fn sign<'a>(&self, method: Method, url: &str, body: &'a [u8]) -> anyhow::Result<Request<&'a [u8]>> {
-        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", digits(&hash(body)));
+        let mut request = Request::builder().uri(url).header("x-amz-content-sha256", to_hex(&hash(body)));
         if method == Method::PUT {
             // Object Lock demands a checksum. More services support `Content-MD5` than `x-amz-checksum-*`.
             request = request.header("content-md5", base64_encode(&Md5::digest(body)));
@@ -218,8 +218,8 @@ impl Remote {
         Ok(Request::from_parts(head, body))
     }
 
-    fn failure(&self, answer: &Answer, Refusal { code, message }: Refusal, was_reached: bool) -> Failure {
-        let (status, is_about_key) = (answer.status().as_u16(), KEY_CODES.contains(&&code[..]));
+    fn failure(&self, answer: &HttpResponse, S3Error { code, message }: S3Error, was_reached: bool) -> Failure {
+        let (status, is_about_key) = (answer.status().as_u16(), CREDENTIAL_ERROR_CODES.contains(&&code[..]));
         if is_about_key || matches!(status, 401 | 403) {
             lock(&self.credentials).handle_refusal();
         }
@@ -238,7 +238,7 @@ impl Remote {
 }
 
 /// Turns a `NotFound` failure into None.
-fn found<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
+fn none_if_missing<T>(result: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match result {
         Err(failure) if failure.error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some),

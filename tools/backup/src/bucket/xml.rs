@@ -1,4 +1,4 @@
-//! The documents that a bucket sends: a [`Refusal`], and the pages of a [`Listing`].
+//! Parses S3's XML responses: an error ([`S3Error`]), or the pages of a [`Listing`].
 //!
 //! A listing decides what is restored and what is removed. So a malformed or truncated response must never pass for an empty or shorter listing.
 
@@ -8,13 +8,13 @@ use dstore_storage::date::parse_time;
 use roxmltree::{Document, Node, ParsingOptions};
 
 use super::http::MESSAGE_BYTES_MAX;
-use crate::files::{Listed, now_ms};
+use crate::files::{DirEntry, now_ms};
 use crate::hash::hash;
 
 /// Maximum size of a page, which has up to a thousand names of up to 1 KiB.
 pub(super) const PAGE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum number of elements and texts in a document.
-const NODES_MAX: u32 = 200_000;
+const XML_NODES_MAX: u32 = 200_000;
 /// Maximum memory of a listing: about four million files.
 const LISTING_BYTES_MAX: usize = 512 << 20;
 /// Maximum number of pages. Some may be empty, where a bucket has many delete markers.
@@ -25,7 +25,7 @@ const TEXT_CHARS_MAX: usize = 500;
 fn parse(body: &[u8]) -> Option<Document<'_>> {
     // Amazon sends spaces to keep a connection open while it works.
     let text = str::from_utf8(body.trim_ascii()).ok()?;
-    Document::parse_with_options(text, ParsingOptions { nodes_limit: NODES_MAX, ..ParsingOptions::default() }).ok()
+    Document::parse_with_options(text, ParsingOptions { nodes_limit: XML_NODES_MAX, ..ParsingOptions::default() }).ok()
 }
 
 /// The text of an element's child.
@@ -35,27 +35,27 @@ fn text<'a>(element: Node<'a, '_>, name: &str) -> Option<&'a str> {
 
 /// An `<Error>` document. It may come with any status, also with 200.
 #[derive(Debug, Default)]
-pub(super) struct Refusal {
+pub(super) struct S3Error {
     pub(super) code: String,
     pub(super) message: String,
 }
 
-impl Refusal {
+impl S3Error {
     /// Parses an error document; none for any other body. No file of a store is XML, so a file is never mistaken for an error.
-    pub(super) fn parse(body: &[u8]) -> Option<Refusal> {
+    pub(super) fn parse(body: &[u8]) -> Option<S3Error> {
         let document = Some(body).filter(|body| body.len() as u64 <= MESSAGE_BYTES_MAX).and_then(parse)?;
         let root = Some(document.root_element()).filter(|root| root.tag_name().name() == "Error")?;
         let part = |name| {
             text(root, name).unwrap_or_default().chars().filter(|c| !c.is_control()).take(TEXT_CHARS_MAX).collect()
         };
-        Some(Refusal { code: part("Code"), message: part("Message") })
+        Some(S3Error { code: part("Code"), message: part("Message") })
     }
 }
 
 /// One answer to `ListObjectsV2`.
 #[derive(Debug)]
 pub(super) struct Page {
-    files: Vec<Listed>,
+    files: Vec<DirEntry>,
     /// The continuation token.
     next: Option<String>,
 }
@@ -81,7 +81,7 @@ impl Page {
             if name.is_empty() || !is_directory && name.ends_with('/') {
                 continue;
             }
-            files.push(Listed {
+            files.push(DirEntry {
                 name: name.trim_end_matches('/').to_owned(),
                 bytes: text(element, "Size").and_then(|size| size.parse().ok()).unwrap_or(0),
                 is_directory,
@@ -104,7 +104,7 @@ impl Page {
 /// Collects the pages of one listing, with bounds on their number and memory.
 #[derive(Debug, Default)]
 pub(super) struct Listing {
-    files: Vec<Listed>,
+    files: Vec<DirEntry>,
     bytes: usize,
     /// Hashes of the tokens, and of the first file of each page. A repeated hash shows a loop.
     tokens: HashSet<[u8; 32]>,
@@ -120,7 +120,7 @@ impl Listing {
         if repeats || self.tokens.len() > PAGES_MAX {
             return Err("the service's listing does not end");
         }
-        self.bytes += page.files.iter().map(|file| size_of::<Listed>() + file.name.len()).sum::<usize>();
+        self.bytes += page.files.iter().map(|file| size_of::<DirEntry>() + file.name.len()).sum::<usize>();
         if self.bytes > LISTING_BYTES_MAX {
             return Err("the service lists more files than fit into 512 MiB");
         }
@@ -129,7 +129,7 @@ impl Listing {
     }
 
     /// All files, in order.
-    pub(super) fn finish(mut self) -> Vec<Listed> {
+    pub(super) fn finish(mut self) -> Vec<DirEntry> {
         self.files.sort_unstable();
         self.files
     }

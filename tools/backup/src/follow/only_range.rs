@@ -1,4 +1,5 @@
-//! [`Log`]: archives the log of a cluster's only range, up to its first split.
+//! [`SingleRangeArchiver`] archives the Raft log of an unsplit cluster, up to its first split. Entries are appended only at consecutive
+//! indexes.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,42 +11,50 @@ use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::layout::Stamp;
 use dstore_storage::snapshot::Records;
 
-use super::{BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, Watch, time};
-use crate::archive::Archive;
+use super::{ArchiverControl, BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, node_time_ms};
+use crate::archive::ArchiveWriter;
 use crate::dialogue::has_code;
-use crate::files::Files;
-use crate::log_source::{DIVERGED, GONE, LogEnd, NotYet, check_not_recovered, check_not_rewritten, entries, is_answer};
+use crate::files::StorageBackend;
+use crate::log_source::{
+    DIVERGED, GONE, LogEnd, NotYetApplied, check_not_recovered, check_not_rewritten, entries, is_error_reply,
+};
 use crate::manifest::Manifest;
-use crate::point::created_by;
+use crate::point::range_created_by;
 use crate::store::Store;
-use crate::take::{CATCH_UP_WITHIN, SHARDED, Taker};
+use crate::take::{BackupSession, CATCH_UP_TIMEOUT, SHARDED};
 
-/// The archived log of a cluster's only range.
-pub(super) struct Log {
+/// The archived log of an unsplit cluster's range.
+pub(super) struct SingleRangeArchiver {
     range: u64,
-    /// The term of the backup.
+    /// The Raft term at the backup's log index.
     term: u64,
-    /// The last stamp of the last archived entry with effects.
+    /// The highest timestamp in the last non-empty archived entry.
     stamp: u64,
-    /// Whether the cluster is known to have had the last archived entry.
+    /// Whether the cluster's log is known to match the last archived entry.
     is_confirmed: bool,
-    pub(super) archive: Archive,
+    pub(super) archive: ArchiveWriter,
 }
 
-impl Log {
+impl SingleRangeArchiver {
     /// Starts archiving at the log index of a new backup.
-    pub(super) fn begin(files: Arc<dyn Files>, backup: &Manifest) -> anyhow::Result<Log> {
+    pub(super) fn begin(files: Arc<dyn StorageBackend>, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
-        let archive = Archive::new(files, &backup.cluster, range.range, range.index);
-        Ok(Log { range: range.range, term: range.term, stamp: range.stamp, is_confirmed: true, archive })
+        let archive = ArchiveWriter::new(files, &backup.cluster, range.range, range.index);
+        Ok(SingleRangeArchiver {
+            range: range.range,
+            term: range.term,
+            stamp: range.stamp,
+            is_confirmed: true,
+            archive,
+        })
     }
 
     /// Resumes at the end of a backup's archive.
-    pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<Log> {
+    pub(super) fn resume(store: &Store, backup: &Manifest) -> anyhow::Result<SingleRangeArchiver> {
         let range = backup.ranges.first().context("the backup has no range")?;
         let (index, stamp) = store.last_entry((backup, range))?;
-        let archive = Archive::new(store.place().open(false)?, &backup.cluster, range.range, index);
-        Ok(Log { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
+        let archive = ArchiveWriter::new(store.place().open(false)?, &backup.cluster, range.range, index);
+        Ok(SingleRangeArchiver { range: range.range, term: range.term, stamp, is_confirmed: false, archive })
     }
 
     fn end(&self) -> LogEnd {
@@ -53,11 +62,11 @@ impl Log {
     }
 
     /// After a resumption, checks once that the node's log matches the last archived entry.
-    fn confirm(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
+    fn verify_resume_position(&mut self, client: &mut Client, subcommand: &str, end: LogEnd) -> anyhow::Result<()> {
         if !self.is_confirmed {
             let ms = Stamp::from_u64(self.stamp).ms();
-            match check_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_WITHIN) {
-                Err(error) if error.is::<NotYet>() => bail!("{GONE} its log is shorter than the archive"),
+            match check_not_rewritten(client, subcommand, (end, ms..=ms), CATCH_UP_TIMEOUT) {
+                Err(error) if error.is::<NotYetApplied>() => bail!("{GONE} its log is shorter than the archive"),
                 checked => checked?,
             }
             self.is_confirmed = true;
@@ -65,7 +74,8 @@ impl Log {
         Ok(())
     }
 
-    /// Archives the next entries. They cover the time `now_ms` if they reach the stamp `newest`.
+    /// Appends entries to the archive. If they reach the timestamp `newest`, the archive is marked complete up to
+    /// `now_ms`.
     fn add(&mut self, entries: &[u8], (newest, now_ms): (u64, u64)) -> anyhow::Result<()> {
         let (mut last, mut stamp) = (self.archive.last(), self.stamp);
         for (index, payload) in Records::parse(entries).map_err(anyhow::Error::msg)? {
@@ -74,7 +84,7 @@ impl Log {
                 bail!("it sent entry {index} behind entry {last}");
             }
             last = index;
-            // A payload is a version (u8), and the entry's first and last stamp (u64, little-endian).
+            // A payload is a version (u8), and the entry's first and last timestamp (u64, little-endian).
             if let Some(last_stamp) = payload.get(9..17) {
                 stamp = u64::from_le_bytes(last_stamp.try_into()?);
             }
@@ -86,59 +96,65 @@ impl Log {
     }
 }
 
-impl Taker<'_> {
-    /// Archives the log from one node, until the program is stopped. Returns the time that is covered.
-    pub(super) fn follow_at(
+impl BackupSession<'_> {
+    /// Archives the log from one node until a stop is requested. Returns the time up to which all writes are archived.
+    pub(super) fn follow_single_range(
         &mut self,
         client: &mut Client,
-        log: &mut Log,
-        watch: &mut Watch<'_>,
+        log: &mut SingleRangeArchiver,
+        control: &mut ArchiverControl<'_>,
     ) -> anyhow::Result<u64> {
-        let followed = self.follow_whole_range(client, log, watch);
+        let followed = self.follow_whole_range(client, log, control);
         if followed.as_ref().is_err_and(|error| has_code(error, SHARDED))
-            && let Err(error) = self.reach_first_split(client, log, watch)
-            && !is_answer(&error)
+            && let Err(error) = self.archive_until_first_split(client, log, control)
+            && !is_error_reply(&error)
         {
             return Err(error);
         }
         followed
     }
 
-    fn follow_whole_range(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<u64> {
+    fn follow_whole_range(
+        &mut self,
+        client: &mut Client,
+        log: &mut SingleRangeArchiver,
+        control: &mut ArchiverControl<'_>,
+    ) -> anyhow::Result<u64> {
         loop {
             // Read the stop flag first, so that the last round archives every write acknowledged before the stop.
-            let (ends, asked) = (watch.is_over.load(Ordering::Relaxed), Instant::now());
-            // Read the time before the stamp, so that the log up to `stamp` has every write acknowledged until `now_ms`.
-            let now_ms = time(client)?;
+            let (ends, asked) = (control.should_stop.load(Ordering::Relaxed), Instant::now());
+            // Read the time before the timestamp, so that the log up to `stamp` has every write acknowledged until
+            // `now_ms`.
+            let now_ms = node_time_ms(client)?;
             let stamp = client.call_text(&["KV.STAMP"])?.parse()?;
-            log.confirm(client, "LOG", log.end())?;
+            log.verify_resume_position(client, "LOG", log.end())?;
             if log.stamp >= stamp {
-                // A log that a recovery has shortened looks idle.
+                // No new entries may also mean that disaster recovery has truncated the log, so check for that.
                 check_not_recovered(client, log.range, log.term)?;
             }
             loop {
-                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
+                self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, control)?;
                 if log.stamp >= stamp {
                     break;
                 }
                 let end = log.end();
                 let piece = match self.cluster.spool.entries(end).filter(|(last, _)| last.term == log.term) {
                     Some((_, saved)) => check_not_recovered(client, log.range, log.term).map(|()| saved)?,
-                    None => entries(client, "LOG", end, CATCH_UP_WITHIN)?.1,
+                    None => entries(client, "LOG", end, CATCH_UP_TIMEOUT)?.1,
                 };
                 log.add(&piece, (stamp, now_ms))?;
             }
             self.cluster.spool.end_round(asked.elapsed());
             let archive = &mut log.archive;
             let (is_due, idle_ms) = (archive.is_due(), now_ms.saturating_sub(archive.covered_ms()));
-            // A frame without entries says that this time can be restored.
+            // Append an empty frame, to record that the archive is complete up to `now_ms`.
             if idle_ms > 0 && (ends || is_due || idle_ms >= IDLE_FRAME_MS) {
                 archive.append(archive.last(), now_ms, &[])?;
             }
             if is_due {
                 archive.flush();
             }
-            watch.end_round(archive);
+            control.end_round(archive);
             self.progressed = Instant::now();
             if ends {
                 return Ok(now_ms);
@@ -148,18 +164,23 @@ impl Taker<'_> {
     }
 
     /// Archives the entries before the first split. After the split, nodes serve them only through the multi-range subcommand `ENTRIES`.
-    fn reach_first_split(&mut self, client: &mut Client, log: &mut Log, watch: &mut Watch<'_>) -> anyhow::Result<()> {
+    fn archive_until_first_split(
+        &mut self,
+        client: &mut Client,
+        log: &mut SingleRangeArchiver,
+        control: &mut ArchiverControl<'_>,
+    ) -> anyhow::Result<()> {
         loop {
-            self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, watch)?;
+            self.wait_for_uploads(&log.archive, BACKLOG_BYTES_MAX, control)?;
             let end = LogEnd { term: 0, ..log.end() };
-            log.confirm(client, "ENTRIES", end)?;
-            let (term, piece) = entries(client, "ENTRIES", end, CATCH_UP_WITHIN)?;
+            log.verify_resume_position(client, "ENTRIES", end)?;
+            let (term, piece) = entries(client, "ENTRIES", end, CATCH_UP_TIMEOUT)?;
             ensure!(!piece.is_empty(), "it sent no entry");
             ensure!(term / RECOVERY_TERM_LEAP == log.term / RECOVERY_TERM_LEAP, "{DIVERGED} the range was recovered");
             let mut earlier = Vec::new();
             for (index, payload) in Records::parse(&piece).map_err(anyhow::Error::msg)? {
                 let entry = (!payload.is_empty()).then(|| Entry::decode(&piece.slice_ref(payload))).transpose()?;
-                if let Some(split) = entry.filter(|entry| created_by(entry).is_some()) {
+                if let Some(split) = entry.filter(|entry| range_created_by(entry).is_some()) {
                     return log.add(&earlier, (0, split.stamp.ms().saturating_sub(1)));
                 }
                 Records::push(&mut earlier, index, payload);

@@ -1,34 +1,36 @@
-//! [`Resumption`]: continues the archive of an earlier run, in place of a new backup.
+//! [`Resumption`] lets a restarted archiver continue the existing archive, without taking a new backup.
 //!
-//! The files alone say where the archive ends. Whether the nodes still have the log from there shows only when they are asked for it.
+//! The resume position comes only from the archive's files. The nodes may have truncated their logs beyond it, which
+//! shows only when the entries are requested.
 
 use std::sync::atomic::AtomicBool;
 
-use super::only_range::Log;
-use super::points::Points;
-use super::{BACKLOG_BYTES_MAX, CatchUp, Followed, Tail, Watch, follow_from};
-use crate::archive::Archive;
+use super::only_range::SingleRangeArchiver;
+use super::points::MultiRangeState;
+use super::{ArchiverControl, ArchiverState, BACKLOG_BYTES_MAX, CatchUp, Followed, follow_from};
+use crate::archive::ArchiveWriter;
 use crate::dialogue::RETRY_INTERVAL;
-use crate::follow_ranges::Logs;
+use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::manifest::Manifest;
 use crate::reporter::Reporter;
 use crate::store::Store;
-use crate::take::{Cluster, PATIENCE, Progress, Taker};
+use crate::take::{BackupSession, Cluster, PROGRESS_TIMEOUT, Progress};
 
 /// Of the backups after the end of the archive, only this many of the newest are tried. Nodes are unlikely to have the log of older backups.
 const LATER_BACKUPS_MAX: usize = 3;
 
-/// The end of a backup's archive, from which this run goes on.
+/// The position at which a restarted archiver continues the archive of a backup.
 pub struct Resumption {
     backup: Manifest,
-    tail: Tail,
+    tail: ArchiverState,
     /// The gaps that remain if the resumption succeeds.
     gaps: Option<Gaps>,
 }
 
 impl Resumption {
-    /// The names of the backups to try, in order: this cluster's last one with an archive, and then later ones.
+    /// The names of the backups from which to try resuming, in order: the cluster's last backup with an archive, and
+    /// then later backups.
     ///
     /// # Errors
     ///
@@ -38,7 +40,7 @@ impl Resumption {
         cluster: &Cluster<'_>,
         show: &mut dyn FnMut(&Progress<'_>),
     ) -> anyhow::Result<Vec<String>> {
-        let (_, id, _) = Taker::new(cluster, show).persist(PATIENCE, Taker::connect)?;
+        let (_, id, _) = BackupSession::new(cluster, show).retry(PROGRESS_TIMEOUT, BackupSession::connect)?;
         let mut names = Vec::new();
         for found in store.backups_of(&id)?.rev() {
             let (name, backup) = found?;
@@ -53,7 +55,8 @@ impl Resumption {
         Ok(names)
     }
 
-    /// Finds the end of a candidate's archive. During an outage, only the last candidate goes on without a range whose log is gone.
+    /// Finds where the archive of the backup `name` ends. `is_last` says that no later backup is left to try: only then
+    /// does archiving continue during an outage although a range's log is lost.
     ///
     /// # Errors
     ///
@@ -65,15 +68,18 @@ impl Resumption {
         if let Some(Gaps { permanent, trailing, .. }) = &mut gaps {
             permanent.extend(trailing.drain(..).filter(|gap| *gap.backup <= *name));
         }
-        let make_room = |archive: &Archive| {
-            while archive.stored().backlog_bytes > BACKLOG_BYTES_MAX {
+        let make_room = |archive: &ArchiveWriter| {
+            while archive.upload_status().backlog_bytes > BACKLOG_BYTES_MAX {
                 std::thread::sleep(RETRY_INTERVAL);
             }
         };
         let tail = if backup.has_points() {
-            Tail::Ranges(Box::new(Points::resume(Logs::resume(store, &backup, make_room)?, !is_last)))
+            ArchiverState::Ranges(Box::new(MultiRangeState::resume(
+                MultiRangeArchiver::resume(store, &backup, make_room)?,
+                !is_last,
+            )))
         } else {
-            Tail::Range(Log::resume(store, &backup)?)
+            ArchiverState::Range(SingleRangeArchiver::resume(store, &backup)?)
         };
         Ok(Resumption { backup, tail, gaps })
     }
@@ -86,16 +92,16 @@ impl Resumption {
     pub fn follow(
         self,
         cluster: &Cluster<'_>,
-        is_over: &AtomicBool,
+        should_stop: &AtomicBool,
         show: &mut dyn FnMut(&Progress<'_>),
     ) -> anyhow::Result<Followed> {
-        if let Tail::Ranges(points) = &self.tail
+        if let ArchiverState::Ranges(points) = &self.tail
             && let Some(behind) = points.logs.behind()
         {
             show(&Progress::Behind(behind));
         }
         let reporter = Reporter::new(cluster, &self.backup, self.gaps.as_ref());
-        let watch = Watch { is_over, shown_failure: None, reporter, catch_up: CatchUp::Reading };
-        follow_from(Taker::new(cluster, show), self.tail, &self.backup, watch)
+        let control = ArchiverControl { should_stop, shown_failure: None, reporter, catch_up: CatchUp::Reading };
+        follow_from(BackupSession::new(cluster, show), self.tail, &self.backup, control)
     }
 }

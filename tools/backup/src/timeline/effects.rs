@@ -1,4 +1,7 @@
-//! [`EffectReader`]: reads from the operations of log entries what has happened to keys, why, and at which stamp.
+//! [`EffectReader`] turns the storage operations in log entries into changes of Redis keys, each with its cause and
+//! timestamp.
+//!
+//! The writes of a cross-range transaction get the transaction's timestamp, which is the same in all ranges.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
@@ -18,7 +21,8 @@ pub enum Cause {
     Deleted,
     /// The key's TTL has expired, or that of its last field.
     Expired,
-    /// The key's database was full. Below feature level 14, this looks like a deletion.
+    /// The key was evicted from a full database. Below feature level 14, the log does not tell evictions from
+    /// deletions.
     Evicted,
     /// FLUSHDB or FLUSHALL.
     Flushed,
@@ -39,36 +43,40 @@ pub(super) enum Effect<'a> {
         sub: &'a [u8],
         is_removed: bool,
     },
-    /// One range's part of a flush of a database, or of all.
+    /// A FLUSHDB or FLUSHALL has deleted this span of one range. `db` is none for FLUSHALL.
     Flushed {
         span: Range<&'a [u8]>,
         db: Option<u8>,
     },
 }
 
-/// A prepared part of a transaction across ranges.
-struct Prepared {
+/// The writes that a cross-range transaction has prepared in one range.
+struct PreparedWrites {
     stamp: Stamp,
-    /// The records that the part will write or remove. A flush has the start of its span.
+    /// The records that the commit will write, or delete if the value is none. A database flush appears as the start of
+    /// its key span.
     changes: HashMap<Bytes, Option<Bytes>>,
 }
 
-/// Decodes log entries into effects on keys, and tracks prepared transactions. It must start where no writing part is prepared, as at a backup.
+/// Decodes log entries into effects on keys, and tracks prepared transactions. Reading must start where no transaction
+/// has prepared writes, as at a backup.
 #[derive(Default)]
 pub(super) struct EffectReader {
-    prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], Prepared>>,
+    prepared: BTreeMap<RangeId, BTreeMap<[u64; 3], PreparedWrites>>,
 }
 
 impl EffectReader {
-    /// The effects of a range's next entry. Each has the last stamp of the entry, or that of its transaction across ranges.
+    /// The effects of a range's next entry. Each has the last timestamp of the entry, or that of its transaction across
+    /// ranges.
     pub(super) fn of<'a>(&mut self, range: RangeId, entry: &'a Entry) -> anyhow::Result<Vec<(Stamp, Effect<'a>)>> {
         let prepared = self.prepared.entry(range).or_default();
         let records = entry.ops.iter().filter_map(|op| Some((local::decode_transaction(op.key()?)?, op)));
-        // A commit leaves a record, so a deleted record of a prepared part is an abort. Other commands may write its keys in this entry.
+        // A commit keeps the transaction record, so deleting a prepared record means an abort. Handle aborts first:
+        // other commands in this entry may write the same keys.
         for (id, _) in records.clone().filter(|(_, op)| matches!(op, WriteOp::Delete { .. })) {
             prepared.remove(&id);
         }
-        let (causes, mut effects) = (Causes::of(range, entry), Vec::new());
+        let (causes, mut effects) = (RemovalCauses::of(range, entry), Vec::new());
         for (at, op) in entry.ops.iter().enumerate() {
             let Some(effect) = causes.effect(at as u64, op) else { continue };
             let (key, record) = match op {
@@ -78,7 +86,8 @@ impl EffectReader {
                     (&start[..start.len().min(2 - usize::from(causes.flushes_all))], None)
                 }
             };
-            // A later command in the entry of a Finish replaces its operation on the same key.
+            // Compare the value too: a later command in the same entry may have replaced the transaction's write to
+            // this key.
             let part = prepared.values().find(|part| part.changes.get(key).map(Option::as_ref) == Some(record));
             effects.push((part.map_or(entry.last_stamp, |part| part.stamp), effect));
         }
@@ -90,16 +99,16 @@ impl EffectReader {
                 prepared.remove(&id);
             } else {
                 let changes = part.changes.into_iter().map(|change| (change.key, change.record)).collect();
-                prepared.insert(id, Prepared { stamp: Stamp::from_u64(part.assumptions.stamp), changes });
+                prepared.insert(id, PreparedWrites { stamp: Stamp::from_u64(part.assumptions.stamp), changes });
             }
         }
         Ok(effects)
     }
 }
 
-/// What the range-local records of an entry say about its removals.
+/// The evidence in a log entry for why its keys were removed: expiry, eviction or FLUSHALL.
 #[derive(Default)]
-struct Causes<'a> {
+struct RemovalCauses<'a> {
     /// The keys that leave the expiry index with a deadline that has passed.
     expired: HashSet<&'a [u8]>,
     /// The positions of the operations that evict, ascending.
@@ -107,9 +116,9 @@ struct Causes<'a> {
     flushes_all: bool,
 }
 
-impl<'a> Causes<'a> {
-    fn of(range: RangeId, entry: &'a Entry) -> Causes<'a> {
-        let (mut causes, evictions_key) = (Causes::default(), local::evictions_key(range));
+impl<'a> RemovalCauses<'a> {
+    fn of(range: RangeId, entry: &'a Entry) -> RemovalCauses<'a> {
+        let (mut causes, evictions_key) = (RemovalCauses::default(), local::evictions_key(range));
         for op in &entry.ops {
             match op {
                 WriteOp::Delete { key } => {

@@ -1,4 +1,6 @@
-//! [`Store::events`]: the flushes and the bursts of deletions in the archive.
+//! [`Store::events`] searches the archive for mass deletions, so that an operator can find the time of a mistake.
+//!
+//! Gaps in the archive are listed too, since they may hide such a deletion.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +9,14 @@ use dstore_resp::glob_matches;
 use dstore_storage::RangeId;
 use dstore_storage::layout::{Stamp, key};
 
-use super::bursts::{Burst, Bursts};
+use super::bursts::{Burst, BurstDetector};
 use super::effects::{Cause, Effect, EffectReader};
 use super::key_counts::KeyCounts;
-use super::walk::{Period, Step, walk};
+use super::walk::{ArchiveItem, Period, walk};
 use crate::store::Store;
 
 /// At most this many flushes are listed, and as many bursts. The earliest ones are left out.
-const LISTED_MAX: usize = 10_000;
+const LISTED_EVENTS_MAX: usize = 10_000;
 
 /// Which events to list.
 #[derive(Clone, Debug)]
@@ -23,7 +25,7 @@ pub struct EventFilter {
     pub period: Period,
     /// The database to search; none for all.
     pub db: Option<u8>,
-    /// Only the deletions of keys that match this pattern count. Flushes always do.
+    /// A glob pattern that restricts which deleted keys are counted. FLUSHDB and FLUSHALL are listed regardless.
     pub pattern: Option<Vec<u8>>,
     /// Minimum number of deletions in a burst.
     pub keys_min: usize,
@@ -34,14 +36,14 @@ pub struct EventFilter {
 pub enum Event {
     /// FLUSHDB or FLUSHALL.
     Flush {
-        /// The stamp of the flush.
+        /// The timestamp of the flush.
         stamp: Stamp,
         /// The flushed database; none for FLUSHALL.
         db: Option<u8>,
         /// Number of keys removed from the databases that the filter selects.
         keys: u64,
     },
-    /// Many deletions.
+    /// An unusually high rate of deletions under one key prefix.
     Burst(Burst),
     /// The writes of this period are not archived.
     Gap(Period),
@@ -54,18 +56,19 @@ pub struct Events {
     pub listed: Vec<Event>,
     /// The number of earlier events that the list has no room for.
     pub omitted: u64,
-    /// All deletions that pass the filter, in bursts or not.
+    /// The number of deletions that pass the filter, within bursts or not.
     pub deletions: u64,
-    /// The part of the period that the backups span.
+    /// The part of the requested period that the backups and their archives cover.
     pub searched: Period,
 }
 
 /// The state of a search for events.
 #[derive(Default)]
-struct Search {
+struct EventSearch {
     effects: EffectReader,
     key_counts: KeyCounts,
-    /// Removed keys of each flush, by stamp and database. The parts of a flush have the same stamp in all ranges.
+    /// Removed keys of each flush, by timestamp and database. The parts of a flush have the same timestamp in all
+    /// ranges.
     flushes: BTreeMap<(Stamp, Option<u8>), u64>,
     bursts: Vec<Burst>,
     gaps: Vec<Period>,
@@ -80,20 +83,21 @@ impl Store {
     ///
     /// The archive cannot be read, or has nothing of the period.
     pub fn events(&self, filter: &EventFilter, show: &mut dyn FnMut(u64)) -> anyhow::Result<Events> {
-        let (mut search, mut detector) = (Search::default(), Bursts::new(filter.keys_min, 0));
+        let (mut search, mut detector) = (EventSearch::default(), BurstDetector::new(filter.keys_min, 0));
         let searched = walk(self, filter.period, &mut |step| {
             match step {
-                Step::Backup(backup) => {
-                    let ended = std::mem::replace(&mut detector, Bursts::new(filter.keys_min, backup.state_ms()));
+                ArchiveItem::Backup(backup) => {
+                    let ended =
+                        std::mem::replace(&mut detector, BurstDetector::new(filter.keys_min, backup.state_ms()));
                     search.add_bursts(ended.finish(), filter.period);
                     search.effects = EffectReader::default();
                     search.key_counts = KeyCounts::new(backup);
                 }
-                Step::Entry(range, entry) => {
+                ArchiveItem::Entry(range, entry) => {
                     show(entry.stamp.ms());
                     search.read(self, (range, &entry), filter, &mut detector)?;
                 }
-                Step::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
+                ArchiveItem::Gap(gap) => match search.gaps.last_mut().filter(|last| last.to_ms == gap.from_ms) {
                     Some(last) => last.to_ms = gap.to_ms,
                     None => search.gaps.push(gap),
                 },
@@ -101,7 +105,7 @@ impl Store {
             Ok(())
         })?;
         search.add_bursts(detector.finish(), filter.period);
-        let Search { flushes, bursts, gaps, omitted, deletions, .. } = search;
+        let EventSearch { flushes, bursts, gaps, omitted, deletions, .. } = search;
         let mut listed =
             Vec::from_iter(flushes.into_iter().map(|((stamp, db), keys)| Event::Flush { stamp, db, keys }));
         listed.extend(bursts.into_iter().map(Event::Burst).chain(gaps.into_iter().map(Event::Gap)));
@@ -113,13 +117,13 @@ impl Store {
     }
 }
 
-impl Search {
+impl EventSearch {
     fn read(
         &mut self,
         store: &Store,
         (range, entry): (RangeId, &Entry),
         filter: &EventFilter,
-        detector: &mut Bursts,
+        detector: &mut BurstDetector,
     ) -> anyhow::Result<()> {
         let is_wanted = |db: u8| filter.db.is_none_or(|wanted| wanted == db);
         let mut flushed = Vec::new();
@@ -132,7 +136,7 @@ impl Search {
                         self.add_bursts(detector.add(stamp, name.db, &name.key), filter.period);
                     }
                 }
-                // The counts are those before the entry, so a second flush in it must not add them again.
+                // The key counts date from before this entry, so count only the entry's first flush of each database.
                 Effect::Flushed { db, .. }
                     if db.is_none_or(is_wanted) && filter.period.has(stamp.ms()) && !flushed.contains(&db) =>
                 {
@@ -153,7 +157,7 @@ impl Search {
             let sum = self.flushes.entry((stamp, db)).or_default();
             *sum = sum.saturating_add(keys);
         }
-        if self.flushes.len() > LISTED_MAX {
+        if self.flushes.len() > LISTED_EVENTS_MAX {
             self.flushes.pop_first();
             self.omitted += 1;
         }
@@ -162,7 +166,7 @@ impl Search {
     fn add_bursts(&mut self, found: Vec<Burst>, period: Period) {
         self.bursts
             .extend(found.into_iter().filter(|it| it.stamp.ms() <= period.to_ms && period.from_ms <= it.last_ms));
-        self.omitted += self.bursts.drain(..self.bursts.len().saturating_sub(LISTED_MAX)).count() as u64;
+        self.omitted += self.bursts.drain(..self.bursts.len().saturating_sub(LISTED_EVENTS_MAX)).count() as u64;
     }
 }
 
@@ -172,8 +176,8 @@ mod tests {
 
     #[test]
     fn the_latest_flushes_are_kept_and_the_others_counted() {
-        let mut search = Search::default();
-        for ms in 0..LISTED_MAX as u64 + 3 {
+        let mut search = EventSearch::default();
+        for ms in 0..LISTED_EVENTS_MAX as u64 + 3 {
             search.add_flush(Stamp::from_ms(ms), None, 2);
             search.add_flush(Stamp::from_ms(ms), None, 5);
         }

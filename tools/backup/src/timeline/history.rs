@@ -1,15 +1,16 @@
-//! [`Store::history`]: the changes of one key in the archive.
+//! [`Store::history`] reconstructs the changes of one key from backups and the archived log. Garbage collection, which
+//! clients cannot see, is not reported as a change.
 
 use bytes::Bytes;
 use dstore_storage::layout::head::{Head, Kind};
 use dstore_storage::layout::{Generation, Stamp, key};
 
 use super::effects::{Cause, Effect, EffectReader};
-use super::walk::{Period, Step, walk};
+use super::walk::{ArchiveItem, Period, walk};
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The head record of a key.
+/// A key's main record: its metadata, and its value if that is stored inline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyState {
     /// The key's type and expiry times.
@@ -21,11 +22,11 @@ pub struct KeyState {
 /// What one log entry has done to a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyChange {
-    /// The stamp of the change.
+    /// The timestamp of the change.
     pub stamp: Stamp,
-    /// The key before the change.
+    /// The key's state before the change; none if it did not exist.
     pub before: Option<KeyState>,
-    /// The key afterwards.
+    /// The key's state after the change; none if it was removed.
     pub after: Option<KeyState>,
     /// Why the key was removed, if it was. The same entry may have created it again.
     pub removal: Option<Cause>,
@@ -40,7 +41,7 @@ pub struct KeyChange {
 pub enum KeyHistory {
     /// A backup's time, and the key's state in that backup. Comes at the beginning and after a gap.
     Backup(u64, Option<KeyState>),
-    /// A change.
+    /// A log entry has changed the key.
     Change(Box<KeyChange>),
     /// The writes of this period are not archived.
     Gap(Period),
@@ -71,14 +72,14 @@ impl Store {
         let (data_key, mut effects, mut state) = (key::encode(db, name), EffectReader::default(), None);
         walk(self, period, &mut |step| {
             match step {
-                Step::Backup(backup) => {
+                ArchiveItem::Backup(backup) => {
                     effects = EffectReader::default();
                     state = self.state_in(backup, &data_key)?;
                     if period.has(backup.state_ms()) {
                         take(KeyHistory::Backup(backup.state_ms(), state.clone()));
                     }
                 }
-                Step::Entry(range, entry) => {
+                ArchiveItem::Entry(range, entry) => {
                     take(KeyHistory::Progress(entry.stamp.ms()));
                     if let Some(change) = change_of(&data_key, state.as_ref(), &effects.of(range, &entry)?)? {
                         state.clone_from(&change.after);
@@ -87,7 +88,7 @@ impl Store {
                         }
                     }
                 }
-                Step::Gap(gap) => take(KeyHistory::Gap(gap)),
+                ArchiveItem::Gap(gap) => take(KeyHistory::Gap(gap)),
             }
             Ok(())
         })
@@ -126,7 +127,8 @@ fn change_of(
         }
         first.get_or_insert(*stamp);
     }
-    // Garbage collection removes the records of earlier generations, and the pages that a sorted set has detached. No client sees that.
+    // Ignore garbage collection, which no client sees: it removes the sub-records of the key's earlier values, and a
+    // sorted set's detached pages.
     let head = change.after.as_ref().map(|state| state.head).filter(|it| first.is_some() || it.kind != Kind::SortedSet);
     let generation = head.and_then(|head| head.sub_records());
     for (stamp, effect) in effects {

@@ -1,4 +1,4 @@
-//! What has happened to the keys, according to the archive: for `dstore backup events` and `dstore backup history`.
+//! Reconstructs what happened to keys from the archived log, for `dstore backup events` and `dstore backup history`.
 //!
 //! ```text
 //!  walk ──entries──> effects ──┬──> events (with key_counts and bursts)
@@ -6,7 +6,8 @@
 //!                              └──> tail (which reads the archive itself, for `dstore undo`)
 //! ```
 //!
-//! Each result has a *stamp*. The state before that stamp lacks the change, and `dstore undo` can go back to it.
+//! Each reported change has a *stamp*, a hybrid logical clock timestamp. The state just before the stamp lacks the
+//! change, and `dstore undo` can restore that state.
 
 mod bursts;
 mod effects;

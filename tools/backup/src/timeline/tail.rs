@@ -1,4 +1,6 @@
-//! [`Tail`]: follows a growing archive, for the changes after a stamp.
+//! [`Tail`] reads a growing archive, so that `dstore undo` learns which keys clients have changed since a timestamp.
+//!
+//! A change may be delivered twice. Periods that the archive lacks are reported as gaps.
 
 use std::ops::{ControlFlow, Range};
 
@@ -13,7 +15,7 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// A client's change at or after the start stamp of a `Tail`. Keys are in the engine's encoding.
+/// A client's change at or after the start timestamp of a `Tail`. Keys are in the engine's encoding.
 #[derive(Debug)]
 pub enum LaterChange<'a> {
     /// A key, or one of its members, was written.
@@ -26,23 +28,23 @@ pub enum LaterChange<'a> {
 
 type Sink<'a> = dyn FnMut(LaterChange<'_>) -> anyhow::Result<()> + 'a;
 
-/// Reads the changes from a given stamp on, while the archive grows.
+/// Reads the changes from a given timestamp on, while the archive grows.
 #[derive(Debug)]
 pub struct Tail {
     cluster: String,
     start: Stamp,
-    /// The last backup that was looked at.
+    /// The name of the newest backup whose manifest was read.
     last_name: String,
     /// The read cursor: a manifest whose log positions advance with each read.
     position: Option<Manifest>,
     /// The time until which the archive was read, in milliseconds since the Unix epoch.
     pub end_ms: u64,
-    /// The periods after the start stamp that are not archived.
+    /// The periods after the start timestamp that are not archived.
     pub gaps: Vec<Period>,
 }
 
 impl Tail {
-    /// Follows the cluster with this id from a stamp on.
+    /// Creates a reader for the changes of the cluster with id `cluster`, from the timestamp `start` on.
     pub fn new(cluster: &str, start: Stamp) -> Tail {
         Tail {
             cluster: cluster.to_owned(),
@@ -114,7 +116,7 @@ impl Tail {
     }
 }
 
-/// Passes an entry's client changes with stamps from `start` on to `take`. Skips expirations and evictions.
+/// Passes an entry's client changes with timestamps from `start` on to `take`. Skips expirations and evictions.
 fn changes(effects: &[(Stamp, Effect<'_>)], entry: &Entry, start: Stamp, take: &mut Sink<'_>) -> anyhow::Result<()> {
     for (_, effect) in effects.iter().filter(|(stamp, _)| *stamp >= start) {
         match effect {

@@ -12,7 +12,8 @@ use crate::error::StoreError;
 use crate::manifest::Manifest;
 use crate::store::Store;
 
-/// The walk reads this far past the end of its period, because a transaction finishes later than its stamp.
+/// The scan reads this far past the end of its period, because a transaction's commit is logged later than its
+/// timestamp.
 const OVERRUN_MS: u64 = 60_000;
 
 /// A span of time in milliseconds since the Unix epoch, including both ends.
@@ -31,7 +32,7 @@ impl Period {
 }
 
 /// An item that `walk` passes to its callback.
-pub(super) enum Step<'a> {
+pub(super) enum ArchiveItem<'a> {
     /// The next entries continue this backup.
     Backup(&'a Manifest),
     Entry(RangeId, Entry),
@@ -39,11 +40,12 @@ pub(super) enum Step<'a> {
     Gap(Period),
 }
 
-/// Passes the steps of a period to `take`, and some before and after it. Returns the part of the period that the backups span.
+/// Passes the backups, log entries and gaps of `period` to `take`, including some just outside it. Returns the part of
+/// the period that the backups and their archives cover.
 pub(super) fn walk(
     store: &Store,
     period: Period,
-    take: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>,
+    take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<Period> {
     // Manifests are large, so only one is kept at a time.
     let mut backups = Vec::new();
@@ -58,7 +60,7 @@ pub(super) fn walk(
     for (state_ms, name) in &backups[first..] {
         let gap = Period { from_ms: end_ms, to_ms: *state_ms };
         if archive.is_some() && gap.from_ms < gap.to_ms.min(period.to_ms) {
-            take(Step::Gap(gap))?;
+            take(ArchiveItem::Gap(gap))?;
         }
         if *state_ms > period.to_ms {
             return Ok(Period { from_ms, ..period });
@@ -66,7 +68,7 @@ pub(super) fn walk(
         let backup = store.manifest(name)?;
         let own_archive = Some((backup.cluster.clone(), backup.format));
         if archive != own_archive || *state_ms > end_ms {
-            take(Step::Backup(&backup))?;
+            take(ArchiveItem::Backup(&backup))?;
             end_ms = replay(store, &backup, period.to_ms.saturating_add(OVERRUN_MS), take)?.max(*state_ms).max(end_ms);
             archive = own_archive;
         }
@@ -80,11 +82,11 @@ fn replay(
     store: &Store,
     backup: &Manifest,
     until_ms: u64,
-    take: &mut dyn FnMut(Step<'_>) -> anyhow::Result<()>,
+    take: &mut dyn FnMut(ArchiveItem<'_>) -> anyhow::Result<()>,
 ) -> anyhow::Result<u64> {
     if backup.has_points() {
-        let route = store.route_beyond(backup, until_ms)?;
-        store.replay((backup, &route), |range, entry| take(Step::Entry(range, entry)))?;
+        let route = store.plan_replay_past(backup, until_ms)?;
+        store.replay((backup, &route), |range, entry| take(ArchiveItem::Entry(range, entry)))?;
         return Ok(route.complete_ms().unwrap_or(0));
     }
     let range = backup.ranges.first().context("the backup has no range")?;
@@ -93,7 +95,7 @@ fn replay(
         if !payload.is_empty() {
             let entry = Entry::decode(&Bytes::copy_from_slice(payload))?;
             last_ms = entry.last_stamp.ms();
-            take(Step::Entry(RangeId(range.range), entry))?;
+            take(ArchiveItem::Entry(RangeId(range.range), entry))?;
         }
         Ok(ControlFlow::Continue(()))
     });

@@ -1,4 +1,6 @@
-//! The table of a cluster's nodes, and an overall verdict.
+//! Combines the INFO replies of all nodes into a health verdict and a table of nodes.
+//!
+//! Each range is evaluated separately, and the least healthy range decides the cluster's verdict.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -16,26 +18,26 @@ use crate::gaps::ArchiveGaps;
 use crate::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use crate::lasting::Lasting;
 use crate::placement::Placement;
-use crate::quorum::{Quorum, unreached};
-use crate::stalls::{Laggard, STUCK, Stalls};
+use crate::quorum::{Quorum, describe_unreachable};
+use crate::stalls::{LaggingReplica, STUCK, Stalls};
 use crate::survey;
 use crate::upgrade::Upgrade;
 
 /// A healthy node may be this many entries behind.
 const LAG_MAX: u64 = 1000;
 
-/// For how long at most, and at which interval, nodes are asked while they have only problems that may pass.
-const LOOK_MAX: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// The time limit and the interval for polling again while all problems may be transient.
+const POLL_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Nodes still name a failed leader for a while. So if the verdict rests on their word, they are asked again after this time: two
-/// election timeouts, and as long as a silent node counts as heard.
+/// Followers keep reporting a failed leader for a while. So a verdict that relies on indirect reports is checked again
+/// after this delay, which covers two election timeouts and the peers' liveness timeout.
 const CONFIRM_AFTER: Duration = Duration::from_secs(2);
 
 /// The status of a cluster.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ClusterStatus {
-    /// The verdict.
+    /// The cluster's overall health.
     pub verdict: Verdict,
     /// A one-line summary.
     pub summary: String,
@@ -43,16 +45,17 @@ pub struct ClusterStatus {
     pub leader: Option<String>,
     /// The nodes, ordered by id.
     pub nodes: Vec<NodeStatus>,
-    /// Balance, moves and missing copies; none until sharding is allowed.
+    /// The summary of replica placement; none until sharding is enabled.
     pub placement: Option<Placement>,
-    /// The feature level, and whether an upgrade is open; none if no node reports that.
+    /// The cluster's feature level and the state of its rolling upgrade; none if no node reports them.
     pub upgrade: Option<Upgrade>,
-    /// Whether some range is judged by what nodes say of others that cannot be reached.
+    /// Whether the verdict on some range is inferred, because its leader or a majority of its voters could not be
+    /// queried.
     #[serde(skip)]
-    is_hearsay: bool,
+    is_inferred: bool,
     /// The replicas that lag, even if only by one entry.
     #[serde(skip)]
-    laggards: BTreeSet<Laggard>,
+    laggards: BTreeSet<LaggingReplica>,
     /// The ranges without a quorum.
     #[serde(skip)]
     down: BTreeSet<u64>,
@@ -66,7 +69,7 @@ pub enum Verdict {
     Healthy,
     /// A majority works: the cluster is available, but one more failure may stop it.
     Degraded,
-    /// A majority runs but cannot be asked, so the cluster may be available.
+    /// A majority is running but cannot be queried, so the cluster may be available.
     Unknown,
     /// No majority follows one leader: the cluster is unavailable.
     NoQuorum,
@@ -75,31 +78,32 @@ pub enum Verdict {
 /// The status of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NodeStatus {
-    /// Its id.
+    /// The node's id.
     pub node: String,
-    /// The address that was queried, or would have been.
+    /// The address at which the node was queried; its peer address if no client address is known.
     pub address: String,
-    /// Its address for peers; empty if unknown.
+    /// The address at which other nodes reach this node; empty if unknown.
     pub peer_address: String,
-    /// Its role in the ranges that every node holds: `voter`, `learner` or `none`.
+    /// The node's Raft membership in the ranges that every node replicates: `voter`, `learner` or `none`.
     pub part: String,
-    /// The same, but `voter` if it votes in any range. This is what people are shown.
+    /// The membership shown to operators: as `part`, but `voter` if the node votes in any range.
     pub overall_part: String,
-    /// `ok`, or the problem.
+    /// `ok`, or a description of the node's problem.
     pub state: String,
-    /// Number of committed entries that it has not applied.
+    /// The number of committed entries that the node has not applied.
     pub lag: Option<u64>,
-    /// Its answer.
+    /// The node's parsed INFO; none if the query failed.
     pub info: Option<NodeInfo>,
 }
 
 impl NodeStatus {
-    /// The name of its problem, for [`Lasting`].
+    /// The name under which [`Lasting`] tracks the node's problem; none if the node is healthy.
     fn problem(&self) -> Option<String> {
         (self.state != "ok").then(|| format!("node {} {}", self.node, self.state))
     }
 
-    /// Whether its state is more than a passing one. A silent node must show at once, and a stuck one has been watched already.
+    /// Whether the node's state is stable enough to display. An unreachable node is shown at once, and so is a stuck
+    /// replica, which was already observed over time.
     pub fn is_settled(&self, lasting: &Lasting) -> bool {
         self.info.is_none()
             || self.state.starts_with(STUCK)
@@ -108,32 +112,33 @@ impl NodeStatus {
 }
 
 impl ClusterStatus {
-    /// Queries the nodes at `addresses` and all nodes that they name.
+    /// Queries the nodes at `addresses` and every member that they report, and evaluates the cluster's health.
     ///
     /// # Errors
     ///
     /// No node answers.
     pub fn gather(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        let mut status = ClusterStatus::look(addresses, credentials)?;
+        let mut status = ClusterStatus::poll(addresses, credentials)?;
         let (mut unmoved, mut stalls) = (status.laggards.clone(), Stalls::default());
         loop {
             status.note_stalls(Instant::now(), &mut stalls);
             if status.verdict != Verdict::Healthy || unmoved.is_empty() {
                 return Ok(status);
             }
-            std::thread::sleep(LOOK_AGAIN);
-            status = ClusterStatus::look(addresses, credentials)?;
+            std::thread::sleep(POLL_INTERVAL);
+            status = ClusterStatus::poll(addresses, credentials)?;
             unmoved.retain(|laggard| status.laggards.contains(laggard));
         }
     }
 
-    /// Compares a status with the earlier ones that `stalls` has seen. If all else is well, marks the nodes whose replicas get no entries.
+    /// Passes this status to the stall detector. If a replica is stuck in an otherwise healthy cluster, marks its node
+    /// and degrades the verdict.
     pub fn note_stalls(&mut self, now: Instant, stalls: &mut Stalls) {
         let stuck = stalls.stuck(now, &self.laggards);
         if stuck.is_empty() || self.verdict != Verdict::Healthy {
             return;
         }
-        for Laggard { node, range, .. } in &stuck {
+        for LaggingReplica { node, range, .. } in &stuck {
             let place = range.map(|range| format!(" in range {range}")).unwrap_or_default();
             if let Some(status) = self.nodes.iter_mut().find(|status| status.node == *node && status.state == "ok") {
                 status.state = format!("{STUCK}{place}");
@@ -144,23 +149,23 @@ impl ClusterStatus {
         self.summary = format!("degraded: {well} of {all} nodes are well; the cluster serves");
     }
 
-    /// The names of all problems, for [`Lasting`].
+    /// The names of all current problems, under which [`Lasting`] tracks their age.
     pub fn problems(&self) -> Vec<String> {
         self.outages().chain(self.shortages()).chain(self.nodes.iter().filter_map(NodeStatus::problem)).collect()
     }
 
-    /// The names of the problems that are ranges without a quorum.
+    /// One problem name for each range without a quorum.
     pub fn outages(&self) -> impl Iterator<Item = String> {
         self.down.iter().map(|range| format!("range {range} is down"))
     }
 
-    /// The names of the problems that are ranges with too few copies.
+    /// One problem name for each under-replicated range.
     pub fn shortages(&self) -> impl Iterator<Item = String> {
         let short = self.placement.iter().flat_map(|all| all.notable.iter().filter(|it| it.live_copies < all.copies));
         short.map(|short| format!("range {} lacks copies", short.range))
     }
 
-    /// Whether the verdict rests on more than a passing state.
+    /// Whether the verdict is stable: the cluster is healthy, or a problem behind the verdict has persisted.
     pub fn is_settled(&self, lasting: &Lasting) -> bool {
         match self.verdict {
             Verdict::Healthy => true,
@@ -172,54 +177,56 @@ impl ClusterStatus {
         }
     }
 
-    /// The status at one moment, unless that is a passing one.
-    fn look(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
+    /// Queries the cluster's status, and polls again for a few seconds while its problems may be transient.
+    fn poll(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let (begun, mut lasting, mut is_confirmed) = (Instant::now(), Lasting::default(), false);
         loop {
-            let survey = survey::gather(addresses, credentials);
-            if survey.nodes.is_empty() {
-                let why = survey.silent.join("; ");
+            let discovery = survey::gather(addresses, credentials);
+            if discovery.nodes.is_empty() {
+                let why = discovery.seed_errors.join("; ");
                 if ["WRONGPASS", "NOAUTH", "NOPERM"].iter().any(|code| why.contains(code)) {
                     bail!("no node lets this user in: {why}");
                 }
                 bail!("no node answers; name one with --connect HOST:PORT: {why}");
             }
-            let status = judge(&survey.nodes);
+            let status = judge(&discovery.nodes);
             lasting.look(Instant::now(), status.problems());
-            if status.is_hearsay && !std::mem::replace(&mut is_confirmed, true) {
+            if status.is_inferred && !std::mem::replace(&mut is_confirmed, true) {
                 std::thread::sleep(CONFIRM_AFTER);
                 continue;
             }
-            // With cuts, leaders move by themselves, and may have done so between the answers of two nodes.
+            // With several ranges, rebalancing may have moved a leader between the replies of two nodes.
             let may_pass = status.verdict == Verdict::NoQuorum
-                || survey.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
-            if !may_pass || status.is_settled(&lasting) || begun.elapsed() >= LOOK_MAX {
+                || discovery.nodes.iter().all(|asked| asked.answer.as_ref().is_ok_and(|info| !info.ranges.is_empty()));
+            if !may_pass || status.is_settled(&lasting) || begun.elapsed() >= POLL_TIMEOUT {
                 return Ok(status);
             }
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    /// The same for default addresses, which may belong to different clusters: uses the first one that answers.
+    /// As [`Self::gather`], but starts only from the first address that replies. Meant for the default addresses, which
+    /// may belong to different clusters.
     ///
     /// # Errors
     ///
     /// No node answers.
     pub fn gather_from_first(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        match survey::first(addresses, credentials) {
+        match survey::first_reachable(addresses, credentials) {
             Some(first) => ClusterStatus::gather(&[first], credentials),
             None => ClusterStatus::gather(addresses, credentials),
         }
     }
 
-    /// Takes over what is worse among the members of a range.
+    /// Merges one range's status into the cluster's status, keeping the worse verdict and the worse state of each node.
     fn add_range(&mut self, range: u64, other: ClusterStatus) {
         if other.verdict > self.verdict {
             (self.verdict, self.summary) = (other.verdict, format!("{} (range {range})", other.summary));
         }
         self.down.extend((other.verdict == Verdict::NoQuorum).then_some(range));
-        self.is_hearsay |= other.is_hearsay;
-        self.laggards.extend(other.laggards.into_iter().map(|laggard| Laggard { range: Some(range), ..laggard }));
+        self.is_inferred |= other.is_inferred;
+        self.laggards
+            .extend(other.laggards.into_iter().map(|laggard| LaggingReplica { range: Some(range), ..laggard }));
         if range == USER_RANGE.0 {
             self.leader = other.leader;
         }
@@ -232,17 +239,18 @@ impl ClusterStatus {
         }
     }
 
-    /// Notes that the library, or the only range, has no quorum. Nodes do not report on the system range, but it has the same voters.
-    fn note_core_is_down(&mut self, is_cut: bool) {
-        self.down.insert(if is_cut { METADATA_RANGE.0 } else { USER_RANGE.0 });
+    /// Records that the metadata range, or an unsplit cluster's only range, has no quorum. Nodes do not report on the
+    /// system range, but it has the same voters, so its state is inferred.
+    fn record_metadata_outage(&mut self, is_split: bool) {
+        self.down.insert(if is_split { METADATA_RANGE.0 } else { USER_RANGE.0 });
         let voters = || self.nodes.iter().filter(|node| node.part == VOTER);
         if 2 * voters().filter(|node| node.info.is_some()).count() <= voters().count() {
             self.down.insert(SYSTEM_RANGE.0);
         }
     }
 
-    /// Names the ranges without a quorum, and the way out. Empty if there are none.
-    fn outage(&self) -> String {
+    /// Formats the list of ranges without a quorum, with advice on recovery. Empty if all ranges have a quorum.
+    fn outage_text(&self) -> String {
         if self.down.is_empty() {
             return String::new();
         }
@@ -259,13 +267,13 @@ impl ClusterStatus {
         text
     }
 
-    /// Whether a learner stands by while the voters are few or even, as just after a node has joined.
+    /// Whether a learner may soon be promoted: there is one, and the number of voters is even or below three.
     pub fn may_gain_voter(&self) -> bool {
         let count = |part| self.nodes.iter().filter(|node| node.part == part).count();
         count(LEARNER) > 0 && (count(VOTER) < 3 || count(VOTER).is_multiple_of(2))
     }
 
-    /// The upgrade, if it is open or being finalized.
+    /// The rolling upgrade, if one has begun and is not final yet.
     pub fn unfinished_upgrade(&self) -> Option<&Upgrade> {
         self.upgrade.as_ref().filter(|upgrade| upgrade.is_unfinished())
     }
@@ -305,9 +313,9 @@ impl ClusterStatus {
         text.extend(gaps.map(ArchiveGaps::text));
         text.extend(self.placement.as_ref().map(Placement::text));
         let has_shrunk = self.nodes.iter().flat_map(|node| &node.info).any(|info| !info.removed.is_empty());
-        text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::lack_of_nodes));
+        text.extend(self.placement.as_ref().filter(|_| has_shrunk).and_then(Placement::too_few_nodes_note));
         text.extend(self.unfinished_upgrade().map(|upgrade| format!("\n{}\n", upgrade.text())));
-        text += &self.outage();
+        text += &self.outage_text();
         // Writing to a String cannot fail.
         let _ = writeln!(text, "\n{}", self.summary);
         text
@@ -317,28 +325,31 @@ impl ClusterStatus {
 /// Evaluates the answers of a cluster's nodes. The worst range decides the verdict, and the state of each node.
 pub fn judge(asked: &[Asked]) -> ClusterStatus {
     let replicas = Replicas::of(asked);
-    // Every node holds the library, or the only range.
+    // Begin with the range that every node replicates: the metadata range, or an unsplit cluster's only range.
     let core = Vec::from_iter(asked.iter().map(|asked| match replicas.get(METADATA_RANGE.0, &asked.node) {
-        Some(library) => about_replica(asked, Some(library)),
+        Some(metadata) => reply_for_replica(asked, Some(metadata)),
         None => asked.clone(),
     }));
-    let (scene, overview) = (Scene::of(&core), newest_placement(asked));
-    let heard = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
-    let heard = BTreeSet::from_iter(heard.map(|node| node_text(NodeId(node.node))));
-    // Not the nodes' parts: those count only who also votes in the system range, which follows the library a moment later.
+    let (view, overview) = (MembershipView::of(&core), newest_placement(asked));
+    let live_nodes = overview.iter().flat_map(|it| &it.nodes).filter(|node| node.silent_ms.is_none());
+    let live_nodes = BTreeSet::from_iter(live_nodes.map(|node| node_text(NodeId(node.node))));
+    // Use the metadata range's own voters. `Member::part` says `voter` only once a node also votes in the system range,
+    // whose membership changes slightly later.
     let (core_voters, _) = replicas.members(METADATA_RANGE.0, None);
-    let mut status = judge_range(&core, &Scene { voters: &core_voters, ..Scene::of(&core) }, &heard);
+    let mut status =
+        evaluate_range(&core, &MembershipView { voters: &core_voters, ..MembershipView::of(&core) }, &live_nodes);
     for node in &mut status.nodes {
         node.info = asked.iter().find(|asked| asked.node == node.node).and_then(|asked| asked.answer.clone().ok());
     }
     if status.verdict == Verdict::NoQuorum {
-        status.note_core_is_down(replicas.of_range(METADATA_RANGE.0).next().is_some());
+        status.record_metadata_outage(replicas.of_range(METADATA_RANGE.0).next().is_some());
     }
     let placed = BTreeMap::from_iter(overview.iter().flat_map(|it| &it.ranges).map(|range| (range.range, range)));
     if !placed.is_empty() && status.verdict == Verdict::Healthy && status.nodes.iter().any(|node| node.part != VOTER) {
         status.summary += " in the system range";
     }
-    // A node may still have a replica of a range that is gone, and all nodes of another range may be down.
+    // Prefer the placement's list of ranges: a reported replica may belong to a deleted range, and a range whose nodes
+    // are all down has no reported replica.
     let ids = if placed.is_empty() { replicas.ids() } else { placed.keys().copied().collect() };
     for range in ids {
         let (voters, learners) = replicas.members(range, placed.get(&range).copied());
@@ -348,17 +359,21 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
         let is_member =
             |asked: &&Asked| voters.is_empty() || voters.contains(&asked.node) || learners.contains(&asked.node);
         let members = Vec::from_iter(asked.iter().filter(is_member));
-        if range != USER_RANGE.0 && replicas.comes_or_goes(range, &members, placed.get(&range).copied()) {
+        if range != USER_RANGE.0 && replicas.is_being_created_or_removed(range, &members, placed.get(&range).copied()) {
             continue;
         }
         let answers =
-            Vec::from_iter(members.iter().map(|asked| about_replica(asked, replicas.get(range, &asked.node))));
+            Vec::from_iter(members.iter().map(|asked| reply_for_replica(asked, replicas.get(range, &asked.node))));
         status.add_range(
             range,
-            judge_range(&answers, &Scene { best: scene.best, voters: &voters, ..Scene::of(&answers) }, &heard),
+            evaluate_range(
+                &answers,
+                &MembershipView { best: view.best, voters: &voters, ..MembershipView::of(&answers) },
+                &live_nodes,
+            ),
         );
     }
-    status.upgrade = Upgrade::of(&Vec::from_iter(asked.iter().filter(|asked| scene.shows(asked))));
+    status.upgrade = Upgrade::of(&Vec::from_iter(asked.iter().filter(|asked| view.is_listed(asked))));
     status.placement = overview.map(Placement::of);
     if let Some(shortage) = status.placement.as_ref().and_then(Placement::shortage)
         && status.verdict == Verdict::Healthy
@@ -368,11 +383,12 @@ pub fn judge(asked: &[Asked]) -> ClusterStatus {
     status
 }
 
-/// The report of the node that is best informed. One that is cut off takes all others for silent.
+/// Picks the most up-to-date placement report. Ties go to the node that sees the most live peers, since a partitioned
+/// node reports all others as down.
 pub fn newest_placement(asked: &[Asked]) -> Option<&PlacementOverview> {
     asked.iter().flat_map(|asked| &asked.answer).flat_map(|info| &info.placement).max_by_key(|overview| {
-        let heard = overview.nodes.iter().filter(|node| node.silent_ms.is_none()).count();
-        (overview.system_index, heard, overview.ranges.iter().filter(|range| range.leader != 0).count())
+        let live_nodes = overview.nodes.iter().filter(|node| node.silent_ms.is_none()).count();
+        (overview.system_index, live_nodes, overview.ranges.iter().filter(|range| range.leader != 0).count())
     })
 }
 
@@ -402,7 +418,8 @@ impl<'a> Replicas<'a> {
         self.0.get(&range).into_iter().flat_map(BTreeMap::values).copied()
     }
 
-    /// The voters of a range, and the learners that should keep up with them. The target of a move need not.
+    /// Returns a range's voters, and the learners that should be caught up. The learners of a moving range are left
+    /// out, since they may lag.
     fn members(&self, range: u64, placed: Option<&PlacedRange>) -> (Vec<String>, Vec<String>) {
         let names = |nodes: &[u64]| Vec::from_iter(nodes.iter().map(|node| node_text(NodeId(*node))));
         let newest = self.of_range(range).max_by_key(|replica| (replica.commit, replica.role == "leader"));
@@ -414,8 +431,9 @@ impl<'a> Replicas<'a> {
         )
     }
 
-    /// Whether a split is creating a range, or a merge is removing it. Its members do that one after the other.
-    fn comes_or_goes(&self, range: u64, members: &[&Asked], placed: Option<&PlacedRange>) -> bool {
+    /// Whether a split is creating the range, or a merge is removing it. Nodes apply either at different times, so some
+    /// may lack a replica.
+    fn is_being_created_or_removed(&self, range: u64, members: &[&Asked], placed: Option<&PlacedRange>) -> bool {
         let is = |range, state: RangeState| self.of_range(range).any(|replica| replica.state == state.name());
         let is_missing = members.iter().any(|asked| asked.answer.is_ok() && self.get(range, &asked.node).is_none());
         let is_merging =
@@ -426,8 +444,8 @@ impl<'a> Replicas<'a> {
     }
 }
 
-/// A node's answer as if this were its only replica.
-fn about_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
+/// Copies a node's reply, with the top-level Raft fields replaced by those of `replica`.
+fn reply_for_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
     let RangeInfo { role, term, leader, commit, applied, .. } = replica.cloned().unwrap_or_default();
     let answer = asked.answer.as_ref().map_err(Clone::clone).map(|info| NodeInfo {
         node: info.node.clone(),
@@ -445,28 +463,31 @@ fn about_replica(asked: &Asked, replica: Option<&RangeInfo>) -> Asked {
     Asked { node: asked.node.clone(), address: asked.address.clone(), answer }
 }
 
-/// `heard` are the nodes that other nodes hear from.
-fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> ClusterStatus {
-    let nodes: Vec<&Asked> = asked.iter().filter(|asked| scene.shows(asked)).collect();
-    let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| scene.votes(&asked.node)).collect();
-    let (quorum, majority) = (Quorum::of(&voters, heard), voters.len() / 2 + 1);
-    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| scene.status(asked, quorum.leader())).collect();
+/// Evaluates the health of one range. `live_nodes` has the ids of the nodes that are alive according to their peers.
+fn evaluate_range(asked: &[Asked], view: &MembershipView<'_>, live_nodes: &BTreeSet<String>) -> ClusterStatus {
+    let nodes: Vec<&Asked> = asked.iter().filter(|asked| view.is_listed(asked)).collect();
+    let voters: Vec<&Asked> = nodes.iter().copied().filter(|asked| view.is_voter(&asked.node)).collect();
+    let (quorum, majority) = (Quorum::of(&voters, live_nodes), voters.len() / 2 + 1);
+    let nodes: Vec<NodeStatus> = nodes.iter().map(|asked| view.status(asked, quorum.leader())).collect();
 
     let well = nodes.iter().filter(|node| node.state == "ok").count();
     let (all, voting, answering) =
         (nodes.len(), voters.len(), voters.iter().filter(|asked| asked.answer.is_ok()).count());
     let who = if voting == all { "nodes" } else { "voters" };
     let (verdict, summary) = match &quorum {
-        Quorum::Seen(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
-        Quorum::Seen(_) if well == all => {
+        Quorum::Confirmed(_) if well == all && voting == all => (Verdict::Healthy, format!("healthy: {well} of {all}")),
+        Quorum::Confirmed(_) if well == all => {
             (Verdict::Healthy, format!("healthy: {well} of {all}, {voting} of them vote"))
         }
-        Quorum::Seen(_) => (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves")),
-        Quorum::Reported((_, leader)) => {
-            (Verdict::Degraded, format!("degraded: {}; the others say that node {leader} leads", unreached(&voters)))
+        Quorum::Confirmed(_) => {
+            (Verdict::Degraded, format!("degraded: {well} of {all} nodes are well; the cluster serves"))
         }
+        Quorum::Reported((_, leader)) => (
+            Verdict::Degraded,
+            format!("degraded: {}; the others say that node {leader} leads", describe_unreachable(&voters)),
+        ),
         Quorum::Unknown => {
-            (Verdict::Unknown, format!("unknown: {}; a majority runs, and may serve", unreached(&voters)))
+            (Verdict::Unknown, format!("unknown: {}; a majority runs, and may serve", describe_unreachable(&voters)))
         }
         Quorum::Lost if all == 0 => {
             (Verdict::NoQuorum, "no quorum: the range's nodes have not joined, or are unknown".to_owned())
@@ -479,11 +500,13 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> 
             (Verdict::NoQuorum, format!("no quorum: {answering} of {voting} {who} answer, {majority} are needed"))
         }
     };
-    let (leader, is_hearsay) =
+    let (leader, is_inferred) =
         (quorum.leader().map(|(_, node)| node.clone()), matches!(quorum, Quorum::Reported(_) | Quorum::Unknown));
     let lagging = nodes.iter().filter(|node| node.lag.is_some_and(|lag| lag > 0));
     let laggards = lagging
-        .filter_map(|node| Some(Laggard { node: node.node.clone(), range: None, applied: node.info.as_ref()?.applied }))
+        .filter_map(|node| {
+            Some(LaggingReplica { node: node.node.clone(), range: None, applied: node.info.as_ref()?.applied })
+        })
         .collect();
     ClusterStatus {
         verdict,
@@ -492,28 +515,29 @@ fn judge_range(asked: &[Asked], scene: &Scene<'_>, heard: &BTreeSet<String>) -> 
         nodes,
         placement: None,
         upgrade: None,
-        is_hearsay,
+        is_inferred,
         laggards,
         down: BTreeSet::new(),
     }
 }
 
-/// The combined view of all answers.
-struct Scene<'a> {
-    /// The answer with the best knowledge of the members: of the leader with the highest term, or of the node that is furthest ahead.
+/// The membership and commit index of a range, combined from the replies of all nodes.
+struct MembershipView<'a> {
+    /// The most authoritative reply on membership: from the leader with the highest term, or else from the most
+    /// up-to-date node.
     best: Option<&'a NodeInfo>,
     /// Nodes that were removed.
     removed: BTreeSet<&'a str>,
     /// The highest commit index.
     commit: u64,
-    /// The range's voters; if empty, those of the cluster.
+    /// The range's voters. If empty, the voters in the cluster's member list apply.
     voters: &'a [String],
 }
 
-impl<'a> Scene<'a> {
-    fn of(asked: &'a [Asked]) -> Scene<'a> {
+impl<'a> MembershipView<'a> {
+    fn of(asked: &'a [Asked]) -> MembershipView<'a> {
         let answers = || asked.iter().filter_map(|asked| asked.answer.as_ref().ok());
-        Scene {
+        MembershipView {
             best: answers().max_by_key(|info| (info.role == "leader", info.term, info.applied)),
             removed: answers().flat_map(|info| &info.removed).map(String::as_str).collect(),
             commit: answers().map(|info| info.commit).max().unwrap_or(0),
@@ -522,23 +546,27 @@ impl<'a> Scene<'a> {
     }
 
     /// Whether to list a node. Removed nodes are listed only while they still run.
-    fn shows(&self, asked: &Asked) -> bool {
+    fn is_listed(&self, asked: &Asked) -> bool {
         asked.answer.is_ok() || !self.removed.contains(&*asked.node)
     }
 
-    /// A node according to the best answer.
+    /// Looks up a node in the member list of the most authoritative reply.
     fn member(&self, node: &str) -> Option<&Member> {
         self.best?.members.iter().find(|member| member.node == node)
     }
 
-    fn votes(&self, node: &str) -> bool {
-        if self.voters.is_empty() { self.part(node) == VOTER } else { self.voters.iter().any(|voter| voter == node) }
+    fn is_voter(&self, node: &str) -> bool {
+        if self.voters.is_empty() {
+            self.membership(node) == VOTER
+        } else {
+            self.voters.iter().any(|voter| voter == node)
+        }
     }
 
-    fn part(&self, node: &str) -> &str {
+    fn membership(&self, node: &str) -> &str {
         match self.member(node) {
             Some(member) => &member.part,
-            // A single-node cluster that has not written its record yet.
+            // A new single-node cluster has no member list yet; its node is the only voter.
             None if self.best.is_some_and(|best| best.members.is_empty()) => VOTER,
             None => "none",
         }
@@ -547,7 +575,7 @@ impl<'a> Scene<'a> {
     fn status(&self, asked: &Asked, leader: Option<&(u64, String)>) -> NodeStatus {
         let lag = asked.answer.as_ref().ok().map(|info| self.commit.saturating_sub(info.applied));
         let member = self.member(&asked.node);
-        let part = self.part(&asked.node);
+        let part = self.membership(&asked.node);
         let is = |what: fn(&Member) -> bool| member.is_some_and(what);
         let state = match &asked.answer {
             _ if self.removed.contains(&*asked.node) => "removed".to_owned(),

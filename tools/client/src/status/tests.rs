@@ -1,14 +1,14 @@
-//! The verdicts on the answers of nodes.
+//! Tests of the health verdict for given INFO replies.
 
 use super::*;
 use crate::info::tests::text;
 
 /// A node's answer as (role, leader, applied); None if it does not answer.
-type Says = Option<(&'static str, Option<u64>, u64)>;
+type NodeReply = Option<(&'static str, Option<u64>, u64)>;
 
 /// The answers of nodes 1 to 3.
-fn cluster(nodes: [Says; 3]) -> Vec<Asked> {
-    let asked = |(place, node): (usize, Says)| {
+fn cluster(nodes: [NodeReply; 3]) -> Vec<Asked> {
+    let asked = |(place, node): (usize, NodeReply)| {
         let id = place as u64 + 1;
         let answer = match node {
             Some((role, leader, applied)) => Ok(NodeInfo::parse(&text(id, role, leader, applied)).unwrap()),
@@ -19,9 +19,9 @@ fn cluster(nodes: [Says; 3]) -> Vec<Asked> {
     nodes.into_iter().enumerate().map(asked).collect()
 }
 
-const LEADER: Says = Some(("leader", Some(1), 5000));
-const FOLLOWER: Says = Some(("follower", Some(1), 4999));
-const CANDIDATE: Says = Some(("candidate", None, 5000));
+const LEADER: NodeReply = Some(("leader", Some(1), 5000));
+const FOLLOWER: NodeReply = Some(("follower", Some(1), 4999));
+const CANDIDATE: NodeReply = Some(("candidate", None, 5000));
 
 #[test]
 fn three_of_three_are_healthy() {
@@ -115,7 +115,7 @@ fn a_node_whose_disk_is_not_well_is_not_well() {
 }
 
 /// The status when the leader reports `is` as the role of node 3, and `removed` as removed nodes.
-fn with_third(third: Says, is: &str, removed: &str) -> ClusterStatus {
+fn with_third(third: NodeReply, is: &str, removed: &str) -> ClusterStatus {
     let said = text(1, "leader", Some(1), 5000).replace("client=h3:7001", &format!("client=h3:7001{is}"));
     let mut asked = cluster([LEADER, FOLLOWER, third]);
     asked[0].answer = NodeInfo::parse(&format!("{said}raft_removed:{removed}\r\n")).map_err(|error| error.to_string());
@@ -196,9 +196,9 @@ fn a_node_that_cannot_be_reached_does_not_count_against_the_word_of_the_others()
     );
     for nodes in [[LEADER, None, None], [None, FOLLOWER, None], [None, FOLLOWER, CANDIDATE]] {
         let status = judge(&cluster(nodes));
-        assert_eq!((status.verdict, status.is_hearsay), (Verdict::Degraded, true), "{nodes:?}");
+        assert_eq!((status.verdict, status.is_inferred), (Verdict::Degraded, true), "{nodes:?}");
     }
-    // The node that answers may be the one that is cut off.
+    // The only reachable node may itself be partitioned from the others.
     let mut asked = cluster([None, None, CANDIDATE]);
     asked[0].answer = Err("ERR max number of clients reached".to_owned());
     assert_eq!(judge(&asked).verdict, Verdict::NoQuorum);

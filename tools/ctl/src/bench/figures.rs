@@ -1,4 +1,6 @@
-//! What a load came to: percentiles once a second while it runs, and at its end.
+//! Collects and prints a benchmark's throughput, latency percentiles and errors: once a second, and as a final summary.
+//!
+//! Memory stays bounded however long the benchmark runs: latencies go into histograms, and distinct errors are limited.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -7,27 +9,27 @@ use dstore_config::terminal::{aligned, say};
 use dstore_load::{Histogram, NOTHING};
 use indicatif::HumanCount;
 
-/// Interval of the lines.
-const LINE_INTERVAL: Duration = Duration::from_secs(1);
-/// Different errors that are told apart.
+/// The interval between progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum number of distinct error messages. Further ones are counted as "other errors".
 const ERRORS_MAX: usize = 20;
-/// Characters of an error that are kept.
+/// Error messages are truncated to this length.
 const ERROR_CHARS_MAX: usize = 120;
 
-/// The result of a load.
+/// The latencies and errors of a workload over some period.
 #[derive(Debug, Default)]
-pub(crate) struct Figures {
+pub(crate) struct Stats {
     latencies: Histogram,
     during: Duration,
-    /// How often each error came.
+    /// The number of occurrences of each error message.
     pub(super) errors: BTreeMap<String, usize>,
 }
 
-impl Figures {
-    /// Requests per second, percentiles in milliseconds, and errors.
+impl Stats {
+    /// Formats the cells of a table row: requests per second, latency percentiles in milliseconds, and the error count.
     fn cells(&self) -> [String; 6] {
         let rate = self.latencies.total() as f64 / self.during.as_secs_f64().max(0.001);
-        let ms = |part| shown_ms(self.latencies.at(part));
+        let ms = |part| format_ms(self.latencies.at(part));
         let errors = self.errors.values().sum::<usize>() as u64;
         [HumanCount(rate as u64).to_string(), ms(0.5), ms(0.99), ms(0.999), ms(1.0), HumanCount(errors).to_string()]
     }
@@ -41,8 +43,8 @@ impl Figures {
     }
 }
 
-/// Three digits are enough.
-fn shown_ms(ms: f64) -> String {
+/// Formats a latency in milliseconds with about three digits.
+fn format_ms(ms: f64) -> String {
     match ms {
         0.0..10.0 => format!("{ms:.2}"),
         10.0..100.0 => format!("{ms:.1}"),
@@ -50,19 +52,19 @@ fn shown_ms(ms: f64) -> String {
     }
 }
 
-/// The figures of the second that runs, and those of the seconds before.
-pub(crate) struct Live {
+/// The statistics of a running workload: for the current second, and in total.
+pub(crate) struct LiveStats {
     begun: Instant,
     /// When the current second began.
     since: Instant,
-    second: Figures,
-    whole: Figures,
+    second: Stats,
+    whole: Stats,
 }
 
-impl Live {
-    pub(super) fn new(now: Instant) -> Live {
-        say(&line(["", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned)));
-        Live { begun: now, since: now, second: Figures::default(), whole: Figures::default() }
+impl LiveStats {
+    pub(super) fn new(now: Instant) -> LiveStats {
+        say(&format_line(["", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned)));
+        LiveStats { begun: now, since: now, second: Stats::default(), whole: Stats::default() }
     }
 
     pub(super) fn answered(&mut self, took: Duration, requests: usize) {
@@ -74,51 +76,51 @@ impl Live {
     }
 
     /// Prints a line if a second has passed.
-    pub(super) fn look(&mut self, now: Instant) {
-        if now >= self.since + LINE_INTERVAL {
-            self.turn(now);
+    pub(super) fn print_if_due(&mut self, now: Instant) {
+        if now >= self.since + PROGRESS_INTERVAL {
+            self.finish_interval(now);
         }
     }
 
-    /// Prints the current second, unless it has just begun, and adds it to the whole.
-    fn turn(&mut self, now: Instant) {
+    /// Ends the current interval: adds its statistics to the total, and prints them unless the interval was very short.
+    fn finish_interval(&mut self, now: Instant) {
         let mut second = std::mem::take(&mut self.second);
         second.during = now - self.since;
         self.since = now;
-        if second.during >= LINE_INTERVAL / 2 {
+        if second.during >= PROGRESS_INTERVAL / 2 {
             let [rate, p50, p99, p999, max, errors] = second.cells();
             let at = format!("{:.0} s", (now - self.begun).as_secs_f64());
-            say(&line([at, rate, p50, p99, p999, max, errors]));
+            say(&format_line([at, rate, p50, p99, p999, max, errors]));
         }
         self.whole.latencies.merge(&second.latencies);
         second.errors.iter().for_each(|(error, times)| self.whole.add(error, *times));
     }
 
-    pub(super) fn end(mut self, now: Instant) -> Figures {
-        self.turn(now);
-        Figures { during: now - self.begun, ..self.whole }
+    pub(super) fn end(mut self, now: Instant) -> Stats {
+        self.finish_interval(now);
+        Stats { during: now - self.begun, ..self.whole }
     }
 }
 
-/// A line of the running table. Its columns have fixed widths, since later lines are not known.
-fn line(cells: [String; 7]) -> String {
+/// Formats a progress line. Columns have fixed widths, since the values of later lines are not known yet.
+fn format_line(cells: [String; 7]) -> String {
     let [at, rate, p50, p99, p999, max, errors] = cells;
     format!("{at:>7}{rate:>12}{p50:>9}{p99:>9}{p999:>10}{max:>9}{errors:>9}\n")
 }
 
-/// The table of all loads, each with its name, and the errors.
-pub(super) fn summary(results: &[(&str, Figures)]) -> String {
+/// Formats the final table, with one row for each workload, followed by the errors.
+pub(super) fn summary(results: &[(&str, Stats)]) -> String {
     if results.is_empty() {
         return String::new();
     }
     let mut rows = vec![["load", "requests/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms", "errors"].map(str::to_owned)];
-    for (name, figures) in results {
-        let [rate, p50, p99, p999, max, errors] = figures.cells();
+    for (name, stats) in results {
+        let [rate, p50, p99, p999, max, errors] = stats.cells();
         rows.push([(*name).to_owned(), rate, p50, p99, p999, max, errors]);
     }
     let mut text = format!("\n{}", aligned(&rows));
-    for (name, figures) in results {
-        for (error, times) in &figures.errors {
+    for (name, stats) in results {
+        for (error, times) in &stats.errors {
             text += &format!("{name}: {times} times: {error}\n");
         }
     }
@@ -131,28 +133,28 @@ mod tests {
 
     #[test]
     fn errors_are_told_apart_and_bounded() {
-        let mut figures = Figures::default();
+        let mut stats = Stats::default();
         for at in 0..1000 {
-            figures.add(&format!("ERR {at} {}", "x".repeat(1000)), 2);
+            stats.add(&format!("ERR {at} {}", "x".repeat(1000)), 2);
         }
-        figures.add(NOTHING, 1);
-        figures.add("ERR 0 ", 1);
-        assert_eq!(figures.errors.len(), ERRORS_MAX + 1);
-        assert_eq!(figures.errors["other errors"], 2 * 980 + 2);
-        assert!(figures.errors.keys().all(|error| error.len() <= ERROR_CHARS_MAX));
+        stats.add(NOTHING, 1);
+        stats.add("ERR 0 ", 1);
+        assert_eq!(stats.errors.len(), ERRORS_MAX + 1);
+        assert_eq!(stats.errors["other errors"], 2 * 980 + 2);
+        assert!(stats.errors.keys().all(|error| error.len() <= ERROR_CHARS_MAX));
     }
 
     #[test]
     fn the_whole_has_every_second() {
         let now = Instant::now();
-        let mut live = Live::new(now);
+        let mut live = LiveStats::new(now);
         live.answered(Duration::from_millis(1), 300);
-        live.look(now + Duration::from_secs(1));
+        live.print_if_due(now + Duration::from_secs(1));
         live.answered(Duration::from_millis(9), 100);
         live.failed("ERR no", 3);
-        let figures = live.end(now + Duration::from_secs(2));
-        assert_eq!(figures.cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
-        let text = summary(&[("mix", figures)]);
+        let stats = live.end(now + Duration::from_secs(2));
+        assert_eq!(stats.cells(), ["200", "1.00", "9.04", "9.04", "9.04", "3"].map(str::to_owned));
+        let text = summary(&[("mix", stats)]);
         assert!(text.ends_with("mix: 3 times: ERR no\n"), "{text}");
     }
 }

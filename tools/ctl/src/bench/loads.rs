@@ -1,4 +1,6 @@
-//! What the three kinds of load ask for, and the chores before and after them.
+//! Generates the requests of the three benchmark workloads, and of the jobs that preload and delete their keys.
+//!
+//! Every key has the benchmark's own prefix, so no other data is touched.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,18 +14,18 @@ use dstore_resp::encode_request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::figures::{Figures, Live};
+use super::figures::{LiveStats, Stats};
 
-/// Keys that one command removes.
-const REMOVED_TOGETHER: usize = 100;
-/// Time after the end of a load for replies that are still missing.
-const LAST_REPLIES: Duration = Duration::from_secs(5);
-/// A chore gives up after so long without a reply.
-const CHORE_TIMEOUT: Duration = Duration::from_secs(15);
+/// The number of keys in one UNLINK command.
+const UNLINK_BATCH_KEYS: usize = 100;
+/// How long to wait for outstanding replies after a workload ends.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Preloading or deleting keys is abandoned after this time without a reply.
+const KEY_JOB_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A kind of load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Kind {
+pub(crate) enum Workload {
     /// As a cache is used: 19 reads to one write, small values, few keys often
     Cache,
     /// Writes only, each acknowledged before the next
@@ -32,114 +34,124 @@ pub(crate) enum Kind {
     Mix,
 }
 
-impl Kind {
+impl Workload {
     pub(super) fn name(self) -> &'static str {
         match self {
-            Kind::Cache => "cache",
-            Kind::Write => "write",
-            Kind::Mix => "mix",
+            Workload::Cache => "cache",
+            Workload::Write => "write",
+            Workload::Mix => "mix",
         }
     }
 
     pub(super) fn describe(self) -> &'static str {
         match self {
-            Kind::Cache => "GET, and SET once in 20 requests; few keys often, most seldom",
-            Kind::Write => "SET; each connection waits for its reply",
-            Kind::Mix => "GET and SET by halves; each connection sends 16 requests at once",
+            Workload::Cache => "GET, and SET once in 20 requests; few keys often, most seldom",
+            Workload::Write => "SET; each connection waits for its reply",
+            Workload::Mix => "GET and SET by halves; each connection sends 16 requests at once",
         }
     }
 
     pub(super) fn pipeline(self) -> usize {
         match self {
-            Kind::Cache | Kind::Write => 1,
-            Kind::Mix => 16,
+            Workload::Cache | Workload::Write => 1,
+            Workload::Mix => 16,
         }
     }
 
-    pub(super) fn usual_value_bytes(self) -> usize {
+    pub(super) fn default_value_bytes(self) -> usize {
         match self {
-            Kind::Cache | Kind::Write => 100,
-            Kind::Mix => 4096,
+            Workload::Cache | Workload::Write => 100,
+            Workload::Mix => 4096,
         }
     }
 
-    /// One in so many requests is a write.
-    fn write_in(self) -> u64 {
+    /// Returns N such that one request in N is a write.
+    fn requests_per_write(self) -> u64 {
         match self {
-            Kind::Cache => 20,
-            Kind::Write => 1,
-            Kind::Mix => 2,
+            Workload::Cache => 20,
+            Workload::Write => 1,
+            Workload::Mix => 2,
         }
     }
 
-    /// Keys of this load among those that are asked for. Those with larger values are fewer, and all loads share the first ones.
-    fn keys(self, keys: &Keys) -> usize {
+    /// The number of keys that this workload uses, counted from key 0. The mixed workload has larger values, so it uses
+    /// a tenth of the keys.
+    fn keys(self, keys: &KeySet) -> usize {
         match self {
-            Kind::Cache | Kind::Write => keys.count,
-            Kind::Mix => keys.count.div_ceil(10),
+            Workload::Cache | Workload::Write => keys.count,
+            Workload::Mix => keys.count.div_ceil(10),
         }
     }
 }
 
-/// The keys of all loads.
+/// The numbered keys that all workloads share.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys {
-    /// What their names begin with.
+pub(crate) struct KeySet {
+    /// The common prefix of all key names.
     pub(super) prefix: String,
     pub(super) count: usize,
 }
 
-impl Keys {
+impl KeySet {
     fn name(&self, number: usize) -> String {
         format!("{}{number:08}", self.prefix)
     }
 }
 
-/// Bytes that do not compress to nothing.
-fn noise(random: &mut ChaCha8Rng, bytes: usize) -> Vec<u8> {
+/// Generates a value of random printable bytes, so that compression does not distort the results.
+fn random_value(random: &mut ChaCha8Rng, bytes: usize) -> Vec<u8> {
     (0..bytes).map(|_| b' ' + (random.next_u32() % 90) as u8).collect()
 }
 
-/// One load while it runs.
-pub(crate) struct Run {
-    kind: Kind,
-    keys: Keys,
+/// A running workload: generates its requests, and records their latencies.
+pub(crate) struct WorkloadRun {
+    kind: Workload,
+    keys: KeySet,
     zipf: Zipf,
     value: Vec<u8>,
     random: ChaCha8Rng,
     until: Instant,
-    stops: Arc<AtomicBool>,
-    live: Live,
+    stop_flag: Arc<AtomicBool>,
+    live: LiveStats,
 }
 
-impl Run {
+impl WorkloadRun {
     pub(super) fn new(
-        kind: Kind,
-        keys: &Keys,
+        kind: Workload,
+        keys: &KeySet,
         value_bytes: usize,
         during: Duration,
-        stops: Arc<AtomicBool>,
-    ) -> anyhow::Result<Run> {
+        stop_flag: Arc<AtomicBool>,
+    ) -> anyhow::Result<WorkloadRun> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
-        let value = noise(&mut random, value_bytes);
+        let value = random_value(&mut random, value_bytes);
         let zipf = Zipf::new(kind.keys(keys));
         let now = Instant::now();
-        Ok(Run { kind, keys: keys.clone(), zipf, value, random, until: now + during, stops, live: Live::new(now) })
+        Ok(WorkloadRun {
+            kind,
+            keys: keys.clone(),
+            zipf,
+            value,
+            random,
+            until: now + during,
+            stop_flag,
+            live: LiveStats::new(now),
+        })
     }
 
-    /// What the whole run came to.
-    pub(super) fn end(self) -> Figures {
+    /// Ends the run, and returns its total statistics.
+    pub(super) fn end(self) -> Stats {
         self.live.end(Instant::now())
     }
 
     fn request(&mut self, output: &mut Vec<u8>) {
         let draw = self.random.next_u64();
         let number = match self.kind {
-            Kind::Cache => self.zipf.draw(draw),
-            Kind::Write | Kind::Mix => (draw % self.kind.keys(&self.keys) as u64) as usize,
+            Workload::Cache => self.zipf.draw(draw),
+            Workload::Write | Workload::Mix => (draw % self.kind.keys(&self.keys) as u64) as usize,
         };
         let name = self.keys.name(number);
-        if self.random.next_u64().is_multiple_of(self.kind.write_in()) {
+        if self.random.next_u64().is_multiple_of(self.kind.requests_per_write()) {
             encode_request::<&[u8]>(&[b"SET", name.as_bytes(), &self.value], output);
         } else {
             encode_request::<&[u8]>(&[b"GET", name.as_bytes()], output);
@@ -147,9 +159,9 @@ impl Run {
     }
 }
 
-impl Player for Run {
+impl Player for WorkloadRun {
     fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
-        if self.stops.load(Ordering::Relaxed) || Instant::now() >= self.until {
+        if self.stop_flag.load(Ordering::Relaxed) || Instant::now() >= self.until {
             return 0;
         }
         (0..most).for_each(|_| self.request(output));
@@ -172,70 +184,83 @@ impl Player for Run {
 
     fn goes_on(&mut self) -> bool {
         let now = Instant::now();
-        self.live.look(now);
-        // A stop waits for the replies too: a SET that is still under way would outlive the removal of the keys.
-        if self.stops.load(Ordering::Relaxed) {
+        self.live.print_if_due(now);
+        // Wait for outstanding replies even after Ctrl-C: a SET in flight could recreate its key after the cleanup.
+        if self.stop_flag.load(Ordering::Relaxed) {
             self.until = self.until.min(now);
         }
-        now < self.until + LAST_REPLIES
+        now < self.until + DRAIN_TIMEOUT
     }
 }
 
-/// Writes or removes all keys.
-pub(crate) struct Chore {
-    keys: Keys,
+/// A job that preloads or deletes all of the benchmark's keys.
+pub(crate) struct BulkKeyJob {
+    keys: KeySet,
     /// The value to write; none to remove the keys.
     value: Option<Vec<u8>>,
     count: usize,
-    /// The next key.
+    /// The number of the next key to write or delete.
     next: usize,
-    /// Ends it early; none if it must be completed.
-    stops: Option<Arc<AtomicBool>>,
+    /// The flag that cancels the job; none if the job must run to completion.
+    stop_flag: Option<Arc<AtomicBool>>,
     /// When the last reply came.
-    heard: Instant,
-    /// Whether a connection broke, so that some keys may be missing, or left.
-    is_torn: bool,
+    last_reply_at: Instant,
+    /// Whether a connection broke, so that some keys may not have been written or deleted.
+    has_lost_connection: bool,
 }
 
-impl Chore {
-    /// Writes the keys that a load reads.
-    pub(super) fn fill(kind: Kind, keys: &Keys, value_bytes: usize, stops: Arc<AtomicBool>) -> anyhow::Result<Chore> {
+impl BulkKeyJob {
+    /// Creates a job that preloads the keys of a workload.
+    pub(super) fn fill(
+        kind: Workload,
+        keys: &KeySet,
+        value_bytes: usize,
+        stop_flag: Arc<AtomicBool>,
+    ) -> anyhow::Result<BulkKeyJob> {
         let mut random = ChaCha8Rng::from_seed(random::bytes()?);
-        let value = Some(noise(&mut random, value_bytes));
-        Ok(Chore { value, count: kind.keys(keys), stops: Some(stops), ..Chore::remove(keys) })
+        let value = Some(random_value(&mut random, value_bytes));
+        Ok(BulkKeyJob { value, count: kind.keys(keys), stop_flag: Some(stop_flag), ..BulkKeyJob::remove(keys) })
     }
 
-    /// Removes all keys.
-    pub(super) fn remove(keys: &Keys) -> Chore {
+    /// Creates a job that deletes all of the benchmark's keys.
+    pub(super) fn remove(keys: &KeySet) -> BulkKeyJob {
         let (keys, count) = (keys.clone(), keys.count);
-        Chore { keys, value: None, count, next: 0, stops: None, heard: Instant::now(), is_torn: false }
+        BulkKeyJob {
+            keys,
+            value: None,
+            count,
+            next: 0,
+            stop_flag: None,
+            last_reply_at: Instant::now(),
+            has_lost_connection: false,
+        }
     }
 
     fn is_stopped(&self) -> bool {
-        self.stops.as_ref().is_some_and(|stops| stops.load(Ordering::Relaxed))
+        self.stop_flag.as_ref().is_some_and(|stop_flag| stop_flag.load(Ordering::Relaxed))
     }
 
-    /// Whether nothing is left to do. If not, it can be done again from the beginning.
+    /// Whether the job has completed or was cancelled. Otherwise the caller may repeat it from the start.
     pub(super) fn is_done(&self) -> bool {
-        self.is_stopped() || self.next == self.count && !self.is_torn && !self.is_silent()
+        self.is_stopped() || self.next == self.count && !self.has_lost_connection && !self.has_timed_out()
     }
 
-    /// Whether it was stopped with writes whose replies never came.
+    /// Whether the job was cancelled while some of its writes were never acknowledged.
     pub(super) fn is_abandoned(&self) -> bool {
-        self.is_stopped() && self.is_torn
+        self.is_stopped() && self.has_lost_connection
     }
 
-    fn is_silent(&self) -> bool {
-        self.heard.elapsed() > CHORE_TIMEOUT
+    fn has_timed_out(&self) -> bool {
+        self.last_reply_at.elapsed() > KEY_JOB_TIMEOUT
     }
 
-    /// Appends one command, and returns the number of the key behind its last one.
+    /// Appends one SET or UNLINK to `output`, and returns the number of the next key to process.
     fn request(&self, output: &mut Vec<u8>) -> usize {
         if let Some(value) = &self.value {
             encode_request::<&[u8]>(&[b"SET", self.keys.name(self.next).as_bytes(), value], output);
             return self.next + 1;
         }
-        let end = (self.next + REMOVED_TOGETHER).min(self.count);
+        let end = (self.next + UNLINK_BATCH_KEYS).min(self.count);
         let names: Vec<String> = (self.next..end).map(|number| self.keys.name(number)).collect();
         let mut arguments: Vec<&[u8]> = vec![b"UNLINK"];
         arguments.extend(names.iter().map(String::as_bytes));
@@ -244,7 +269,7 @@ impl Chore {
     }
 }
 
-impl Player for Chore {
+impl Player for BulkKeyJob {
     fn ask(&mut self, output: &mut Vec<u8>, most: usize) -> usize {
         let mut asked = 0;
         while asked < most && self.next < self.count && !self.is_stopped() {
@@ -255,7 +280,7 @@ impl Player for Chore {
     }
 
     fn answered(&mut self, _: Duration, _: usize) {
-        self.heard = Instant::now();
+        self.last_reply_at = Instant::now();
     }
 
     fn refused(&mut self, reply: &str) -> anyhow::Result<()> {
@@ -263,12 +288,12 @@ impl Player for Chore {
     }
 
     fn lost(&mut self, _: anyhow::Error, _: usize) -> anyhow::Result<()> {
-        self.is_torn = true;
+        self.has_lost_connection = true;
         Ok(())
     }
 
     fn goes_on(&mut self) -> bool {
-        !self.is_silent()
+        !self.has_timed_out()
     }
 }
 
@@ -278,10 +303,10 @@ mod tests {
 
     #[test]
     fn a_stopped_fill_waits_for_its_replies_and_notices_lost_ones() {
-        let (keys, stops) = (Keys { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
-        let mut fill = Chore::fill(Kind::Cache, &keys, 1, stops.clone()).unwrap();
+        let (keys, stop_flag) = (KeySet { prefix: "k".to_owned(), count: 9 }, Arc::<AtomicBool>::default());
+        let mut fill = BulkKeyJob::fill(Workload::Cache, &keys, 1, stop_flag.clone()).unwrap();
         assert_eq!(fill.ask(&mut Vec::new(), 2), 2);
-        stops.store(true, Ordering::Relaxed);
+        stop_flag.store(true, Ordering::Relaxed);
         assert_eq!(fill.ask(&mut Vec::new(), 2), 0);
         assert!(fill.goes_on() && !fill.is_abandoned());
         fill.lost(anyhow::anyhow!("no reply"), 2).unwrap();
@@ -290,13 +315,13 @@ mod tests {
 
     #[test]
     fn every_key_is_written_and_removed_once() {
-        // Too long to be in a random value.
+        // The prefix is long enough not to occur in a random value by chance.
         const PREFIX: &str = "keys-of-this-test:";
-        let keys = Keys { prefix: PREFIX.to_owned(), count: 1234 };
-        let count = |mut chore: Chore| {
+        let keys = KeySet { prefix: PREFIX.to_owned(), count: 1234 };
+        let count = |mut job: BulkKeyJob| {
             let mut output = Vec::new();
-            while chore.ask(&mut output, 7) > 0 {}
-            assert!(chore.is_done());
+            while job.ask(&mut output, 7) > 0 {}
+            assert!(job.is_done());
             let text = String::from_utf8(output).unwrap();
             let mut names: Vec<String> =
                 text.lines().filter(|line| line.starts_with(PREFIX)).map(str::to_owned).collect();
@@ -304,8 +329,8 @@ mod tests {
             names.dedup();
             (names.len(), text.matches(PREFIX).count())
         };
-        assert_eq!(count(Chore::remove(&keys)), (1234, 1234));
-        assert_eq!(count(Chore::fill(Kind::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
-        assert_eq!(count(Chore::fill(Kind::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
+        assert_eq!(count(BulkKeyJob::remove(&keys)), (1234, 1234));
+        assert_eq!(count(BulkKeyJob::fill(Workload::Cache, &keys, 100, Arc::default()).unwrap()), (1234, 1234));
+        assert_eq!(count(BulkKeyJob::fill(Workload::Mix, &keys, 4096, Arc::default()).unwrap()), (124, 124));
     }
 }

@@ -1,7 +1,7 @@
-//! `dstore bench`: measures a cluster, or a Redis, with three kinds of load.
+//! `dstore bench`: measures the throughput and latency of a cluster, or of a Redis server, under three workloads.
 //!
-//! It writes keys with a prefix of its own and removes them at the end, also after Ctrl-C. [`loads`] defines what is asked,
-//! [`figures`] what is counted and printed; `dstore-load` has the connections.
+//! The benchmark writes only keys with a random prefix, and deletes them at the end, also after Ctrl-C. [`loads`]
+//! generates the requests, [`figures`] records and prints the results, and `dstore-load` drives the connections.
 
 mod figures;
 mod loads;
@@ -21,25 +21,25 @@ use dstore_resp::encode_request;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::figures::{Figures, summary};
-use self::loads::{Chore, Keys, Kind, Run};
+use self::figures::{Stats, summary};
+use self::loads::{BulkKeyJob, KeySet, Workload, WorkloadRun};
 use crate::cluster::command::DEFAULT_NODES;
 
-/// Requests that are sent together while keys are written or removed.
-const CHORE_PIPELINE: usize = 32;
-/// Attempts to write or remove the keys.
-const CHORE_ATTEMPTS: usize = 3;
+/// The pipeline depth for preloading and deleting keys.
+const KEY_JOB_PIPELINE_DEPTH: usize = 32;
+/// Maximum number of attempts to preload or delete the keys.
+const KEY_JOB_ATTEMPTS: usize = 3;
 /// The limit of `--value-bytes`. It bounds memory, since each connection buffers a whole pipeline of values.
 const VALUE_BYTES_MAX: i64 = 64 << 10;
 /// Time for a server to answer a PING.
-const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The arguments of `dstore bench`.
 #[derive(Args)]
 pub struct Bench {
     /// Kind of load [default: all three, one after the other]
     #[arg(long, value_enum)]
-    load: Option<Kind>,
+    load: Option<Workload>,
 
     /// Seconds for each kind
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
@@ -62,85 +62,86 @@ pub struct Bench {
 }
 
 impl Bench {
-    /// Runs the loads, and prints what they came to.
+    /// Runs the workloads, and prints their results.
     ///
     /// # Errors
     ///
     /// No server answers, or it refuses the login.
     pub fn run(self) -> anyhow::Result<ExitCode> {
-        let stops = Arc::new(AtomicBool::new(false));
+        let stop_flag = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             // The second signal ends the process, the first one only the measurement.
-            flag::register_conditional_shutdown(signal, 130, stops.clone())?;
-            flag::register(signal, stops.clone())?;
+            flag::register_conditional_shutdown(signal, 130, stop_flag.clone())?;
+            flag::register(signal, stop_flag.clone())?;
         }
         let target = self.target()?;
         let keys =
-            Keys { prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32), count: self.keys as usize };
+            KeySet { prefix: format!("dstore-bench:{:08x}:", random::nonzero_u64()? >> 32), count: self.keys as usize };
         say(&format!(
             "{} connections to {}; the keys begin with {} and are removed at the end\n",
             self.connections,
             target.addresses.join(", "),
             keys.prefix
         ));
-        let kinds = self.load.map_or_else(|| Kind::value_variants().to_vec(), |kind| vec![kind]);
+        let kinds = self.load.map_or_else(|| Workload::value_variants().to_vec(), |kind| vec![kind]);
         let mut results = Vec::new();
         let outcome = kinds.iter().try_for_each(|kind| {
-            let result = self.measure(*kind, &target, &keys, &stops);
-            result.map(|figures| results.extend(figures.map(|figures| (kind.name(), figures))))
+            let result = self.measure(*kind, &target, &keys, &stop_flag);
+            result.map(|stats| results.extend(stats.map(|stats| (kind.name(), stats))))
         });
-        // Also after an error or Ctrl-C.
-        let removed = self.chore(&target, || Ok(Chore::remove(&keys)));
+        // Delete the benchmark's keys even after an error or Ctrl-C.
+        let removed = self.run_key_job(&target, || Ok(BulkKeyJob::remove(&keys)));
         outcome?;
         removed.with_context(|| format!("keys that begin with {} may be left", keys.prefix))?;
         say(&summary(&results));
-        let is_clean = results.iter().all(|(_, figures)| figures.errors.is_empty());
+        let is_clean = results.iter().all(|(_, stats)| stats.errors.is_empty());
         Ok(if is_clean { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Writes the keys, and runs one kind of load. `None` if the user stops it before it begins.
+    /// Preloads the keys, and runs one workload. Returns `None` if the user interrupts before the measurement begins.
     fn measure(
         &self,
-        kind: Kind,
+        kind: Workload,
         target: &Target,
-        keys: &Keys,
-        stops: &Arc<AtomicBool>,
-    ) -> anyhow::Result<Option<Figures>> {
-        if stops.load(Ordering::Relaxed) {
+        keys: &KeySet,
+        stop_flag: &Arc<AtomicBool>,
+    ) -> anyhow::Result<Option<Stats>> {
+        if stop_flag.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let value_bytes = self.value_bytes.map_or(kind.usual_value_bytes(), |bytes| bytes as usize);
+        let value_bytes = self.value_bytes.map_or(kind.default_value_bytes(), |bytes| bytes as usize);
         say(&format!("\n{}: {}; values of {value_bytes} bytes\n", kind.name(), kind.describe()));
-        self.chore(target, || Chore::fill(kind, keys, value_bytes, stops.clone()))?;
-        if stops.load(Ordering::Relaxed) {
+        self.run_key_job(target, || BulkKeyJob::fill(kind, keys, value_bytes, stop_flag.clone()))?;
+        if stop_flag.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        let mut run = Run::new(kind, keys, value_bytes, Duration::from_secs(self.seconds), stops.clone())?;
+        let mut run = WorkloadRun::new(kind, keys, value_bytes, Duration::from_secs(self.seconds), stop_flag.clone())?;
         drive(target, self.connections.into(), kind.pipeline(), &mut run)?;
         Ok(Some(run.end()))
     }
 
-    /// Does a chore, and does it again if connections broke meanwhile.
-    fn chore(&self, target: &Target, new: impl Fn() -> anyhow::Result<Chore>) -> anyhow::Result<()> {
-        for _ in 0..CHORE_ATTEMPTS {
-            let mut chore = new()?;
-            drive(target, self.connections.into(), CHORE_PIPELINE, &mut chore)?;
-            if chore.is_abandoned() {
+    /// Runs a job that preloads or deletes keys, and repeats the job if a connection broke.
+    fn run_key_job(&self, target: &Target, new: impl Fn() -> anyhow::Result<BulkKeyJob>) -> anyhow::Result<()> {
+        for _ in 0..KEY_JOB_ATTEMPTS {
+            let mut job = new()?;
+            drive(target, self.connections.into(), KEY_JOB_PIPELINE_DEPTH, &mut job)?;
+            if job.is_abandoned() {
                 bail!("some writes got no reply, so their keys may be left");
             }
-            if chore.is_done() {
+            if job.is_done() {
                 return Ok(());
             }
         }
         bail!("the servers do not answer")
     }
 
-    /// The servers that answer.
+    /// Pings the configured servers, and returns the reachable ones. Without `--connect`, picks the first default
+    /// address that replies.
     fn target(&self) -> anyhow::Result<Target> {
         let (nodes, Credentials { login, tls, .. }) = self.connect.resolve()?;
         let dial = dialer(tls.clone());
-        let look = |address: &str| {
-            let mut client = dial(address, ANSWER_WITHIN)?;
+        let ping = |address: &str| {
+            let mut client = dial(address, REPLY_TIMEOUT)?;
             client.log_in(&login)?;
             client.call(&["PING"])
         };
@@ -152,7 +153,7 @@ impl Bench {
         };
         let mut addresses = Vec::new();
         for address in named {
-            match look(address) {
+            match ping(address) {
                 Ok(_) => addresses.push(address.to_owned()),
                 Err(error) if format!("{error:#}").starts_with("NOAUTH") => {
                     bail!("{address} wants a password: give --password-file FILE")

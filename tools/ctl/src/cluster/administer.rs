@@ -1,7 +1,9 @@
-//! Operator commands for a cluster: with a user's rights, or with the cluster's secret over the protocol between nodes.
+//! Sends administrative requests to a cluster: over RESP as an ACL user, or over the peer protocol with the cluster's
+//! secret.
 //!
-//! Any node can be asked; it names the node that is responsible. Most changes continue by themselves once they have
-//! begun, and are polled until they are done. In the meantime nodes may stop answering, including the one being removed.
+//! Any node accepts a request, and forwards or redirects it to the responsible leader. Most changes continue in the
+//! cluster once they have begun, and the client polls until they are done. Polling must survive nodes that stop
+//! replying, including a node that is being removed.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -21,21 +23,21 @@ use dstore_node::{
 };
 use dstore_rpc::Secrets;
 
-use super::drain::Drain;
+use super::drain::DrainProgress;
 use super::relay;
 
-/// A node as given by the user.
+/// A node as identified on the command line: by id, id prefix or address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct NodeName {
-    /// Its full id, or 0.
+    /// The node's full id; 0 if the user gave an id prefix or an address.
     id: u64,
-    /// If `id` is 0: the start of its id, or its address in all possible forms.
+    /// If `id` is 0: the id prefix, or the address as typed and as resolved by DNS.
     names: Vec<String>,
 }
 
 impl NodeName {
-    /// Its id, or else its other names.
-    fn texts(&self) -> Vec<String> {
+    /// The strings that identify the node in a request: its full id, or else its id prefix or addresses.
+    fn identifiers(&self) -> Vec<String> {
         if self.id == 0 { self.names.clone() } else { vec![format!("{:016x}", self.id)] }
     }
 }
@@ -54,7 +56,8 @@ impl FromStr for NodeName {
             let address: PeerAddress = text.parse().map_err(|_| {
                 format!("`{text}` names no node: give its id, the beginning of that, or one of its addresses")
             })?;
-            // The cluster may know the node by its numeric address. If the name cannot be resolved here, the cluster may still know it.
+            // The cluster may know the node by its IP address. A DNS failure is ignored, since the cluster may know the
+            // host name.
             names.extend(address.look_up().unwrap_or_default().iter().map(ToString::to_string));
         }
         Ok(NodeName { id: 0, names })
@@ -62,76 +65,83 @@ impl FromStr for NodeName {
 }
 
 /// Interval between polls of an operation in progress.
-const ASK_AGAIN: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Rounds without any answer before an operation in progress is given up. A new leader is elected within seconds.
-const SILENT_ROUNDS_MAX: usize = 50;
+/// Maximum number of consecutive failed polls of a running operation. A new leader is elected within seconds.
+const FAILED_POLLS_MAX: usize = 50;
 
-/// Rounds to wait for a new leader if the reported one does not answer.
+/// Maximum number of retries while the reported leader is unreachable and a new one may be elected.
 const ELECTION_ROUNDS_MAX: usize = 50;
 
-/// How long a comparison waits for a range to have a leader. Other requests wait twice as long for the system range.
-const LEADERLESS_MAX: Duration = Duration::from_secs(15);
+/// How long a consistency check waits for a range to have a leader. Other requests wait twice as long for the system
+/// range's leader.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a finalization is awaited. Each node only writes one small file.
-const FINALIZATION_MAX: Duration = Duration::from_secs(60);
+/// How long to wait for an upgrade to be finalized. Each node only writes one small file.
+const FINALIZATION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of redirections in a row.
-const HOPS_MAX: usize = 4;
+const REDIRECTS_MAX: usize = 4;
 
-/// The objections that an operator overrules in the removal of a node.
+/// The safety checks that an operator overrides when removing a node.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Consent {
-    /// None.
+pub(crate) enum RemovalOverride {
+    /// All safety checks apply.
     Nothing,
-    /// That the data has fewer copies afterwards.
+    /// `--yes`: allows the removal to leave ranges with fewer replicas.
     FewerCopies,
-    /// That too, and that the remaining nodes seem to lose their quorum.
+    /// `--force`: allows fewer replicas, and also an apparent loss of quorum.
     Force,
 }
 
-/// No node answered.
-struct Unanswered {
+/// The failure of a request that was tried on every known node.
+struct NoReply {
     why: String,
-    /// Whether a node has named a leader, which did not answer.
+    /// Whether some node redirected the request to a leader that was unreachable.
     names_leader: bool,
 }
 
-/// See the [module](self).
-pub(crate) struct Operator(Route);
+/// A client for administrative requests, such as removing a node or moving a replica.
+pub(crate) struct AdminClient(Transport);
 
-enum Route {
+enum Transport {
     User(Box<Link>),
-    Secret(Box<Peers>),
+    Secret(Box<PeerClient>),
 }
 
-/// The secret of a cluster and the addresses of some of its nodes.
-struct Peers {
+/// A client for the peer protocol, which authenticates with the cluster's secret.
+struct PeerClient {
     non_member: NonMember,
     /// The secrets that `non_member` uses, and their file.
     secrets: Secrets,
     secret_file: PathBuf,
-    /// The given addresses, and those learned since.
+    /// The seed addresses, and the peer addresses learned from replies.
     peers: Vec<PeerAddress>,
-    /// The node that was responsible last time.
-    at_work: Option<PeerAddress>,
+    /// The node that handled the last request. It is tried first.
+    last_responder: Option<PeerAddress>,
 }
 
-impl Operator {
-    /// Creates an operator with the secret in a file.
+impl AdminClient {
+    /// Creates a client that uses the peer protocol, with the cluster's secret from `secret_file`.
     ///
     /// # Errors
     ///
     /// The file contains no secret.
-    pub(crate) fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<Operator> {
+    pub(crate) fn new(peers: Vec<PeerAddress>, secret_file: &Path) -> anyhow::Result<AdminClient> {
         let (secrets, secret_file) = (secrets::read(secret_file)?, secret_file.to_owned());
         let non_member = NonMember::new(secrets.clone())?;
-        Ok(Operator(Route::Secret(Box::new(Peers { non_member, secrets, secret_file, peers, at_work: None }))))
+        Ok(AdminClient(Transport::Secret(Box::new(PeerClient {
+            non_member,
+            secrets,
+            secret_file,
+            peers,
+            last_responder: None,
+        }))))
     }
 
-    /// Creates an operator with the rights of a user.
-    pub(crate) fn of_user(link: Link) -> Operator {
-        Operator(Route::User(Box::new(link)))
+    /// Creates a client that sends its requests over RESP, with the permissions of the link's ACL user.
+    pub(crate) fn over_resp(link: Link) -> AdminClient {
+        AdminClient(Transport::User(Box::new(link)))
     }
 
     /// Asks the leader to transfer its leadership. Returns a description of the result.
@@ -144,10 +154,10 @@ impl Operator {
             None => HandOver::default(),
             Some(NodeName { id, names }) => HandOver { to: *id, names: names.clone() },
         });
-        self.ask(&Administer { hand_over, ..Administer::default() }).and_then(|answer| done(&answer))
+        self.ask(&Administer { hand_over, ..Administer::default() }).and_then(|answer| outcome_text(&answer))
     }
 
-    /// Removes a node and waits until no range needs it any more. `tell` is called with the progress.
+    /// Removes a node and waits until no range needs it any more. `report` is called with the progress.
     ///
     /// # Errors
     ///
@@ -155,27 +165,28 @@ impl Operator {
     pub(crate) fn remove(
         &mut self,
         node: &NodeName,
-        consent: Consent,
-        mut tell: impl FnMut(&str),
+        consent: RemovalOverride,
+        mut report: impl FnMut(&str),
     ) -> anyhow::Result<String> {
-        if let Route::User(link) = &mut self.0 {
-            // The node that is asked may be the one that leaves.
-            link.learn_members();
+        if let Transport::User(link) = &mut self.0 {
+            // The connected node may be the one being removed, so learn other addresses for failover.
+            link.discover_members();
         }
-        let (force, accepts_fewer_copies) = (consent == Consent::Force, Some(consent != Consent::Nothing));
+        let (force, accepts_fewer_copies) =
+            (consent == RemovalOverride::Force, Some(consent != RemovalOverride::Nothing));
         let id = random::nonzero_u64()?;
         let request = |node, names| Administer {
             remove: Some(Remove { node, force, names, accepts_fewer_copies, id }),
             ..Administer::default()
         };
-        let (mut last, mut drain, began) = (String::new(), Drain::default(), Instant::now());
-        let answer = self.until_done(request(node.id, node.names.clone()), |pending, next| {
-            // Once the id is known, use only that: another node may get the same address.
+        let (mut last, mut drain, began) = (String::new(), DrainProgress::default(), Instant::now());
+        let answer = self.poll_until_done(request(node.id, node.names.clone()), |pending, next| {
+            // Once the node's id is known, poll by id: another node may take over its address.
             if pending.node != 0 {
                 *next = request(pending.node, Vec::new());
             }
             if pending.done != last && !pending.done.is_empty() {
-                tell(&drain.describe(&pending.done, pending.bytes_left, began.elapsed()));
+                report(&drain.describe(&pending.done, pending.bytes_left, began.elapsed()));
                 last = pending.done;
             }
             Ok(())
@@ -183,44 +194,44 @@ impl Operator {
         if !answer.note.is_empty() {
             complain(&printable(&answer.note));
         }
-        done(&answer)
+        outcome_text(&answer)
     }
 
-    /// Moves a replica, and waits until it has arrived. `tell` is called with the progress.
+    /// Moves a replica, and waits until it has arrived. `report` is called with the progress.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn relocate(
+    pub(crate) fn move_replica(
         &mut self,
         range: u64,
         from: &NodeName,
         to: &NodeName,
-        tell: impl FnMut(&str),
+        report: impl FnMut(&str),
     ) -> anyhow::Result<String> {
-        let wanted = Move { range, from: from.texts(), to: to.texts() };
-        let mut tell = without_repeats(tell);
+        let wanted = Move { range, from: from.identifiers(), to: to.identifiers() };
+        let mut report = deduplicate_lines(report);
         let mut has_waited = false;
         let request = Administer { relocate: Some(wanted), ..Administer::default() };
-        let text = done(&self.until_done(request, |pending, _| {
+        let text = outcome_text(&self.poll_until_done(request, |pending, _| {
             if !pending.done.is_empty() {
                 has_waited = true;
-                tell(&pending.done);
+                report(&pending.done);
             }
             Ok(())
         })?)?;
         Ok(if has_waited { text } else { format!("nothing had to move: {text}") })
     }
 
-    /// The unfinished operations, and the transactions in doubt.
+    /// Lists the unfinished splits, merges, moves and removals, and the in-doubt transactions.
     ///
     /// # Errors
     ///
     /// No node answers, or the user is refused.
     pub(crate) fn operations(&mut self) -> anyhow::Result<Operations> {
         let operations = Some(ListOperations { id: random::nonzero_u64()? });
-        let answer = self.until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
-        done(&answer).map(|_| answer.operations.unwrap_or_default())
+        let answer = self.poll_until_done(Administer { operations, ..Administer::default() }, |_, _| Ok(()))?;
+        outcome_text(&answer).map(|_| answer.operations.unwrap_or_default())
     }
 
     /// Cancels the split, the merge or the move of a range. Returns a description of the result.
@@ -230,7 +241,7 @@ impl Operator {
     /// No node answers, the system range has no leader, or there is nothing to cancel.
     pub(crate) fn cancel(&mut self, range: u64) -> anyhow::Result<String> {
         let request = Administer { cancel: Some(Cancel { range, ..Cancel::default() }), ..Administer::default() };
-        done(&self.until_done(request, |_, _| Ok(()))?)
+        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
     /// Cancels the removal of a node that still drains. Returns a description of the result.
@@ -239,12 +250,13 @@ impl Operator {
     ///
     /// No node answers, the system range has no leader, the node is not being removed, or its removal is final.
     pub(crate) fn cancel_removal(&mut self, node: &NodeName) -> anyhow::Result<String> {
-        let node = Some(NodeNames { names: node.texts() });
+        let node = Some(NodeNames { names: node.identifiers() });
         let cancel = Some(Cancel { node, id: random::nonzero_u64()?, ..Cancel::default() });
-        done(&self.until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
+        outcome_text(&self.poll_until_done(Administer { cancel, ..Administer::default() }, |_, _| Ok(()))?)
     }
 
-    /// Recovers the ranges that have no majority without the `lost` nodes. Unless it `is_confirmed`, it only returns what it would do.
+    /// Recovers the ranges that have no majority without the `lost` nodes. Unless `is_confirmed` is set, this is a dry
+    /// run that returns the plan.
     ///
     /// # Errors
     ///
@@ -254,28 +266,29 @@ impl Operator {
         lost: &[NodeName],
         give_up: &[u64],
         is_confirmed: bool,
-        tell: impl FnMut(&str),
+        report: impl FnMut(&str),
     ) -> anyhow::Result<String> {
-        let nodes = lost.iter().map(|node| NodeNames { names: node.texts() }).collect();
+        let nodes = lost.iter().map(|node| NodeNames { names: node.identifiers() }).collect();
         let recover = Some(Recover { id: random::nonzero_u64()?, nodes, give_up: give_up.to_vec(), is_confirmed });
-        let mut tell = without_repeats(tell);
-        done(&self.until_done(Administer { recover, ..Administer::default() }, |pending, _| {
+        let mut report = deduplicate_lines(report);
+        outcome_text(&self.poll_until_done(Administer { recover, ..Administer::default() }, |pending, _| {
             if !pending.done.is_empty() {
-                tell(&pending.done);
+                report(&pending.done);
             }
             Ok(())
         })?)
     }
 
-    /// Changes some fields of the policy, or none. Returns the whole policy. `tell` is called with each note on it.
+    /// Applies `change`, which may be empty, to the placement policy, and returns the resulting policy. `report` receives
+    /// each note in the cluster's reply.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn change_policy(&mut self, change: &PolicyChange, tell: impl FnMut(&str)) -> anyhow::Result<Policy> {
+    pub(crate) fn change_policy(&mut self, change: &PolicyChange, report: impl FnMut(&str)) -> anyhow::Result<Policy> {
         let answer =
-            self.until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
-        done(&answer)?.lines().skip(1).for_each(tell);
+            self.poll_until_done(Administer { policy: Some(change.clone()), ..Administer::default() }, |_, _| Ok(()))?;
+        outcome_text(&answer)?.lines().skip(1).for_each(report);
         let Some(policy) = answer.policy else { bail!("the node does not tell the policy") };
         Ok(policy)
     }
@@ -287,8 +300,8 @@ impl Operator {
     /// A node is down, runs an older version, or cannot write to its disk.
     pub(crate) fn finalize(&mut self) -> anyhow::Result<String> {
         let (finalize, began) = (Some(Finalize { is_immediate: true, ..Finalize::default() }), Instant::now());
-        done(&self.until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
-            if began.elapsed() >= FINALIZATION_MAX {
+        outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |pending, _| {
+            if began.elapsed() >= FINALIZATION_TIMEOUT {
                 bail!("the upgrade is not final yet, see `dstore cluster upgrade`: {}", pending.done);
             }
             Ok(())
@@ -302,10 +315,10 @@ impl Operator {
     /// No node answers, or no upgrade is open.
     pub(crate) fn finalize_after(&mut self, delay_ms: Option<u64>) -> anyhow::Result<()> {
         let finalize = Some(Finalize { is_immediate: false, delay_ms, id: random::nonzero_u64()? });
-        done(&self.until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
+        outcome_text(&self.poll_until_done(Administer { finalize, ..Administer::default() }, |_, _| Ok(()))?).map(drop)
     }
 
-    /// Invites a node to join, which does not know the cluster's secret. Returns the token for it.
+    /// Creates a one-time token with which a node can join without knowing the cluster's secret.
     ///
     /// # Errors
     ///
@@ -315,36 +328,36 @@ impl Operator {
         let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
         let invite = Invite { token: Bytes::copy_from_slice(token.reveal()), valid_ms };
         let request = Administer { invite: Some(invite), ..Administer::default() };
-        done(&self.until_done(request, |_, _| Ok(()))?).map(|_| token)
+        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?).map(|_| token)
     }
 
-    /// Withdraws all invitations that were not used. Returns a description of the result.
+    /// Revokes all unused join tokens. Returns a description of the result.
     ///
     /// # Errors
     ///
     /// No node answers.
     pub(crate) fn withdraw_invitations(&mut self) -> anyhow::Result<String> {
         let request = Administer { invite: Some(Invite::default()), ..Administer::default() };
-        done(&self.until_done(request, |_, _| Ok(()))?)
+        outcome_text(&self.poll_until_done(request, |_, _| Ok(()))?)
     }
 
-    /// Compares the replicas of each range and waits for the results. `tell` is called with the progress.
+    /// Compares the replicas of each range and waits for the results. `report` is called with the progress.
     ///
     /// # Errors
     ///
     /// No node answers, a range has no leader, replicas differ, or an index differs from its documents.
-    pub(crate) fn check(&mut self, tell: impl FnMut(&str)) -> anyhow::Result<String> {
-        let (mut outcomes, mut lacks_some, mut tell) = (Vec::new(), false, without_repeats(tell));
+    pub(crate) fn check(&mut self, report: impl FnMut(&str)) -> anyhow::Result<String> {
+        let (mut outcomes, mut lacks_some, mut report) = (Vec::new(), false, deduplicate_lines(report));
         // Ranges may split and merge meanwhile, so each comparison begins at the key where the last one has ended.
         let mut next = [USER_RANGE, SYSTEM_RANGE].map(|range| Check { range: range.0, ..Check::default() }).to_vec();
         let mut wrong_indexes = Vec::new();
         while let Some(check) = next.pop() {
-            let answer = self.check_range(&check, &mut tell)?;
+            let answer = self.check_range(&check, &mut report)?;
             if answer.rebuilds_indexes {
-                // The later ranges may need the same repair.
+                // Continue after an inconsistent search index: later ranges may need theirs rebuilt too.
                 wrong_indexes.push(answer.error.clone());
             } else {
-                outcomes.push(done(&answer)?);
+                outcomes.push(outcome_text(&answer)?);
             }
             lacks_some |= lacks_replicas(&answer);
             next.extend((!answer.next_key.is_empty()).then_some(Check { key: answer.next_key, ..check }));
@@ -359,32 +372,32 @@ impl Operator {
         Ok(outcomes.join("\n"))
     }
 
-    /// Waits for the comparison of one range.
-    fn check_range(&mut self, check: &Check, mut tell: impl FnMut(&str)) -> anyhow::Result<Administered> {
+    /// Runs the consistency check of one range's replicas, and waits for its result.
+    fn check_range(&mut self, check: &Check, mut report: impl FnMut(&str)) -> anyhow::Result<Administered> {
         let request = |id| Administer { check: Some(Check { id, ..check.clone() }), ..Administer::default() };
         let mut led_at = Instant::now();
-        self.until_done(request(0), |pending, next| {
+        self.poll_until_done(request(0), |pending, next| {
             if !lacks_leader(&pending) {
                 led_at = Instant::now();
-            } else if led_at.elapsed() >= LEADERLESS_MAX {
+            } else if led_at.elapsed() >= LEADER_TIMEOUT {
                 bail!(
                     "{}: a comparison needs a majority of the range's replicas; see `dstore cluster status`",
                     pending.done
                 );
             }
-            // A comparison ends with its leader's term. The id is 0 then, which begins another.
+            // A leader change aborts the check. The reply then has the check id 0, and sending 0 starts a new check.
             *next = request(pending.check);
-            // The result repeats the checksums that have arrived so far.
+            // Print no progress that lists checksums: the final result repeats them.
             let has_checksums = pending.replicas_missing.is_some();
             if !pending.done.is_empty() && !has_checksums {
-                tell(&pending.done);
+                report(&pending.done);
             }
             Ok(())
         })
     }
 
     /// Repeats a request until it is done. `on_pending` gets every answer before the last, and may change the request or give up.
-    fn until_done(
+    fn poll_until_done(
         &mut self,
         mut request: Administer,
         mut on_pending: impl FnMut(Administered, &mut Administer) -> anyhow::Result<()>,
@@ -397,16 +410,16 @@ impl Operator {
                     silent = Some(0);
                     if answer.done != NOBODY_LEADS {
                         led_at = Instant::now();
-                    } else if led_at.elapsed() >= 2 * LEADERLESS_MAX {
+                    } else if led_at.elapsed() >= 2 * LEADER_TIMEOUT {
                         bail!("the system range has no leader; see `dstore cluster status`");
                     }
                     on_pending(answer, &mut request)?;
                 }
                 (Err(error), None) => return Err(error),
-                // A link has tried again by itself.
-                (Err(error), _) if matches!(self.0, Route::User(_)) => return Err(error),
-                (Err(_), Some(rounds)) if rounds < SILENT_ROUNDS_MAX => silent = Some(rounds + 1),
-                (Err(error), Some(_)) if !relay::continues_by_itself(&request) => {
+                // `Link` has already retried the request.
+                (Err(error), _) if matches!(self.0, Transport::User(_)) => return Err(error),
+                (Err(_), Some(rounds)) if rounds < FAILED_POLLS_MAX => silent = Some(rounds + 1),
+                (Err(error), Some(_)) if !relay::continues_without_polling(&request) => {
                     return Err(error.context("the command has not finished, because no node answers: run it again"));
                 }
                 (Err(error), Some(_)) => {
@@ -415,41 +428,41 @@ impl Operator {
                     );
                 }
             }
-            std::thread::sleep(ASK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {
         match &mut self.0 {
-            Route::User(link) => relay::ask(link, request),
-            Route::Secret(peers) => peers.ask(request),
+            Transport::User(link) => relay::ask(link, request),
+            Transport::Secret(peers) => peers.ask(request),
         }
     }
 }
 
-impl Peers {
-    /// Sends a request to the responsible node: first the one of last time, then the known nodes. If they name a leader
-    /// that does not answer, it may have just failed: waits for a new one.
+impl PeerClient {
+    /// Sends a request to the node that handled the last one, and then to the other known nodes. If they redirect to an
+    /// unreachable leader, retries while a new leader is elected.
     fn ask(&mut self, request: &Administer) -> anyhow::Result<Administered> {
         let mut rounds = 0;
         loop {
-            match self.ask_all(request)? {
+            match self.try_each_peer(request)? {
                 Ok(answer) => return Ok(answer),
                 Err(unanswered) if unanswered.names_leader && rounds < ELECTION_ROUNDS_MAX => rounds += 1,
                 Err(unanswered) => bail!("{}", unanswered.why),
             }
-            std::thread::sleep(ASK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn ask_all(&mut self, request: &Administer) -> anyhow::Result<Result<Administered, Unanswered>> {
+    fn try_each_peer(&mut self, request: &Administer) -> anyhow::Result<Result<Administered, NoReply>> {
         secrets::read_again(&self.secret_file, &self.secrets);
         let (mut silent, mut names_leader) = (Vec::new(), false);
-        let at_work = self.at_work.take();
-        for peer in at_work.into_iter().chain(self.peers.clone()) {
-            match self.ask_from(peer.clone(), request)? {
+        let last_responder = self.last_responder.take();
+        for peer in last_responder.into_iter().chain(self.peers.clone()) {
+            match self.send_following_redirects(peer.clone(), request)? {
                 Ok(answer) => {
-                    self.learn(&answer);
+                    self.learn_peers(&answer);
                     return Ok(Ok(answer));
                 }
                 Err((asked, silence)) if silence.may_pass() => {
@@ -462,20 +475,20 @@ impl Peers {
             }
         }
         silent.dedup();
-        Ok(Err(Unanswered { why: silent.join("; "), names_leader }))
+        Ok(Err(NoReply { why: silent.join("; "), names_leader }))
     }
 
     /// Asks a node, and follows its redirections. On failure returns the last node asked, and the reason.
-    fn ask_from(
+    fn send_following_redirects(
         &mut self,
         peer: PeerAddress,
         request: &Administer,
     ) -> anyhow::Result<Result<Administered, (PeerAddress, Silence)>> {
         let mut at = peer;
-        for _ in 0..=HOPS_MAX {
+        for _ in 0..=REDIRECTS_MAX {
             match self.non_member.ask(&at, request) {
                 Ok((_, answer)) if answer.peer_address.is_empty() => {
-                    self.at_work = Some(at);
+                    self.last_responder = Some(at);
                     return Ok(Ok(answer));
                 }
                 Ok((_, answer)) => at = answer.peer_address.parse()?,
@@ -485,7 +498,7 @@ impl Peers {
         Ok(Err((at, Silence::Refuses("the nodes do not agree on who leads".to_owned()))))
     }
 
-    fn learn(&mut self, answer: &Administered) {
+    fn learn_peers(&mut self, answer: &Administered) {
         // Ignore addresses that this version cannot parse.
         let told = answer.members.iter().filter_map(|member| member.peer_address.parse().ok());
         for peer in told.collect::<Vec<PeerAddress>>() {
@@ -496,26 +509,27 @@ impl Peers {
     }
 }
 
-fn done(answer: &Administered) -> anyhow::Result<String> {
+fn outcome_text(answer: &Administered) -> anyhow::Result<String> {
     if answer.error.is_empty() { Ok(answer.done.clone()) } else { bail!("{}", answer.error) }
 }
 
-/// Whether a pending comparison waits for a leader. A leader names the comparison, or says nothing until it can begin one.
+/// Whether a pending consistency check is waiting for a leader. A leader's reply has either a check id or no progress
+/// text.
 fn lacks_leader(answer: &Administered) -> bool {
     answer.check == 0 && !answer.done.is_empty()
 }
 
-/// Whether a comparison has left out replicas. Older nodes say that only in their text.
+/// Whether a consistency check has skipped unreachable replicas. Older releases report that only in the message text.
 fn lacks_replicas(answer: &Administered) -> bool {
     answer.replicas_missing.map_or_else(|| answer.done.contains("did not answer"), |missing| missing > 0)
 }
 
-/// Passes each line on once. A comparison that begins again reports the same steps again.
-fn without_repeats(mut tell: impl FnMut(&str)) -> impl FnMut(&str) {
+/// Wraps a progress callback so that it gets each distinct line once. A restarted consistency check repeats its lines.
+fn deduplicate_lines(mut report: impl FnMut(&str)) -> impl FnMut(&str) {
     let mut told = BTreeSet::new();
     move |line: &str| {
         if told.insert(line.to_owned()) {
-            tell(line);
+            report(line);
         }
     }
 }
@@ -538,7 +552,7 @@ mod tests {
     #[test]
     fn a_line_of_progress_is_told_once() {
         let mut told = String::new();
-        ["a", "b", "a", "c", "c"].into_iter().for_each(without_repeats(|line| told.push_str(line)));
+        ["a", "b", "a", "c", "c"].into_iter().for_each(deduplicate_lines(|line| told.push_str(line)));
         assert_eq!(told, "abc");
     }
 

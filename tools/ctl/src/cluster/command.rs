@@ -1,4 +1,6 @@
-//! The command line of `dstore cluster`.
+//! Defines the subcommands and flags of `dstore cluster`, and runs them.
+//!
+//! The doc comments of the clap items are the `--help` text, so users see every change to them.
 
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
@@ -16,19 +18,20 @@ use dstore_config::Period;
 use dstore_config::terminal::{complain, printable, say};
 use dstore_node::DATABASES;
 
-use super::administer::{Consent, NodeName, Operator};
+use super::administer::{AdminClient, NodeName, RemovalOverride};
 use super::churn::Churn;
 use super::operations;
 use super::policy::{self, PolicyArgs};
-use super::ranges::{self, Cut, Sharding};
+use super::ranges::{self, ShardingClient, SplitKey};
 
 /// The default addresses of a node and of a demo.
 pub(crate) const DEFAULT_NODES: &str = "127.0.0.1:6379,127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
 
-/// Time between two looks at a cluster that is not healthy yet.
-const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval at which `status --wait` polls a cluster that is not healthy yet.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A learner that has caught up gets its vote within this time, if it ever does. Until then, the next restart could cost the quorum.
+/// How long `status --wait` waits for a caught-up learner to become a voter. Restarting a node before the promotion
+/// could lose the quorum.
 const PROMOTION_WAIT: Duration = Duration::from_secs(5);
 
 /// The subcommands of `dstore cluster`.
@@ -160,7 +163,7 @@ pub enum ClusterCommand {
     /// Allow splits in a cluster that an older version has founded
     #[command(long_about = format!(
         "Allow splits in a cluster that an older version has founded, or `dstore start --sharding false`. \
-         All nodes must run this version.\n\n{CONSEQUENCES}"
+         All nodes must run this version.\n\n{SHARDING_CONSEQUENCES}"
     ))]
     EnableSharding(ConnectArgs),
 
@@ -173,8 +176,8 @@ pub enum ClusterCommand {
     Churn(RunChurn),
 }
 
-/// What an operator consents to.
-const CONSEQUENCES: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
+/// The consequences of `enable-sharding`, as shown in its help and its output.
+const SHARDING_CONSEQUENCES: &str = "The cluster now splits and moves ranges by itself. With more nodes than replicas, a node no longer holds all data.\n\
     From the first split on, also after all cuts are removed again:\n  \
     - Versions (KV.VERSION, KV.CAS, KV.WATCH) are unique only within a range. Each key's version still rises.\n  \
     - Older versions of `dstore backup` are refused, and no node can go back to an older version.";
@@ -408,44 +411,49 @@ impl ClusterCommand {
     pub fn run(self) -> anyhow::Result<ExitCode> {
         let done = match self {
             ClusterCommand::Status(status) => return status.run(),
-            ClusterCommand::Invite(invite) if invite.withdraw => invite.access.operator()?.withdraw_invitations()?,
+            ClusterCommand::Invite(invite) if invite.withdraw => {
+                invite.access.admin_client()?.withdraw_invitations()?
+            }
             ClusterCommand::Invite(invite) => {
                 let valid = Duration::from_secs(u64::from(invite.minutes) * 60);
-                invite.access.operator()?.invite(valid)?.to_string()
+                invite.access.admin_client()?.invite(valid)?.to_string()
             }
             ClusterCommand::Remove(remove) => {
-                remove.access.operator()?.remove(&remove.which, remove.consent(), progress)?
+                remove.access.admin_client()?.remove(&remove.which, remove.removal_override(), print_progress)?
             }
             ClusterCommand::TransferLeader(transfer) => {
-                transfer.access.operator()?.transfer_leader(transfer.to.as_ref())?
+                transfer.access.admin_client()?.transfer_leader(transfer.to.as_ref())?
             }
-            ClusterCommand::Check(check) => check.access.operator()?.check(progress)?,
+            ClusterCommand::Check(check) => check.access.admin_client()?.check(print_progress)?,
             ClusterCommand::Ranges(list) => list.text()?,
-            ClusterCommand::Split(at) => sharding(&at.connect)?.split(&at.cut())?,
-            ClusterCommand::Merge(at) => sharding(&at.connect)?.merge_with_retries(&at.cut())?,
-            ClusterCommand::EnableSharding(connect) => format!("{}\n{CONSEQUENCES}", sharding(&connect)?.enable()?),
+            ClusterCommand::Split(at) => sharding(&at.connect)?.split(&at.split_key())?,
+            ClusterCommand::Merge(at) => sharding(&at.connect)?.merge_with_retries(&at.split_key())?,
+            ClusterCommand::EnableSharding(connect) => {
+                format!("{}\n{SHARDING_CONSEQUENCES}", sharding(&connect)?.enable()?)
+            }
             ClusterCommand::Move(MoveReplica { range, from, to, access }) => {
-                access.operator()?.relocate(range, &from, &to, progress)?
+                access.admin_client()?.move_replica(range, &from, &to, print_progress)?
             }
             ClusterCommand::Operations(ShowOperations { access, json }) => {
-                let all = access.operator()?.operations()?;
+                let all = access.admin_client()?.operations()?;
                 if json { format!("{:#}", operations::json(&all)) } else { operations::text(&all) }
             }
             ClusterCommand::Cancel(CancelOperation { range, removal, access }) => match removal {
-                Some(node) => access.operator()?.cancel_removal(&node)?,
-                None => access.operator()?.cancel(range.unwrap_or_default())?,
+                Some(node) => access.admin_client()?.cancel_removal(&node)?,
+                None => access.admin_client()?.cancel(range.unwrap_or_default())?,
             },
             ClusterCommand::Recover(recover) => recover.run()?,
             ClusterCommand::Placement(SetPolicy { access, json, changes }) => {
-                let policy = access.operator()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
+                let policy =
+                    access.admin_client()?.change_policy(&changes.change(), |note| complain(&printable(note)))?;
                 if json { format!("{:#}", policy::json(&policy)) } else { policy::table(&policy) }
             }
             ClusterCommand::Upgrade(upgrade) => upgrade.run()?,
             ClusterCommand::Churn(RunChurn { moves, access }) => {
                 let operator =
-                    (moves || access.cluster_secret_file.is_some()).then(|| access.operator()).transpose()?;
-                let tell = |line: &str| say(&format!("{line}\n"));
-                Churn::begin(sharding(&access.connect)?, tell)?.run(operator, tell)
+                    (moves || access.cluster_secret_file.is_some()).then(|| access.admin_client()).transpose()?;
+                let report = |line: &str| say(&format!("{line}\n"));
+                Churn::begin(sharding(&access.connect)?, report)?.run(operator, report)
             }
         };
         say(&format!("{done}\n"));
@@ -454,34 +462,34 @@ impl ClusterCommand {
 }
 
 impl Access {
-    fn operator(&self) -> anyhow::Result<Operator> {
+    fn admin_client(&self) -> anyhow::Result<AdminClient> {
         match (&self.cluster_secret_file, self.connect.peers()?) {
             (Some(secret), Some(peers)) => {
-                Operator::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
+                AdminClient::new(peers.iter().map(|peer| peer.parse()).collect::<Result<_, _>>()?, secret)
             }
-            _ => Ok(Operator::of_user(Link::connect(self.connect.patient_target()?)?)),
+            _ => Ok(AdminClient::over_resp(Link::connect(self.connect.target_tolerating_loading()?)?)),
         }
     }
 }
 
-fn sharding(connect: &ConnectArgs) -> anyhow::Result<Sharding> {
-    Sharding::connect(connect.patient_target()?)
+fn sharding(connect: &ConnectArgs) -> anyhow::Result<ShardingClient> {
+    ShardingClient::connect(connect.target_tolerating_loading()?)
 }
 
 impl RemoveNode {
-    fn consent(&self) -> Consent {
+    fn removal_override(&self) -> RemovalOverride {
         match (self.force, self.yes) {
-            (true, _) => Consent::Force,
-            (false, true) => Consent::FewerCopies,
-            (false, false) => Consent::Nothing,
+            (true, _) => RemovalOverride::Force,
+            (false, true) => RemovalOverride::FewerCopies,
+            (false, false) => RemovalOverride::Nothing,
         }
     }
 }
 
 impl RecoverRanges {
     fn run(&self) -> anyhow::Result<String> {
-        let mut operator = self.access.operator()?;
-        let preview = operator.recover(&self.lost, &self.give_up, false, progress)?;
+        let mut operator = self.access.admin_client()?;
+        let preview = operator.recover(&self.lost, &self.give_up, false, print_progress)?;
         say(if self.yes { "Recovering:\n" } else { "If you go on:\n" });
         for line in preview.lines() {
             say(&format!("  {}\n", printable(line)));
@@ -492,23 +500,23 @@ impl RecoverRanges {
             std::io::stdin().read_line(&mut answer)?;
         }
         anyhow::ensure!(self.yes || answer.trim() == "yes", "nothing was changed: to go on, say --yes");
-        operator.recover(&self.lost, &self.give_up, true, progress)
+        operator.recover(&self.lost, &self.give_up, true, print_progress)
     }
 }
 
 impl UpgradeCluster {
     fn run(&self) -> anyhow::Result<String> {
         if self.finalize {
-            return self.access.operator()?.finalize();
+            return self.access.admin_client()?.finalize();
         }
         if let Some(delay) = self.finalize_after {
             // A shorter delay could end before the cluster has confirmed it.
             anyhow::ensure!(delay.0 >= 5000, "--finalize-after takes at least 5s: to finalize now, use --finalize");
-            self.access.operator()?.finalize_after(Some(delay.0))?;
+            self.access.admin_client()?.finalize_after(Some(delay.0))?;
             return Ok(format!("the upgrade becomes final when all nodes have run the new version for {delay}"));
         }
         if self.keep_open {
-            self.access.operator()?.finalize_after(None)?;
+            self.access.admin_client()?.finalize_after(None)?;
             return Ok("the upgrade stays open until `dstore cluster upgrade --finalize`".to_owned());
         }
         let (nodes, credentials) = self.access.connect.resolve()?;
@@ -519,8 +527,8 @@ impl UpgradeCluster {
 }
 
 impl AtKey {
-    fn cut(&self) -> Cut {
-        Cut { db: self.db, key: self.key.to_vec() }
+    fn split_key(&self) -> SplitKey {
+        SplitKey { db: self.db, key: self.key.to_vec() }
     }
 }
 
@@ -528,7 +536,7 @@ impl ListRanges {
     fn text(&self) -> anyhow::Result<String> {
         let mut sharding = sharding(&self.connect)?;
         let mut all = sharding.ranges()?;
-        all.retain(|range| self.db.is_none_or(|db| range.reaches(db)));
+        all.retain(|range| self.db.is_none_or(|db| range.overlaps_db(db)));
         Ok(if self.json {
             serde_json::to_string_pretty(&all)?
         } else {
@@ -537,7 +545,7 @@ impl ListRanges {
     }
 }
 
-fn progress(how_far: &str) {
+fn print_progress(how_far: &str) {
     say(&format!("{how_far} ...\n"));
 }
 
@@ -553,11 +561,11 @@ impl Status {
         let status = loop {
             match Status::gather(&nodes, &credentials) {
                 Ok(status) if is_settled(&status) || Instant::now() >= until => break status,
-                // A missing password does not come by waiting.
+                // Fail at once on a password error, which retrying cannot fix.
                 Err(error) if Instant::now() >= until || format!("{error:#}").contains("password") => {
                     return Err(error);
                 }
-                _ => std::thread::sleep(LOOK_INTERVAL),
+                _ => std::thread::sleep(POLL_INTERVAL),
             }
         };
         if self.json {

@@ -1,18 +1,19 @@
-//! [`Drain`]: the progress of a node that gives up its replicas, with the time left.
+//! [`DrainProgress`] estimates how long a node that is being removed still needs to move its replicas away.
 
 use std::time::Duration;
 
 use indicatif::{HumanBytes, HumanDuration};
 
-/// See the [module](self).
+/// Tracks how much data a draining node has moved away, to estimate the time left.
 #[derive(Default)]
-pub(super) struct Drain {
-    /// The most that was left. Clients may add data meanwhile.
+pub(super) struct DrainProgress {
+    /// The highest number of remaining bytes seen so far, used as the total. Clients may add data during the drain.
     bytes: u64,
 }
 
-impl Drain {
-    /// The cluster's `report` with figures. The time left assumes the mean rate so far, because bytes go a whole range at a time.
+impl DrainProgress {
+    /// Appends the bytes moved and the estimated time left to the cluster's `report`. The estimate uses the mean rate
+    /// so far, because progress jumps by a whole range at a time.
     pub(super) fn describe(&mut self, report: &str, bytes_left: u64, elapsed: Duration) -> String {
         self.bytes = self.bytes.max(bytes_left);
         if bytes_left == 0 {
@@ -31,7 +32,7 @@ mod tests {
 
     #[test]
     fn the_time_left_is_known_once_something_has_moved() {
-        let mut drain = Drain::default();
+        let mut drain = DrainProgress::default();
         let mut at = |s, left| drain.describe("it leaves", left, Duration::from_secs(s));
         assert_eq!(at(0, 300), "it leaves: 0 B of 300 B moved");
         assert_eq!(at(5, 400), "it leaves: 0 B of 400 B moved");

@@ -4,9 +4,9 @@ use dstore_config::terminal::{aligned, printable};
 use dstore_node::{Cut, Operation, Operations, PartInDoubt};
 use serde_json::{Value, json};
 
-use super::ranges::{describe, escape};
+use super::ranges::{escape, format_key};
 
-/// The list for programs.
+/// Formats the operations and in-doubt transactions as JSON.
 pub(super) fn json(all: &Operations) -> Value {
     let key = |key: &Cut| json!({ "db": key.db, "key": escape(&key.name) });
     let operation = |it: &Operation| {
@@ -14,7 +14,7 @@ pub(super) fn json(all: &Operations) -> Value {
             "kind": it.kind,
             "ranges": it.ranges,
             "key": it.key.as_ref().map(key),
-            "nodes": ids(&it.nodes),
+            "nodes": format_node_ids(&it.nodes),
             "age_seconds": it.age_s,
             "cancelled": it.is_cancelled,
             "waits_for_range": it.waits_for,
@@ -34,14 +34,14 @@ pub(super) fn json(all: &Operations) -> Value {
         "operations": Vec::from_iter(all.operations.iter().map(operation)),
         "in_doubt": Vec::from_iter(all.in_doubt.iter().map(part)),
         "in_doubt_count": all.in_doubt_count,
-        "silent_nodes": ids(&all.silent),
+        "silent_nodes": format_node_ids(&all.silent),
     })
 }
 
-/// The list for people.
+/// Formats the operations and in-doubt transactions as tables.
 pub(super) fn text(all: &Operations) -> String {
     let operations = all.operations.iter().map(operation_row);
-    let parts = all.in_doubt.iter().map(part_row);
+    let parts = all.in_doubt.iter().map(in_doubt_row);
     let mut sections = vec![
         table(
             ["operation", "ranges", "key or nodes", "age", "state"],
@@ -58,7 +58,7 @@ pub(super) fn text(all: &Operations) -> String {
         sections.push(format!("these are the oldest {} of {}", all.in_doubt.len(), all.in_doubt_count));
     }
     if !all.silent.is_empty() {
-        sections.push(format!("no report from these nodes: {}", ids(&all.silent).join(", ")));
+        sections.push(format!("no report from these nodes: {}", format_node_ids(&all.silent).join(", ")));
     }
     sections.join("\n\n")
 }
@@ -75,25 +75,26 @@ fn operation_row(it: &Operation) -> [String; 5] {
         (false, Some(range)) => format!("waits for range {range}, which has no leader"),
         (false, None) => "running".to_owned(),
     };
-    let subject = it.key.as_ref().map_or_else(|| ids(&it.nodes).join(","), quoted);
-    [printable(&it.kind).into_owned(), numbers(&it.ranges), subject, format!("{} s", it.age_s), state]
+    let subject = it.key.as_ref().map_or_else(|| format_node_ids(&it.nodes).join(","), quote_key);
+    [printable(&it.kind).into_owned(), format_range_ids(&it.ranges), subject, format!("{} s", it.age_s), state]
 }
 
-fn part_row(it: &PartInDoubt) -> [String; 5] {
-    let keys = Vec::from_iter(it.keys.iter().map(quoted).chain(it.has_more_keys.then(|| "...".to_owned())));
+fn in_doubt_row(it: &PartInDoubt) -> [String; 5] {
+    let keys = Vec::from_iter(it.keys.iter().map(quote_key).chain(it.has_more_keys.then(|| "...".to_owned())));
     let id = printable(&it.transaction).into_owned();
-    [id, numbers(&it.ranges), format!("{} s", it.age_s), it.range.to_string(), keys.join(" ")]
+    [id, format_range_ids(&it.ranges), format!("{} s", it.age_s), it.range.to_string(), keys.join(" ")]
 }
 
-/// A key that can neither steer the terminal nor look like two keys.
-fn quoted(key: &Cut) -> String {
-    describe(u8::try_from(key.db).unwrap_or(u8::MAX), &escape(&key.name).replace('"', "\\x22"))
+/// Quotes a key for display. Control characters and quotes are escaped, so the key cannot inject terminal sequences or
+/// look like two keys.
+fn quote_key(key: &Cut) -> String {
+    format_key(u8::try_from(key.db).unwrap_or(u8::MAX), &escape(&key.name).replace('"', "\\x22"))
 }
 
-fn numbers(ranges: &[u64]) -> String {
+fn format_range_ids(ranges: &[u64]) -> String {
     if ranges.is_empty() { "-".to_owned() } else { Vec::from_iter(ranges.iter().map(u64::to_string)).join(",") }
 }
 
-fn ids(nodes: &[u64]) -> Vec<String> {
+fn format_node_ids(nodes: &[u64]) -> Vec<String> {
     nodes.iter().map(|node| format!("{node:016x}")).collect()
 }

@@ -1,4 +1,5 @@
-//! `dstore cluster placement`: the flags that change a cluster's policy, and the policy as text.
+//! `dstore cluster placement`: turns flags into a change of the replica placement policy, and formats the policy.
+//! Settings without a flag keep their values.
 
 use clap::Args;
 use dstore_config::terminal::{aligned, printable};
@@ -64,7 +65,7 @@ pub(crate) struct PolicyArgs {
 }
 
 impl PolicyArgs {
-    /// The request to the cluster.
+    /// Converts the flags into a request to change the placement policy.
     pub(crate) fn change(self) -> PolicyChange {
         let change = PolicyChange {
             replicas: self.replicas,
@@ -82,12 +83,13 @@ impl PolicyArgs {
                 .map(|all| Prefixes { all: all.into_iter().filter(|it| !it.is_empty()).map(Into::into).collect() }),
             resets_sizes: self.default_sizes,
         };
-        // An empty request only reads the policy, which takes fewer rights.
+        // Without flags the request must stay empty: an empty request only reads the policy, and needs fewer
+        // permissions.
         PolicyChange { accepts_fewer_copies: (change != PolicyChange::default()).then_some(self.yes), ..change }
     }
 }
 
-/// The policy for people, by the names of the flags.
+/// Formats the placement policy as a table whose rows are named like the flags.
 pub(crate) fn table(policy: &Policy) -> String {
     let label = |label: &str| if label.is_empty() { "-" } else { label }.to_owned();
     let (rate, default) = (policy.move_bytes_per_second, Policy::default());
@@ -101,7 +103,7 @@ pub(crate) fn table(policy: &Policy) -> String {
         ("repair-after", Period(policy.repair_after_ms).to_string()),
         ("range-bytes-max", size(policy.range_bytes_max, default.range_bytes_max, policy.has_set_bytes_max)),
         ("range-bytes-min", size(policy.range_bytes_min, default.range_bytes_min, policy.has_set_bytes_min)),
-        ("together", label(&together(policy).join(" "))),
+        ("together", label(&colocated_prefixes(policy).join(" "))),
         ("move-bytes-per-second", if rate == 0 { "no limit".to_owned() } else { ByteSize(rate).to_string() }),
         ("leader-place", label(&policy.leader_place)),
         ("far-place", label(&policy.far_place)),
@@ -110,7 +112,7 @@ pub(crate) fn table(policy: &Policy) -> String {
     aligned(&rows.map(|(name, value)| [name.to_owned(), value])).trim_end().to_owned()
 }
 
-/// The policy for programs.
+/// Formats the placement policy as JSON.
 pub(crate) fn json(policy: &Policy) -> Value {
     let label = |label: &str| (!label.is_empty()).then(|| label.to_owned());
     json!({
@@ -125,10 +127,10 @@ pub(crate) fn json(policy: &Policy) -> Value {
         "leader_place": label(&policy.leader_place),
         "far_place": label(&policy.far_place),
         "far_replicas": policy.far_replicas,
-        "together": together(policy),
+        "together": colocated_prefixes(policy),
     })
 }
 
-fn together(policy: &Policy) -> Vec<String> {
+fn colocated_prefixes(policy: &Policy) -> Vec<String> {
     policy.together.iter().map(|prefix| printable(&String::from_utf8_lossy(prefix)).into_owned()).collect()
 }

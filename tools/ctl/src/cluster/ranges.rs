@@ -1,12 +1,15 @@
-//! Lists, splits and merges the ranges of a cluster, as a user of it: with `KV.SHARDING`, at any node.
+//! Lists, splits and merges a cluster's ranges, by sending `KV.SHARDING` to any node.
+//!
+//! Splits and merges run asynchronously in the cluster. The client polls, and reports success only once the affected
+//! ranges have leaders.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
-use dstore_client::link::{Link, SILENCE_MAX};
-use dstore_client::placement::short_names;
+use dstore_client::link::{Link, RETRY_TIMEOUT};
+use dstore_client::placement::abbreviate_node_ids;
 use dstore_config::terminal::{aligned, printable};
 use dstore_import::Target;
 use dstore_node::{MERGE_DECLINED, RangeState};
@@ -14,30 +17,30 @@ use dstore_resp::Reply;
 use indicatif::{HumanBytes, HumanCount};
 use serde::Serialize;
 
-/// The first and the longest pause between two requests about one change.
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(100);
+/// The bounds of the backoff between polls of a running split or merge.
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
 
-/// Each attempt at a merge may hold up requests for its keys, so there are few, and a pause between them.
+/// Each merge attempt may block requests to the ranges' keys, so retries are few and spaced apart.
 const MERGE_RETRIES: u32 = 5;
 const MERGE_PAUSE: Duration = Duration::from_secs(1);
 
-/// A key in a database, at which a range begins or may begin.
+/// An existing or proposed range boundary: the first key of the right-hand range.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Cut {
-    /// The database.
+pub(crate) struct SplitKey {
+    /// The number of the Redis database.
     pub db: u8,
-    /// The key.
+    /// The key's name.
     pub key: Vec<u8>,
 }
 
-/// A range with keys of clients.
+/// A range of user data, as listed by `KV.SHARDING RANGES`.
 #[derive(Debug, Serialize)]
 pub(crate) struct Range {
     id: u64,
     start: String,
     start_db: u8,
-    /// None for the last range.
+    /// The range's exclusive end key, escaped; none for the last range.
     end: Option<String>,
     end_db: Option<u8>,
     bytes: u64,
@@ -45,25 +48,25 @@ pub(crate) struct Range {
     leader: Option<String>,
     replicas: Vec<String>,
     state: String,
-    /// None if the key space is not cut.
+    /// The range's placement and load; none if the key space is not split.
     #[serde(flatten)]
-    placed: Option<Placed>,
+    placed: Option<RangePlacement>,
 }
 
-/// What the planner knows of a range.
+/// A range's replica assignment and load, as the placement planner sees them.
 #[derive(Debug, Serialize)]
-struct Placed {
-    /// Those of its replicas that do not vote.
+struct RangePlacement {
+    /// The ids of the nodes with a non-voting replica.
     learners: Vec<String>,
-    /// The nodes that it should be on.
+    /// The ids of the nodes to which the range is assigned.
     assigned: Vec<String>,
-    /// Why it moves; none if it does not.
+    /// Why the range is being moved; none if it is not moving.
     reason: Option<String>,
     reads_per_second: u64,
     writes_per_second: u64,
 }
 
-/// A key as text, from which [`unescape`] makes the key again. Bytes that are no printable UTF-8 become `\xNN`.
+/// Escapes a key for display: bytes that are not printable UTF-8 become `\xNN`. [`unescape`] is the inverse.
 pub(crate) fn escape(key: &[u8]) -> String {
     let mut text = String::new();
     let hex = |text: &mut String, bytes: &[u8]| bytes.iter().for_each(|byte| _ = write!(text, "\\x{byte:02x}"));
@@ -79,11 +82,11 @@ pub(crate) fn escape(key: &[u8]) -> String {
     text
 }
 
-/// The key that an argument names: `\xNN` is a byte, and all else stands for itself.
+/// Parses a key from the command line: `\xNN` is one byte, and all other characters are literal.
 ///
 /// # Errors
 ///
-/// A `\xNN` is mistyped, and would name another key.
+/// A `\x` is not followed by two hexadecimal digits.
 pub(crate) fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
     let digit = |byte: Option<&u8>| {
         let digit = byte.and_then(|byte| char::from(*byte).to_digit(16));
@@ -101,8 +104,8 @@ pub(crate) fn unescape(mut text: &[u8]) -> Result<Vec<u8>, &'static str> {
     Ok(key)
 }
 
-/// A key in a table or a sentence.
-pub(crate) fn describe(db: u8, escaped: &str) -> String {
+/// Quotes an escaped key for display, and adds its database unless that is 0.
+pub(crate) fn format_key(db: u8, escaped: &str) -> String {
     if db == 0 { format!("\"{escaped}\"") } else { format!("\"{escaped}\" (db {db})") }
 }
 
@@ -120,7 +123,7 @@ impl Range {
         let text = |reply: &Reply| if let Reply::Bulk(bytes) = reply { Some(escape(bytes)) } else { None };
         let texts = |replies: &[Reply]| replies.iter().map(text).collect::<Option<Vec<_>>>();
         let placed = match more {
-            [Reply::Array(learners), Reply::Array(assigned), reason, reads, writes, ..] => Some(Placed {
+            [Reply::Array(learners), Reply::Array(assigned), reason, reads, writes, ..] => Some(RangePlacement {
                 learners: texts(learners)?,
                 assigned: texts(assigned)?,
                 reason: text(reason),
@@ -144,7 +147,7 @@ impl Range {
         })
     }
 
-    /// Its id.
+    /// The range's id.
     pub(crate) fn id(&self) -> u64 {
         self.id
     }
@@ -154,19 +157,19 @@ impl Range {
         &self.replicas
     }
 
-    /// Whether it can have keys of a database.
-    pub(crate) fn reaches(&self, db: u8) -> bool {
+    /// Whether the range overlaps the key space of database `db`.
+    pub(crate) fn overlaps_db(&self, db: u8) -> bool {
         let end = self.end_db.zip(self.end.as_deref());
         self.start_db <= db && end.is_none_or(|end| end > (db, ""))
     }
 
-    /// Its first key.
-    pub(crate) fn start(&self) -> Cut {
-        Cut { db: self.start_db, key: unescape(self.start.as_bytes()).expect("`escape` has made the text") }
+    /// The range's inclusive start key.
+    pub(crate) fn start(&self) -> SplitKey {
+        SplitKey { db: self.start_db, key: unescape(self.start.as_bytes()).expect("`escape` has made the text") }
     }
 }
 
-/// The ranges for people. `addresses` has those of the nodes, by their ids.
+/// Formats the ranges as a table. `addresses` maps node ids to client addresses.
 pub(crate) fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> String {
     let head = ["range", "start", "end", "keys", "size", "commands/s", "leader", "address", "replicas", "state"];
     let head = head.map(str::to_owned);
@@ -175,36 +178,36 @@ pub(crate) fn table(ranges: &[Range], addresses: &BTreeMap<String, String>) -> S
         let reason = range.placed.as_ref().and_then(|placed| placed.reason.as_ref());
         [
             range.id.to_string(),
-            describe(range.start_db, &range.start),
-            range.end_db.zip(range.end.as_ref()).map_or("-".to_owned(), |(db, end)| describe(db, end)),
+            format_key(range.start_db, &range.start),
+            range.end_db.zip(range.end.as_ref()).map_or("-".to_owned(), |(db, end)| format_key(db, end)),
             HumanCount(range.keys).to_string(),
             HumanBytes(range.bytes).to_string(),
             rate.map_or("-".to_owned(), |rate| HumanCount(rate).to_string()),
             range.leader.clone().unwrap_or("-".to_owned()),
             range.leader.as_ref().and_then(|leader| addresses.get(leader)).cloned().unwrap_or("-".to_owned()),
-            short_names(&range.replicas),
+            abbreviate_node_ids(&range.replicas),
             reason.map_or_else(|| range.state.clone(), |reason| format!("{} ({reason})", range.state)),
         ]
     };
     aligned(&Vec::from_iter([head].into_iter().chain(ranges.iter().map(row))))
 }
 
-/// See the [module](self).
-pub(crate) struct Sharding {
+/// A client for `KV.SHARDING`, which lists, splits and merges ranges.
+pub(crate) struct ShardingClient {
     link: Link,
 }
 
-impl Sharding {
+impl ShardingClient {
     /// Connects to the first node that answers.
     ///
     /// # Errors
     ///
-    /// No node answers, or the user is refused.
-    pub(crate) fn connect(target: Target) -> anyhow::Result<Sharding> {
-        Ok(Sharding { link: Link::connect(target)? })
+    /// No node is reachable, or authentication fails.
+    pub(crate) fn connect(target: Target) -> anyhow::Result<ShardingClient> {
+        Ok(ShardingClient { link: Link::connect(target)? })
     }
 
-    /// The connection, for other commands.
+    /// The underlying connection, for commands other than `KV.SHARDING`.
     pub(crate) fn link(&mut self) -> &mut Link {
         &mut self.link
     }
@@ -213,7 +216,7 @@ impl Sharding {
         self.link.ask(&[&[&b"KV.SHARDING"[..]], args].concat(), args != [b"RANGES"])
     }
 
-    /// The ranges with keys of clients, in the order of these.
+    /// Lists the ranges of user data, in key order.
     ///
     /// # Errors
     ///
@@ -223,64 +226,67 @@ impl Sharding {
         rows.iter().map(Range::parse).collect::<Option<_>>().context("the node tells of a malformed range")
     }
 
-    /// Gives the consent to splits.
+    /// Enables sharding, which allows the cluster to split ranges.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
     pub(crate) fn enable(&mut self) -> anyhow::Result<String> {
-        self.until_done(&[b"ENABLE"])
+        self.poll_until_done(&[b"ENABLE"])
     }
 
-    /// Makes a cut.
+    /// Splits a range at a key, and waits until both halves serve.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn split(&mut self, cut: &Cut) -> anyhow::Result<String> {
-        let done = self.until_done(&[b"SPLIT", cut.db.to_string().as_bytes(), &cut.key])?;
-        self.wait_settled(cut).map(|()| done)
+    pub(crate) fn split(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
+        let done = self.poll_until_done(&[b"SPLIT", split_key.db.to_string().as_bytes(), &split_key.key])?;
+        self.wait_until_serving(split_key).map(|()| done)
     }
 
-    /// Removes a cut.
+    /// Merges the two ranges that meet at a key, and waits until the merged range serves.
     ///
     /// # Errors
     ///
     /// No node answers, or the cluster refuses.
-    pub(crate) fn merge(&mut self, cut: &Cut) -> anyhow::Result<String> {
-        let existed = self.has_cut(cut)?;
-        self.remove_cut(cut, existed)
+    pub(crate) fn merge(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
+        let existed = self.has_boundary(split_key)?;
+        self.merge_at(split_key, existed)
     }
 
-    /// The same, with further attempts: one slow sync is enough for the cluster to give a merge up.
+    /// As [`ShardingClient::merge`], but retries a declined merge: one slow fsync is enough for the cluster to abort it.
     ///
     /// # Errors
     ///
-    /// As of [`Sharding::merge`], with the nodes that do not answer.
-    pub(crate) fn merge_with_retries(&mut self, cut: &Cut) -> anyhow::Result<String> {
-        let mut result = self.merge(cut);
+    /// As for [`ShardingClient::merge`]. The message also lists the unreachable nodes.
+    pub(crate) fn merge_with_retries(&mut self, split_key: &SplitKey) -> anyhow::Result<String> {
+        let mut result = self.merge(split_key);
         for _ in 0..MERGE_RETRIES {
             if !result.as_ref().is_err_and(|error| format!("{error:#}").contains(MERGE_DECLINED)) {
                 break;
             }
             std::thread::sleep(MERGE_PAUSE);
-            result = self.remove_cut(cut, true);
+            result = self.merge_at(split_key, true);
         }
-        result.map_err(|error| self.name_silent_nodes(cut, error))
+        result.map_err(|error| self.add_unreachable_nodes(split_key, error))
     }
 
-    fn remove_cut(&mut self, cut: &Cut, existed: bool) -> anyhow::Result<String> {
-        let done = match self.until_done(&[b"MERGE", cut.db.to_string().as_bytes(), &cut.key]) {
-            // The first reply was lost, or another has removed the cut, so the request found nothing to do.
-            Err(_) if existed && self.link.is_open() && !self.has_cut(cut)? => "the ranges are merged".to_owned(),
+    fn merge_at(&mut self, split_key: &SplitKey, existed: bool) -> anyhow::Result<String> {
+        let done = match self.poll_until_done(&[b"MERGE", split_key.db.to_string().as_bytes(), &split_key.key]) {
+            // The boundary is gone despite the error: the reply to an earlier attempt was lost, or another client has
+            // merged the ranges.
+            Err(_) if existed && self.link.is_open() && !self.has_boundary(split_key)? => {
+                "the ranges are merged".to_owned()
+            }
             done => done?,
         };
-        self.wait_settled(cut).map(|()| done)
+        self.wait_until_serving(split_key).map(|()| done)
     }
 
-    /// Adds the nodes that do not answer to the error of a merge, if the cluster has kept the cut.
-    fn name_silent_nodes(&mut self, cut: &Cut, error: anyhow::Error) -> anyhow::Error {
-        if !self.link.is_open() || !self.has_cut(cut).unwrap_or(false) {
+    /// Adds the unreachable nodes to a merge's error message, if the ranges are still separate.
+    fn add_unreachable_nodes(&mut self, split_key: &SplitKey, error: anyhow::Error) -> anyhow::Error {
+        if !self.link.is_open() || !self.has_boundary(split_key).unwrap_or(false) {
             return error;
         }
         let mut silent = Vec::new();
@@ -292,17 +298,18 @@ impl Sharding {
         if silent.is_empty() { error } else { anyhow!("{error:#}; no answer from {}", printable(&silent.join(", "))) }
     }
 
-    fn has_cut(&mut self, cut: &Cut) -> anyhow::Result<bool> {
-        Ok(self.ranges()?.iter().any(|range| range.start() == *cut))
+    fn has_boundary(&mut self, split_key: &SplitKey) -> anyhow::Result<bool> {
+        Ok(self.ranges()?.iter().any(|range| range.start() == *split_key))
     }
 
-    /// Waits until the ranges on both sides of a key have leaders and have cleaned up. They serve during a cleanup, so a long one is left to them.
-    fn wait_settled(&mut self, cut: &Cut) -> anyhow::Result<()> {
-        let until = Instant::now() + SILENCE_MAX;
+    /// Waits until the ranges on both sides of a key have leaders and have finished their split or merge. At the
+    /// timeout, leaders are enough, since ranges serve during their cleanup.
+    fn wait_until_serving(&mut self, split_key: &SplitKey) -> anyhow::Result<()> {
+        let until = Instant::now() + RETRY_TIMEOUT;
         loop {
             let ranges = self.ranges()?;
-            let first = ranges.partition_point(|range| range.start() < *cut).saturating_sub(1);
-            let mut beside = ranges[first..].iter().take_while(|range| range.start() <= *cut);
+            let first = ranges.partition_point(|range| range.start() < *split_key).saturating_sub(1);
+            let mut beside = ranges[first..].iter().take_while(|range| range.start() <= *split_key);
             let settled = [RangeState::Active, RangeState::Moving].map(RangeState::name);
             if beside.clone().all(|range| settled.contains(&&*range.state)) {
                 return Ok(());
@@ -310,12 +317,12 @@ impl Sharding {
                 let Some(range) = beside.find(|range| range.leader.is_none()) else { return Ok(()) };
                 bail!("the change is made, but range {} has no leader: see `dstore cluster status`", range.id);
             }
-            std::thread::sleep(PAUSE_MIN * 5);
+            std::thread::sleep(BACKOFF_MIN * 5);
         }
     }
 
-    fn until_done(&mut self, args: &[&[u8]]) -> anyhow::Result<String> {
-        let (mut plan, mut pause) = (None::<String>, PAUSE_MIN);
+    fn poll_until_done(&mut self, args: &[&[u8]]) -> anyhow::Result<String> {
+        let (mut plan, mut pause) = (None::<String>, BACKOFF_MIN);
         loop {
             match self.ask(&Vec::from_iter(args.iter().copied().chain(plan.as_ref().map(String::as_bytes))))? {
                 Reply::Bulk(done) => return Ok(String::from_utf8_lossy(&done).into_owned()),
@@ -323,7 +330,7 @@ impl Sharding {
                 other => bail!("the node has answered {other:?}"),
             }
             std::thread::sleep(pause);
-            pause = (pause * 3 / 2).min(PAUSE_MAX);
+            pause = (pause * 3 / 2).min(BACKOFF_MAX);
         }
     }
 }

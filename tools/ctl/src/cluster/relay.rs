@@ -1,4 +1,5 @@
-//! An operator's request with a user's rights: `KV.CLUSTER`, which any node passes on to the responsible one.
+//! Sends administrative requests as the RESP command `KV.CLUSTER`, so that an operator needs only an ACL user and not
+//! the cluster's secret. Any node forwards the command to the responsible leader.
 
 use anyhow::{Context, bail};
 use dstore_client::link::Link;
@@ -6,8 +7,8 @@ use dstore_node::{Administer, Administered};
 use dstore_resp::Reply;
 use prost::Message as _;
 
-/// Whether the cluster goes on with a request that is no longer repeated.
-pub(super) fn continues_by_itself(request: &Administer) -> bool {
+/// Whether the cluster completes the request even if the client stops polling.
+pub(super) fn continues_without_polling(request: &Administer) -> bool {
     request.check.is_none() && request.operations.is_none() && request.recover.is_none()
 }
 
@@ -25,7 +26,7 @@ pub(super) fn ask(link: &mut Link, request: &Administer) -> anyhow::Result<Admin
         Administer { finalize: Some(it), .. } => ("UPGRADE", it.encode_to_vec()),
         _ => bail!("this request needs the cluster's secret"),
     };
-    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_by_itself(request))?;
+    let reply = link.ask(&[b"KV.CLUSTER", operation.as_bytes(), &body], continues_without_polling(request))?;
     let parts = if let Reply::Array(parts) = &reply { &parts[..] } else { std::slice::from_ref(&reply) };
     let [Reply::Bulk(answer)] = parts else { bail!("the node has answered {reply:?}") };
     Administered::decode(&answer[..]).context("the node's answer is malformed")

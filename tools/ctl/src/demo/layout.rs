@@ -1,4 +1,6 @@
 //! The layout of a demo: ports, directories, and a configuration file for each node.
+//!
+//! Cleanup never deletes data directories that existed before the demo started.
 
 use std::fs::{self, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -14,16 +16,16 @@ use dstore_config::terminal::say;
 use dstore_config::tls::issue::issue;
 use dstore_config::{ByteSize, random};
 
-use crate::cluster::administer::Operator;
+use crate::cluster::administer::AdminClient;
 
-/// The offset from the ports for clients to those for peers, and from those to the ports for metrics.
-const PEERS_ABOVE: u16 = 100;
-const ADMIN_ABOVE: u16 = 200;
+/// The offsets of a node's peer port and metrics port from its client port.
+const PEER_PORT_OFFSET: u16 = 100;
+const ADMIN_PORT_OFFSET: u16 = 200;
 
-/// Maximum number of nodes: as many as can found a cluster.
+/// Maximum number of demo nodes: the most that can bootstrap a cluster together.
 const NODES_MAX: u16 = 9;
 
-/// Copies of each range.
+/// The replication factor of the demo cluster.
 const REPLICAS: u16 = 3;
 
 /// Minimum memory per node.
@@ -31,11 +33,11 @@ const NODE_MEMORY_MIN: u64 = 16 << 20;
 
 /// The options of the demo.
 pub struct Options {
-    /// How many nodes.
+    /// The number of nodes to start.
     pub nodes: u16,
-    /// Port of the first one.
+    /// The client port of the first node. The other nodes use the following ports.
     pub port: u16,
-    /// Keep the data.
+    /// Whether to keep the data when the demo ends.
     pub keep: bool,
     /// The directory for the data.
     pub dir: Option<PathBuf>,
@@ -45,25 +47,25 @@ pub struct Options {
     pub memory: ByteSize,
 }
 
-/// The layout of a demo.
+/// The directories, files and ports of a demo cluster.
 pub(super) struct Layout {
     /// The directory of the demo. Absolute, so that printed commands work in any shell.
     pub(super) dir: PathBuf,
-    /// The nodes.
-    pub(super) nodes: Vec<Place>,
-    /// The command that runs this program.
+    /// The addresses and files of each node.
+    pub(super) nodes: Vec<NodeLayout>,
+    /// The path of the running executable, for printed commands.
     pub(super) program: String,
     secret: PathBuf,
     /// The directory for certificates, if clients use TLS.
     certificates: Option<PathBuf>,
     memory_each: u64,
-    /// Whether to delete the data at the end: neither `--keep` was given nor did it exist before.
-    removes: bool,
+    /// Whether to delete the data at the end. False with `--keep`, or if the data existed before.
+    removes_data: bool,
 }
 
-/// The layout of one node.
-pub(super) struct Place {
-    /// Starting at 1.
+/// The addresses and files of one demo node.
+pub(super) struct NodeLayout {
+    /// The node's number, starting at 1.
     pub(super) number: usize,
     /// The address for clients.
     pub(super) listen: SocketAddr,
@@ -71,11 +73,11 @@ pub(super) struct Place {
     pub(super) peer: SocketAddr,
     /// The address for metrics.
     pub(super) admin: SocketAddr,
-    /// Its data directory.
+    /// The node's data directory.
     pub(super) data: PathBuf,
-    /// Its configuration file.
+    /// The node's configuration file.
     pub(super) config: PathBuf,
-    /// The file with its log lines.
+    /// The file that receives the node's stdout and stderr.
     pub(super) log: PathBuf,
 }
 
@@ -90,8 +92,8 @@ impl Layout {
         if !(1..=NODES_MAX).contains(&count) {
             bail!("--nodes is {count}; it must be between 1 and {NODES_MAX}");
         }
-        if port == 0 || port.checked_add(ADMIN_ABOVE + count).is_none() {
-            bail!("--port is {port}; it must be between 1 and {}", u16::MAX - ADMIN_ABOVE - count);
+        if port == 0 || port.checked_add(ADMIN_PORT_OFFSET + count).is_none() {
+            bail!("--port is {port}; it must be between 1 and {}", u16::MAX - ADMIN_PORT_OFFSET - count);
         }
         let memory_each = memory / u64::from(count);
         if memory_each < NODE_MEMORY_MIN {
@@ -106,17 +108,17 @@ impl Layout {
         let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let place = |index: u16| {
             let number = usize::from(index) + 1;
-            Place {
+            NodeLayout {
                 number,
                 listen: address(port + index),
-                peer: address(port + PEERS_ABOVE + index),
-                admin: address(port + ADMIN_ABOVE + index),
+                peer: address(port + PEER_PORT_OFFSET + index),
+                admin: address(port + ADMIN_PORT_OFFSET + index),
                 data: dir.join(format!("node{number}")),
                 config: dir.join(format!("node{number}.toml")),
                 log: dir.join(format!("node{number}.log")),
             }
         };
-        let nodes: Vec<Place> = (0..count).map(place).collect();
+        let nodes: Vec<NodeLayout> = (0..count).map(place).collect();
         let program = std::env::current_exe().context("cannot find this program's own file")?;
         let was_there = nodes.iter().any(|node| node.data.exists());
         Ok(Layout {
@@ -126,7 +128,7 @@ impl Layout {
             nodes,
             program: program.display().to_string(),
             memory_each,
-            removes: !options.keep && !was_there,
+            removes_data: !options.keep && !was_there,
         })
     }
 
@@ -136,7 +138,7 @@ impl Layout {
     }
 
     /// The command that starts and adds another node.
-    pub(super) fn how_to_join(&self) -> String {
+    pub(super) fn join_command(&self) -> String {
         let last = &self.nodes[self.nodes.len() - 1];
         let (listen, peer) = (last.listen.port() + 1, last.peer.port() + 1);
         let data = self.dir.join(format!("node{}", last.number + 1));
@@ -158,45 +160,45 @@ impl Layout {
         )
     }
 
-    /// Whether there are more nodes than copies of a range.
-    pub(super) fn spreads(&self) -> bool {
+    /// Whether there are more nodes than replicas per range, so that ranges can be rebalanced.
+    pub(super) fn can_rebalance(&self) -> bool {
         self.nodes.len() > usize::from(REPLICAS)
     }
 
-    /// The lines that tell how to see ranges spread; empty if they do not.
-    pub(super) fn how_to_spread(&self) -> String {
-        if !self.spreads() {
+    /// Instructions for watching ranges rebalance; empty if every node holds every range.
+    pub(super) fn rebalancing_instructions(&self) -> String {
+        if !self.can_rebalance() {
             return String::new();
         }
         format!(
             "write a gigabyte, and watch it spread in the web console:\n  redis-benchmark{tls} -p {port} -t set -r 100000000 -n 250000 -d 4000\n\
              have a dead node's data copied sooner than after five minutes:\n  \
              {program} cluster placement --repair-after 20s --connect {node}{trust}\n",
-            tls = self.with_tls(" --tls --cacert"),
+            tls = self.tls_flags(" --tls --cacert"),
             port = self.nodes[0].listen.port(),
             program = self.program,
             node = self.nodes[0].listen,
-            trust = self.with_tls(" --tls-ca-cert-file"),
+            trust = self.tls_flags(" --tls-ca-cert-file"),
         )
     }
 
-    /// An operator of the cluster; none for a single node, which has no port for peers.
+    /// Creates an administrative client for the demo cluster; none for a single node, which has no peer port.
     ///
     /// # Errors
     ///
     /// The secret cannot be read.
-    pub(super) fn operator(&self) -> anyhow::Result<Option<Operator>> {
+    pub(super) fn admin_client(&self) -> anyhow::Result<Option<AdminClient>> {
         let peers = self.nodes.iter().map(|node| node.peer.to_string().parse()).collect::<Result<Vec<_>, _>>()?;
-        (peers.len() > 1).then(|| Operator::new(peers, &self.secret)).transpose()
+        (peers.len() > 1).then(|| AdminClient::new(peers, &self.secret)).transpose()
     }
 
-    /// `flags` and the file with the authority, for a command that connects to the nodes; empty without TLS.
-    pub(super) fn with_tls(&self, flags: &str) -> String {
+    /// Returns `flags` followed by the CA certificate's path, for a printed command line; empty without TLS.
+    pub(super) fn tls_flags(&self, flags: &str) -> String {
         let authority = self.certificates.as_ref().map(|dir| dir.join("ca.crt"));
         authority.map(|path| format!("{flags} {}", path.display())).unwrap_or_default()
     }
 
-    /// What this process needs to ask the nodes.
+    /// The credentials with which the demo queries its nodes.
     ///
     /// # Errors
     ///
@@ -208,8 +210,8 @@ impl Layout {
     }
 
     /// Whether the data is kept when the demo ends.
-    pub(super) fn keeps(&self) -> bool {
-        !self.removes
+    pub(super) fn keeps_data(&self) -> bool {
+        !self.removes_data
     }
 
     /// Checks that all ports are free before any node starts.
@@ -236,7 +238,7 @@ impl Layout {
     ///
     /// # Errors
     ///
-    /// The disk refuses.
+    /// A directory or file cannot be written.
     pub(super) fn write(&self) -> anyhow::Result<()> {
         fs::create_dir_all(&self.dir).with_context(|| format!("cannot make {}", self.dir.display()))?;
         write_secret(&self.secret).with_context(|| format!("cannot write {}", self.secret.display()))?;
@@ -252,7 +254,7 @@ impl Layout {
     }
 
     /// The settings of a node as TOML.
-    fn settings(&self, node: &Place) -> anyhow::Result<toml::Table> {
+    fn settings(&self, node: &NodeLayout) -> anyhow::Result<toml::Table> {
         let text = |path: &Path| {
             let text = path.to_str().with_context(|| format!("{} is not UTF-8", path.display()))?;
             Ok::<_, anyhow::Error>(toml::Value::from(text))
@@ -287,7 +289,7 @@ impl Layout {
             say(&format!("node {} was started by hand and still runs: {} stays\n", node.number, self.dir.display()));
             return;
         }
-        if self.keeps() {
+        if self.keeps_data() {
             say(&format!("{} stays\n", self.dir.display()));
             return;
         }
@@ -307,7 +309,8 @@ impl Layout {
     }
 }
 
-/// A new directory on a disk. `/tmp` is often in memory, where syncs are meaningless.
+/// Chooses the path of a temporary directory, preferably in `/var/tmp`. `/tmp` is often in memory, where fsync does
+/// nothing.
 fn temporary_dir() -> PathBuf {
     let on_disk = Path::new("/var/tmp");
     let base = match std::env::var_os("TMPDIR") {
@@ -381,7 +384,7 @@ mod tests {
         assert!(layout.credentials().unwrap().tls.is_some());
         let config = Settings::read(&layout.nodes[1].config).unwrap().resolve().unwrap();
         assert_eq!((config.listen, config.tls.unwrap().listen.unwrap().port()), (None, 7002));
-        assert_eq!(layout.with_tls(" --cacert"), format!(" --cacert {}/certificates/ca.crt", dir.display()));
+        assert_eq!(layout.tls_flags(" --cacert"), format!(" --cacert {}/certificates/ca.crt", dir.display()));
         layout.clean_up();
         assert!(!dir.exists());
     }
@@ -393,7 +396,7 @@ mod tests {
         let layout = Layout::new(&options(scratch.path())).unwrap();
         layout.write().unwrap();
         layout.clean_up();
-        assert!(layout.keeps() && scratch.path().join("node2").exists());
+        assert!(layout.keeps_data() && scratch.path().join("node2").exists());
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! `dstore demo`: a cluster on loopback with one process per node, for trying out failures.
 //!
-//! It starts each node with `dstore start` and a configuration file, prints how to connect to them and how to kill
-//! them, reports when one ends, and finally stops the others. It restarts no node: the point is to see how the cluster
-//! behaves without it.
+//! The demo starts each node with `dstore start` and a configuration file, prints how to connect to the nodes and kill
+//! them, and reports each exit. It never restarts a node, so that the user sees how the cluster behaves without it.
 //!
 //! Each node has a pipe as its standard input and stops when that closes. So no node outlives this process, even if it
 //! is killed. `layout` plans ports and files, `node` handles one process.
@@ -26,16 +25,16 @@ use self::layout::Layout;
 pub use self::layout::Options;
 use self::node::NodeProcess;
 use crate::cluster::churn::Churn;
-use crate::cluster::ranges::Sharding;
+use crate::cluster::ranges::ShardingClient;
 
 /// Time for the nodes to become ready: they open empty databases and elect a leader.
-const READY_WITHIN: Duration = Duration::from_secs(60);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Interval between checks of readiness.
-const ASK_AGAIN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time for a node to stop before it is killed: the amount of data that it flushes is bounded.
-const STOP_WITHIN: Duration = Duration::from_secs(30);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The events that the demo waits for.
 enum Event {
@@ -53,23 +52,23 @@ enum Event {
 pub fn run(options: &Options, churns: bool) -> anyhow::Result<()> {
     let layout = Layout::new(options)?;
     layout.check_ports()?;
-    let (tell, events) = channel();
-    watch_signals(tell.clone())?;
+    let (sender, events) = channel();
+    watch_signals(sender.clone())?;
     layout.write()?;
     let credentials = layout.credentials()?;
     let mut demo = Demo { nodes: Vec::new(), credentials, events, stopping: false };
-    let outcome = demo.start(&layout, &tell).and_then(|()| demo.serve(&layout, churns));
+    let outcome = demo.start(&layout, &sender).and_then(|()| demo.serve(&layout, churns));
     demo.stop();
     layout.clean_up();
     outcome
 }
 
 /// Turns Ctrl-C and similar signals into events.
-fn watch_signals(tell: Sender<Event>) -> anyhow::Result<()> {
+fn watch_signals(sender: Sender<Event>) -> anyhow::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM]).context("cannot handle signals")?;
     let wait = move || {
         for _ in signals.forever() {
-            if tell.send(Event::Stop).is_err() {
+            if sender.send(Event::Stop).is_err() {
                 return;
             }
         }
@@ -89,32 +88,32 @@ struct Demo {
 
 impl Demo {
     /// Starts all nodes and waits until each of them is ready for clients.
-    fn start(&mut self, layout: &Layout, tell: &Sender<Event>) -> anyhow::Result<()> {
+    fn start(&mut self, layout: &Layout, sender: &Sender<Event>) -> anyhow::Result<()> {
         for (place, node) in layout.nodes.iter().enumerate() {
-            let tell = tell.clone();
+            let sender = sender.clone();
             let ended = move || {
                 // Fails only after the demo has ended.
-                let _ = tell.send(Event::Ended(place));
+                let _ = sender.send(Event::Ended(place));
             };
             self.nodes.push(NodeProcess::start(node, ended)?);
         }
-        let until = Instant::now() + READY_WITHIN;
-        while let Some(missing) = self.missing(layout) {
-            match self.events.recv_timeout(ASK_AGAIN) {
+        let until = Instant::now() + STARTUP_TIMEOUT;
+        while let Some(missing) = self.not_ready_reason(layout) {
+            match self.events.recv_timeout(POLL_INTERVAL) {
                 Err(RecvTimeoutError::Timeout) if Instant::now() < until => {}
                 Err(_) => bail!("the cluster is not ready: {missing}"),
                 Ok(Event::Stop) => {
                     self.stopping = true;
                     return Ok(());
                 }
-                Ok(Event::Ended(place)) => bail!("{}", self.nodes[place].epitaph()),
+                Ok(Event::Ended(place)) => bail!("{}", self.nodes[place].exit_report()),
             }
         }
         Ok(())
     }
 
     /// Why the cluster is not ready: a node is not ready, or the nodes do not all know each other.
-    fn missing(&self, layout: &Layout) -> Option<String> {
+    fn not_ready_reason(&self, layout: &Layout) -> Option<String> {
         for (place, node) in self.nodes.iter().enumerate() {
             if let Err(why) = node.is_ready() {
                 return Some(format!("node {}: {why}", place + 1));
@@ -127,7 +126,7 @@ impl Demo {
         }
     }
 
-    /// Prints the nodes and reports their ends, until the user stops the demo.
+    /// Prints the introduction, and then reports each node that exits, until the user stops the demo.
     fn serve(&mut self, layout: &Layout, churns: bool) -> anyhow::Result<()> {
         if self.stopping {
             return Ok(());
@@ -140,26 +139,27 @@ impl Demo {
             match self.events.recv().context("all nodes' processes have ended")? {
                 Event::Stop => return Ok(()),
                 Event::Ended(place) => {
-                    let epitaph = self.nodes[place].epitaph();
+                    let exit_report = self.nodes[place].exit_report();
                     let again = format!("{} start --config {}", layout.program, layout.nodes[place].config.display());
-                    say(&format!("{epitaph}; to start it again:\n  {again}\n\n"));
+                    say(&format!("{exit_report}; to start it again:\n  {again}\n\n"));
                 }
             }
         }
     }
 
-    /// Makes the first cuts, and changes them on another thread until the process ends.
+    /// Makes the first splits, and starts a thread that splits, merges and moves ranges until the process exits.
     fn start_churn(&self, layout: &Layout) -> anyhow::Result<()> {
-        // The last node comes first: most people try the first one, whose clients and counters then stay their own.
+        // Connect to the last node: most users inspect the first node, whose client list and counters should show only
+        // their own activity.
         let addresses = layout.addresses().into_iter().rev().collect();
         let target = Target { addresses, login: Login::default(), dial: dialer(self.credentials.tls.clone()) };
-        let mut sharding = Sharding::connect(target)?;
+        let mut sharding = ShardingClient::connect(target)?;
         sharding.enable()?;
         let churn = Churn::begin(sharding, |_| {})?;
-        let operator = layout.operator()?;
+        let operator = layout.admin_client()?;
         std::thread::Builder::new().name("churn".to_owned()).spawn(|| churn.run(operator, |_| {}))?;
-        let (program, first, tls) = (&layout.program, layout.nodes[0].listen, layout.with_tls(" --tls-ca-cert-file"));
-        let changes = if layout.spreads() { "split, merge and move" } else { "split and merge" };
+        let (program, first, tls) = (&layout.program, layout.nodes[0].listen, layout.tls_flags(" --tls-ca-cert-file"));
+        let changes = if layout.can_rebalance() { "split, merge and move" } else { "split and merge" };
         say(&format!("ranges {changes} all the time:\n  {program} cluster ranges --connect {first}{tls}\n\n"));
         Ok(())
     }
@@ -183,17 +183,17 @@ impl Demo {
             rows.push([(place + 1).to_string(), id, node.listen.to_string(), process.pid().to_string(), role, page]);
         }
         let (first, last) = (layout.nodes[0].listen.port(), layout.nodes[layout.nodes.len() - 1].listen.port());
-        let stays = if layout.keeps() { "" } else { ", removed at the end unless --keep is given" };
+        let stays = if layout.keeps_data() { "" } else { ", removed at the end unless --keep is given" };
         let upgrade = status.as_ref().and_then(ClusterStatus::unfinished_upgrade);
         format!(
             "{table}\ndata in {dir}{stays}\n\n{upgrade}try it, on any node:\n  redis-cli{cli_tls} -p {first} set greeting hello\n  \
              redis-cli{cli_tls} -p {last} get greeting\nkill one, watch, and start it again:\n  kill -9 {pid}\n  \
              {program} cluster status --connect {nodes}{status_tls}\n  {program} start --config {config}\nadd one more (it stays when the demo ends):\n  {join}\n{spread}Ctrl-C stops all.\n\n",
             upgrade = upgrade.map(|upgrade| upgrade.text() + "\n\n").unwrap_or_default(),
-            spread = layout.how_to_spread(),
-            join = layout.how_to_join(),
-            cli_tls = layout.with_tls(" --tls --cacert"),
-            status_tls = layout.with_tls(" --tls-ca-cert-file"),
+            spread = layout.rebalancing_instructions(),
+            join = layout.join_command(),
+            cli_tls = layout.tls_flags(" --tls --cacert"),
+            status_tls = layout.tls_flags(" --tls-ca-cert-file"),
             table = aligned(&rows),
             dir = layout.dir.display(),
             pid = self.nodes[victim].pid(),
@@ -203,13 +203,13 @@ impl Demo {
         )
     }
 
-    /// Stops all nodes orderly and waits. A second request or a timeout kills them.
+    /// Stops all nodes gracefully, and waits for them. A second Ctrl-C or a timeout kills them.
     fn stop(&mut self) {
         if self.nodes.iter().any(NodeProcess::is_running) {
             say("stopping the nodes\n");
         }
         self.nodes.iter_mut().for_each(NodeProcess::ask_to_stop);
-        let until = Instant::now() + STOP_WITHIN;
+        let until = Instant::now() + SHUTDOWN_TIMEOUT;
         while self.nodes.iter().any(NodeProcess::is_running) {
             match self.events.recv_timeout(until.saturating_duration_since(Instant::now())) {
                 Ok(Event::Ended(place)) => self.nodes[place].reap(),

@@ -1,4 +1,5 @@
-//! The process of a demo node.
+//! Starts, probes and stops the child process of one demo node. The child exits when its stdin closes, so it cannot
+//! outlive the demo.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -11,10 +12,10 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
-use super::layout::Place;
+use super::layout::NodeLayout;
 
 /// Time for a node to report its readiness.
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The process of a node.
 pub(super) struct NodeProcess {
@@ -22,9 +23,9 @@ pub(super) struct NodeProcess {
     admin: SocketAddr,
     log: PathBuf,
     child: Child,
-    /// The node stops when this is closed for any reason.
+    /// The pipe to the child's stdin. The node stops when the pipe closes.
     stdin: Option<ChildStdin>,
-    /// Its exit status, once it was reaped.
+    /// The child's exit status, once the child is reaped.
     status: Option<ExitStatus>,
 }
 
@@ -34,14 +35,14 @@ impl NodeProcess {
     /// # Errors
     ///
     /// The process cannot be started.
-    pub(super) fn start(place: &Place, ended: impl FnOnce() + Send + 'static) -> anyhow::Result<NodeProcess> {
-        let says = File::create(&place.log).with_context(|| format!("cannot write {}", place.log.display()))?;
+    pub(super) fn start(place: &NodeLayout, ended: impl FnOnce() + Send + 'static) -> anyhow::Result<NodeProcess> {
+        let log_file = File::create(&place.log).with_context(|| format!("cannot write {}", place.log.display()))?;
         let mut child = Command::new(std::env::current_exe()?)
             .args(["start", "--stop-with-stdin", "--config"])
             .arg(&place.config)
             .stdin(Stdio::piped())
-            .stdout(says.try_clone()?)
-            .stderr(says)
+            .stdout(log_file.try_clone()?)
+            .stderr(log_file)
             // Ctrl-C must only reach the demo, which then stops its nodes orderly.
             .process_group(0)
             .spawn()
@@ -58,31 +59,31 @@ impl NodeProcess {
         Ok(NodeProcess { number: place.number, admin: place.admin, log: place.log.clone(), child, stdin, status: None })
     }
 
-    /// Its process id.
+    /// The node's process id.
     pub(super) fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Whether it has not been reaped yet.
+    /// Whether the child process has not been reaped yet.
     pub(super) fn is_running(&self) -> bool {
         self.status.is_none()
     }
 
-    /// Whether it is ready for clients.
+    /// Checks through `/readyz` that the node is ready for clients.
     ///
     /// # Errors
     ///
-    /// The reason given by the node, or that it does not answer.
+    /// The node is not ready or does not reply; the text gives the reason.
     pub(super) fn is_ready(&self) -> Result<(), String> {
         let ask = || -> std::io::Result<String> {
-            let mut stream = TcpStream::connect_timeout(&self.admin, ANSWER_WITHIN)?;
-            stream.set_read_timeout(Some(ANSWER_WITHIN))?;
+            let mut stream = TcpStream::connect_timeout(&self.admin, REPLY_TIMEOUT)?;
+            stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
             stream.write_all(b"GET /readyz HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")?;
             let mut answer = String::new();
             stream.read_to_string(&mut answer)?;
             Ok(answer)
         };
-        let answer = ask().map_err(|error| match self.last_words() {
+        let answer = ask().map_err(|error| match self.last_log_line() {
             Some(words) => format!("{error}; its last words: {words}"),
             None => error.to_string(),
         })?;
@@ -92,7 +93,7 @@ impl NodeProcess {
         Err(answer.lines().last().unwrap_or("it says nothing").to_owned())
     }
 
-    /// Asks it to stop, like SIGTERM, without waiting.
+    /// Starts a graceful shutdown by closing the node's stdin. Does not wait.
     pub(super) fn ask_to_stop(&mut self) {
         self.stdin = None;
     }
@@ -105,29 +106,29 @@ impl NodeProcess {
         }
     }
 
-    /// Kills it, if it still runs.
+    /// Kills the child process if it still runs, and reaps it.
     pub(super) fn kill(&mut self) {
-        // Fails if it has already ended.
+        // The error is ignored: the process may have exited already.
         let _ = self.child.kill();
         self.reap();
     }
 
-    /// Its exit status, and its last log lines after a failure.
-    pub(super) fn epitaph(&mut self) -> String {
+    /// Reaps the process, and describes how it exited. After a failure, the text includes its last log line.
+    pub(super) fn exit_report(&mut self) -> String {
         self.reap();
         let status = self.status.unwrap_or_default();
         let how = match (status.signal(), status.code()) {
             (Some(signal), _) => format!("was ended by signal {signal}"),
             (None, Some(0)) => "has stopped".to_owned(),
             (None, code) => {
-                let words = self.last_words().unwrap_or_else(|| format!("see {}", self.log.display()));
+                let words = self.last_log_line().unwrap_or_else(|| format!("see {}", self.log.display()));
                 format!("ended with exit code {}: {words}", code.unwrap_or_default())
             }
         };
         format!("node {} (pid {}) {how}", self.number, self.pid())
     }
 
-    fn last_words(&self) -> Option<String> {
+    fn last_log_line(&self) -> Option<String> {
         let text = std::fs::read(&self.log).ok()?;
         let text = String::from_utf8_lossy(&text);
         text.lines().rev().find(|line| !line.trim().is_empty()).map(str::to_owned)

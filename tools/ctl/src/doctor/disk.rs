@@ -1,4 +1,6 @@
-//! The disk: how long syncs take, free space, and the file system.
+//! Checks the data directory's disk: fsync latency, free space and the type of file system.
+//!
+//! A hung disk must not hang the latency test, so the test runs on its own thread with a timeout.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -11,56 +13,56 @@ use dstore_config::{Config, space};
 use dstore_load::Histogram;
 use indicatif::{HumanBytes, HumanCount};
 
-use super::Finding;
+use super::CheckResult;
 
-/// Time for measuring.
-const MEASURE_FOR: Duration = Duration::from_millis(2000);
-/// The disk is given up after this time.
+/// How long fsync latency is measured.
+const MEASUREMENT_DURATION: Duration = Duration::from_millis(2000);
+/// The disk is reported as hung if the measurement has not finished within this time.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// More syncs would tell nothing new.
+/// The measurement ends early after this many fsyncs, which are enough for the percentiles.
 const SYNCS_MAX: u64 = 5000;
-/// A small entry of the log.
+/// The size of each test write, which resembles a small append to the Raft log.
 const BLOCK_BYTES: usize = 4096;
-/// Blocks of the file that is written.
-const BLOCKS: u64 = 256;
-/// No disk is faster than this.
+/// The size of the test file, in blocks.
+const TEST_FILE_BLOCKS: u64 = 256;
+/// No real disk has a lower median fsync latency: below it, writes are not being made durable.
 const SYNC_MS_MIN: f64 = 0.005;
-/// With slower syncs, clients notice the disk.
+/// A p99 fsync latency above this threshold causes a warning.
 const SYNC_MS_SLOW: f64 = 20.0;
 
-/// The directory, or the part of its path that exists.
-fn existing(dir: &Path) -> PathBuf {
+/// Returns `dir` if it exists, or else its nearest existing ancestor.
+fn nearest_existing_dir(dir: &Path) -> PathBuf {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     let found = dir.ancestors().find(|path| path.is_dir());
     found.map_or_else(|| "/".into(), Path::to_path_buf)
 }
 
-/// A measurement of syncs, on a thread of its own.
-pub(super) struct Measurement {
+/// A measurement of fsync latency that runs on a background thread.
+pub(super) struct SyncProbe {
     dir: PathBuf,
     result: Receiver<io::Result<Histogram>>,
 }
 
-impl Measurement {
-    pub(super) fn start(dir: &Path) -> Measurement {
-        let dir = existing(dir);
+impl SyncProbe {
+    pub(super) fn start(dir: &Path) -> SyncProbe {
+        let dir = nearest_existing_dir(dir);
         let (done, result) = channel();
         let at = dir.clone();
         // The thread may hang with the disk; it ends with the process.
         let _ = std::thread::Builder::new().name("syncs".to_owned()).spawn(move || done.send(measure(&at)));
-        Measurement { dir, result }
+        SyncProbe { dir, result }
     }
 
-    pub(super) fn judge(self, stall: Duration) -> Finding {
+    pub(super) fn finish(self, stall: Duration) -> CheckResult {
         let dir = self.dir.display();
         match self.result.recv_timeout(TIMEOUT) {
-            Ok(Ok(syncs)) => judge_syncs(&syncs, stall),
-            Ok(Err(error)) => Finding::wrong(
+            Ok(Ok(syncs)) => check_syncs(&syncs, stall),
+            Ok(Err(error)) => CheckResult::critical(
                 "disk speed",
                 format!("cannot write to {dir}: {error}"),
                 "run this as the node's user, or as root; or give a directory that this user can write to",
             ),
-            Err(_) => Finding::wrong(
+            Err(_) => CheckResult::critical(
                 "disk speed",
                 format!("no answer within {} s", TIMEOUT.as_secs()),
                 format!("the disk of {dir} hangs: look at the kernel's log (dmesg), and replace it"),
@@ -69,19 +71,19 @@ impl Measurement {
     }
 }
 
-/// Writes small blocks into a file that exists already, as the log does, and syncs each.
+/// Measures fsync latency by overwriting small blocks of a preallocated file, as the Raft log does.
 fn measure(dir: &Path) -> io::Result<Histogram> {
     let path = dir.join(format!(".dstore-doctor-{}", std::process::id()));
     let mut file: File = OpenOptions::new().read(true).write(true).create_new(true).open(&path)?;
-    // Without a name, nothing is left of it, however this process ends.
+    // Unlink the open file now, so that it disappears even if this process is killed.
     fs::remove_file(&path)?;
     let block = [0x5a; BLOCK_BYTES];
-    (0..BLOCKS).try_for_each(|_| file.write_all(&block))?;
+    (0..TEST_FILE_BLOCKS).try_for_each(|_| file.write_all(&block))?;
     file.sync_all()?;
     let mut syncs = Histogram::default();
     let begun = Instant::now();
-    while begun.elapsed() < MEASURE_FOR && syncs.total() < SYNCS_MAX {
-        file.write_all_at(&block, syncs.total() % BLOCKS * BLOCK_BYTES as u64)?;
+    while begun.elapsed() < MEASUREMENT_DURATION && syncs.total() < SYNCS_MAX {
+        file.write_all_at(&block, syncs.total() % TEST_FILE_BLOCKS * BLOCK_BYTES as u64)?;
         let before = Instant::now();
         file.sync_data()?;
         syncs.add(before.elapsed(), 1);
@@ -89,7 +91,7 @@ fn measure(dir: &Path) -> io::Result<Histogram> {
     Ok(syncs)
 }
 
-fn judge_syncs(syncs: &Histogram, stall: Duration) -> Finding {
+fn check_syncs(syncs: &Histogram, stall: Duration) -> CheckResult {
     let [p50, p99, max] = [0.5, 0.99, 1.0].map(|part| syncs.at(part));
     let rate = HumanCount((1000.0 / p50.max(0.001)) as u64);
     let found = format!(
@@ -101,57 +103,57 @@ fn judge_syncs(syncs: &Histogram, stall: Duration) -> Finding {
              nothing else writes to",
             stall.as_millis()
         );
-        Finding::wrong("disk speed", found, advice)
+        CheckResult::critical("disk speed", found, advice)
     } else if p50 < SYNC_MS_MIN {
         let advice = "no disk is this fast: data is in memory, or something ignores syncs. Acknowledged writes may be lost when the power fails";
-        Finding::wrong("disk speed", found, advice)
+        CheckResult::critical("disk speed", found, advice)
     } else if p99 > SYNC_MS_SLOW {
         let advice = "every write waits for a sync: use an SSD, best one with power-loss protection, that nothing else writes to";
-        Finding::fair("disk speed", found, advice)
+        CheckResult::warning("disk speed", found, advice)
     } else {
-        Finding::good("disk speed", found)
+        CheckResult::good("disk speed", found)
     }
 }
 
-/// Free space, and the file system.
-pub(super) fn look(config: &Config) -> Vec<Finding> {
-    let dir = existing(&config.data_dir);
-    let mut findings = Vec::new();
+/// Checks the data directory's free space, ballast file and file system.
+pub(super) fn run_checks(config: &Config) -> Vec<CheckResult> {
+    let dir = nearest_existing_dir(&config.data_dir);
+    let mut results = Vec::new();
     if let Ok((total, free)) = space::measure(&dir) {
-        findings.push(judge_space(total, free, config.space.floor_of(total)));
+        results.push(check_space(total, free, config.space.floor_of(total)));
     }
-    findings.extend(judge_ballast(&config.data_dir.join(space::BALLAST)));
+    results.extend(check_ballast(&config.data_dir.join(space::BALLAST)));
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    findings.extend(mount_of(&mounts, &dir).map(|mount| judge_mount(&mount)));
-    findings
+    results.extend(mount_of(&mounts, &dir).map(|mount| check_mount(&mount)));
+    results
 }
 
-/// None if there is no ballast.
-fn judge_ballast(path: &Path) -> Option<Finding> {
+/// Checks that the ballast file, which reserves emergency disk space, is not sparse. None if the file does not exist.
+fn check_ballast(path: &Path) -> Option<CheckResult> {
     let file = fs::metadata(path).ok()?;
     let (length, reserved) = (file.len(), file.blocks() * 512);
     if reserved >= length / 2 {
-        return Some(Finding::good("ballast", format!("reserves {}", HumanBytes(reserved))));
+        return Some(CheckResult::good("ballast", format!("reserves {}", HumanBytes(reserved))));
     }
     let found =
         format!("{} is {} long, but reserves only {}", path.display(), HumanBytes(length), HumanBytes(reserved));
     let advice = "deleting it frees too little when the disk is full: restart the node, which writes it anew";
-    Some(Finding::fair("ballast", found, advice))
+    Some(CheckResult::warning("ballast", found, advice))
 }
 
-fn judge_space(total: u64, free: u64, floor: u64) -> Finding {
+fn check_space(total: u64, free: u64, floor: u64) -> CheckResult {
     let found = format!("{} of {} are free", HumanBytes(free), HumanBytes(total));
     if free < floor {
         let advice = format!(
             "below {} (free_bytes_floor) the node refuses writes that add data: delete other files, or enlarge the disk",
             HumanBytes(floor)
         );
-        Finding::wrong("disk space", found, advice)
+        CheckResult::critical("disk space", found, advice)
     } else if free < total / 10 {
         let advice = "compactions need room for the data that they rewrite: keep a tenth of the disk free";
-        Finding::fair("disk space", found, advice)
+        CheckResult::warning("disk space", found, advice)
     } else {
-        Finding::good("disk space", found)
+        CheckResult::good("disk space", found)
     }
 }
 
@@ -159,11 +161,11 @@ fn judge_space(total: u64, free: u64, floor: u64) -> Finding {
 #[derive(Debug, PartialEq)]
 struct Mount {
     kind: String,
-    /// Its options, separated by commas.
+    /// The mount options, separated by commas.
     options: String,
 }
 
-/// The mount that has `path`, among the lines of `/proc/self/mountinfo`.
+/// Finds the mount that contains `path`. `mounts` is the text of `/proc/self/mountinfo`.
 fn mount_of(mounts: &str, path: &Path) -> Option<Mount> {
     let parse = |line: &str| {
         let (head, tail) = line.split_once(" - ")?;
@@ -173,61 +175,65 @@ fn mount_of(mounts: &str, path: &Path) -> Option<Mount> {
         let mount = Mount { kind: tail.next()?.to_owned(), options: format!("{options},{}", tail.nth(1)?) };
         path.starts_with(&at).then_some((at.len(), mount))
     };
-    // Of two mounts at one place, the later one is seen.
+    // The longest mount point wins. On a tie, the later mount hides the earlier one.
     mounts.lines().filter_map(parse).max_by_key(|(length, _)| *length).map(|(_, mount)| mount)
 }
 
-fn judge_mount(mount: &Mount) -> Finding {
-    const WHAT: &str = "file system";
+fn check_mount(mount: &Mount) -> CheckResult {
+    const CHECK_NAME: &str = "file system";
     let kind = &*mount.kind;
     if let Some(option) = mount.options.split(',').find(|option| matches!(*option, "nobarrier" | "barrier=0")) {
         let found = format!("{kind}, mounted with {option}");
-        return Finding::wrong(
-            WHAT,
+        return CheckResult::critical(
+            CHECK_NAME,
             found,
             format!("remove {option}: with it, synced writes may be lost when the power fails"),
         );
     }
     match kind {
-        "ext4" | "xfs" => Finding::good(WHAT, kind),
-        "tmpfs" | "ramfs" => {
-            Finding::wrong(WHAT, kind, "it is in memory: a restart of the machine deletes all data. Use ext4 or xfs")
-        }
-        "overlay" => {
-            Finding::wrong(WHAT, kind, "it belongs to a container, and is deleted with it: mount a volume for the data")
-        }
-        "btrfs" | "zfs" | "bcachefs" | "f2fs" => Finding::fair(
-            WHAT,
+        "ext4" | "xfs" => CheckResult::good(CHECK_NAME, kind),
+        "tmpfs" | "ramfs" => CheckResult::critical(
+            CHECK_NAME,
+            kind,
+            "it is in memory: a restart of the machine deletes all data. Use ext4 or xfs",
+        ),
+        "overlay" => CheckResult::critical(
+            CHECK_NAME,
+            kind,
+            "it belongs to a container, and is deleted with it: mount a volume for the data",
+        ),
+        "btrfs" | "zfs" | "bcachefs" | "f2fs" => CheckResult::warning(
+            CHECK_NAME,
             kind,
             "it copies on each write, so syncs take longer and files scatter. ext4 and xfs do not",
         ),
         _ if ["nfs", "cifs", "smb", "9p", "fuse", "ceph", "virtiofs"].iter().any(|net| kind.starts_with(net)) => {
-            Finding::wrong(
-                WHAT,
+            CheckResult::critical(
+                CHECK_NAME,
                 kind,
                 "syncs and locks are not reliable on it: use a disk of this machine, with ext4 or xfs",
             )
         }
-        _ => Finding::fair(WHAT, kind, "dstore was never tried on it: ext4 and xfs are safe choices"),
+        _ => CheckResult::warning(CHECK_NAME, kind, "dstore was never tried on it: ext4 and xfs are safe choices"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::Verdict;
+    use super::super::Severity;
     use super::*;
 
-    fn syncs(ms: &[f64]) -> Finding {
+    fn syncs(ms: &[f64]) -> CheckResult {
         let mut histogram = Histogram::default();
         ms.iter().for_each(|ms| histogram.add(Duration::from_secs_f64(ms / 1000.0), 1));
-        judge_syncs(&histogram, Duration::from_millis(300))
+        check_syncs(&histogram, Duration::from_millis(300))
     }
 
     #[test]
     fn slow_stalled_and_pretended_syncs_are_told_apart() {
         let fast = syncs(&[0.5; 1000]);
-        assert!(fast.verdict == Verdict::Good && fast.found.contains("up to 1,99"), "{fast:?}");
-        assert_eq!(syncs(&[25.0; 1000]).verdict, Verdict::Fair);
+        assert!(fast.verdict == Severity::Good && fast.found.contains("up to 1,99"), "{fast:?}");
+        assert_eq!(syncs(&[25.0; 1000]).verdict, Severity::Warning);
         let mut once = [0.5; 1000];
         once[7] = 301.0;
         assert!(syncs(&once).advice.contains("300 ms (disk_stall_ms)"));
@@ -239,7 +245,7 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         assert!(measure(scratch.path()).unwrap().total() > 0);
         assert_eq!(fs::read_dir(scratch.path()).unwrap().count(), 0);
-        assert_eq!(existing(&scratch.path().join("a/b")), scratch.path());
+        assert_eq!(nearest_existing_dir(&scratch.path().join("a/b")), scratch.path());
     }
 
     #[test]
@@ -252,18 +258,18 @@ mod tests {
             (kind("/var lib/dstore"), kind("/variable"), kind("/var/x")),
             ("xfs".into(), "ext4".into(), "tmpfs".into())
         );
-        let judge = |path: &str| judge_mount(&mount_of(mounts, Path::new(path)).unwrap());
-        assert!(judge("/var lib").advice.starts_with("remove nobarrier"));
-        assert_eq!((judge("/").verdict, judge("/var").verdict), (Verdict::Good, Verdict::Wrong));
+        let judge = |path: &str| check_mount(&mount_of(mounts, Path::new(path)).unwrap());
+        assert!(finish("/var lib").advice.starts_with("remove nobarrier"));
+        assert_eq!((finish("/").verdict, finish("/var").verdict), (Severity::Good, Severity::Critical));
     }
 
     #[test]
     fn space_is_short_long_before_it_ends() {
         let gib = 1 << 30;
-        let verdict = |free| judge_space(100 * gib, free, gib / 4).verdict;
+        let verdict = |free| check_space(100 * gib, free, gib / 4).verdict;
         assert_eq!(
             [verdict(50 * gib), verdict(5 * gib), verdict(gib / 8)],
-            [Verdict::Good, Verdict::Fair, Verdict::Wrong]
+            [Severity::Good, Severity::Warning, Severity::Critical]
         );
     }
 }

@@ -1,9 +1,10 @@
-//! `dstore doctor`: looks at the machine that a node runs on, or will run on, and says what to change.
+//! `dstore doctor`: checks whether a machine is fit to run a node, and recommends changes.
 //!
-//! It changes nothing. To measure the disk, it writes a file without a name, which vanishes with the process. Everything takes a few
-//! seconds: what may hang is asked on other threads, which are given up after a while.
+//! The command changes nothing: its only test file is unlinked at once. It takes a few seconds, because the disk and
+//! network probes run on other threads with timeouts.
 //!
-//! Each check is a pure function from what the system says to a [`Finding`]; [`machine`], [`disk`] and [`network`] have them.
+//! Each check turns an observation of the system into a [`CheckResult`]. The checks are in [`machine`], [`disk`] and
+//! [`network`].
 
 mod disk;
 mod machine;
@@ -17,38 +18,38 @@ use clap::Args;
 use dstore_config::terminal::{aligned, say};
 use dstore_config::{Config, Settings};
 
-/// How bad a finding is.
+/// The severity of a check's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Verdict {
+enum Severity {
     Good,
     /// The node works, but not as well as it could.
-    Fair,
-    /// The node will not start, will lose data, or will often stand still.
-    Wrong,
+    Warning,
+    /// The node will fail to start, lose data, or stall often.
+    Critical,
 }
 
 /// The result of a check.
 #[derive(Clone, Debug, PartialEq)]
-struct Finding {
+struct CheckResult {
     what: &'static str,
-    verdict: Verdict,
-    /// What was found.
+    verdict: Severity,
+    /// The observed value or condition, as shown in the report.
     found: String,
-    /// What to change, and why; empty if nothing.
+    /// The recommended change and its reason; empty if the check passed.
     advice: String,
 }
 
-impl Finding {
-    fn good(what: &'static str, found: impl Into<String>) -> Finding {
-        Finding { what, verdict: Verdict::Good, found: found.into(), advice: String::new() }
+impl CheckResult {
+    fn good(what: &'static str, found: impl Into<String>) -> CheckResult {
+        CheckResult { what, verdict: Severity::Good, found: found.into(), advice: String::new() }
     }
 
-    fn fair(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { what, verdict: Verdict::Fair, found: found.into(), advice: advice.into() }
+    fn warning(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> CheckResult {
+        CheckResult { what, verdict: Severity::Warning, found: found.into(), advice: advice.into() }
     }
 
-    fn wrong(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> Finding {
-        Finding { what, verdict: Verdict::Wrong, found: found.into(), advice: advice.into() }
+    fn critical(what: &'static str, found: impl Into<String>, advice: impl Into<String>) -> CheckResult {
+        CheckResult { what, verdict: Severity::Critical, found: found.into(), advice: advice.into() }
     }
 }
 
@@ -65,7 +66,7 @@ pub struct Doctor {
 }
 
 impl Doctor {
-    /// Looks at everything, and prints it. `version` is the program's version, which is compared with that of each peer.
+    /// Runs all checks, and prints the report. `version` is this binary's version, which is compared with each peer's.
     ///
     /// # Errors
     ///
@@ -74,45 +75,45 @@ impl Doctor {
         let file = self.config.map(|path| Settings::read(&path)).transpose()?.unwrap_or_default();
         let mut settings = Settings { data_dir: self.data_dir, ..Settings::default() }.or(file);
         settings.data_dir.get_or_insert_with(|| ".".into());
-        let findings = examine(&settings.resolve()?, version);
-        say(&report(&findings));
-        let is_wrong = findings.iter().any(|finding| finding.verdict == Verdict::Wrong);
+        let results = run_all_checks(&settings.resolve()?, version);
+        say(&report(&results));
+        let is_wrong = results.iter().any(|result| result.verdict == Severity::Critical);
         Ok(if is_wrong { ExitCode::FAILURE } else { ExitCode::SUCCESS })
     }
 }
 
-fn examine(config: &Config, version: &str) -> Vec<Finding> {
-    let clock = machine::Clock::begin();
+fn run_all_checks(config: &Config, version: &str) -> Vec<CheckResult> {
+    let clock = machine::ClockStepDetector::begin();
     // The disk is measured while the peers are asked.
-    let syncs = disk::Measurement::start(&config.data_dir);
-    let peers = network::ask_peers(config);
-    let mut findings = vec![syncs.judge(Duration::from_millis(config.node.disk_stall_ms))];
-    findings.extend(disk::look(config));
-    findings.extend(clock.judge());
-    findings.extend(machine::look(config));
-    findings.extend(network::look(config, &peers, version));
-    findings
+    let syncs = disk::SyncProbe::start(&config.data_dir);
+    let peers = network::probe_peers(config);
+    let mut results = vec![syncs.finish(Duration::from_millis(config.node.disk_stall_ms))];
+    results.extend(disk::run_checks(config));
+    results.extend(clock.finish());
+    results.extend(machine::run_checks(config));
+    results.extend(network::run_checks(config, &peers, version));
+    results
 }
 
-/// The table, and what to change, the worst first.
-fn report(findings: &[Finding]) -> String {
+/// Formats the results as a table, followed by the recommended changes, the most severe first.
+fn report(results: &[CheckResult]) -> String {
     let mut rows = vec![["check", "verdict", "found"].map(str::to_owned)];
-    for Finding { what, verdict, found, .. } in findings {
+    for CheckResult { what, verdict, found, .. } in results {
         let verdict = match verdict {
-            Verdict::Good => "ok",
-            Verdict::Fair => "could be better",
-            Verdict::Wrong => "WRONG",
+            Severity::Good => "ok",
+            Severity::Warning => "could be better",
+            Severity::Critical => "WRONG",
         };
         rows.push([(*what).to_owned(), verdict.to_owned(), found.clone()]);
     }
     let mut text = aligned(&rows);
-    let mut advice: Vec<&Finding> = findings.iter().filter(|finding| !finding.advice.is_empty()).collect();
-    advice.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
+    let mut advice: Vec<&CheckResult> = results.iter().filter(|result| !result.advice.is_empty()).collect();
+    advice.sort_by_key(|result| std::cmp::Reverse(result.verdict));
     match advice.len() {
         0 => text += "\nnothing to change\n",
         _ => text += "\nto change:\n",
     }
-    for Finding { what, advice, .. } in advice {
+    for CheckResult { what, advice, .. } in advice {
         text += &format!("- {what}: {advice}\n");
     }
     text
@@ -124,14 +125,14 @@ mod tests {
 
     #[test]
     fn the_worst_comes_first_in_the_list_of_changes() {
-        let findings = [
-            Finding::good("disk", "fast"),
-            Finding::fair("swap", "on", "turn it off"),
-            Finding::wrong("space", "none", "make room"),
+        let results = [
+            CheckResult::good("disk", "fast"),
+            CheckResult::warning("swap", "on", "turn it off"),
+            CheckResult::critical("space", "none", "make room"),
         ];
         let expected = "check  verdict          found\ndisk   ok               fast\nswap   could be better  on\n\
                         space  WRONG            none\n\nto change:\n- space: make room\n- swap: turn it off\n";
-        assert_eq!(report(&findings), expected);
-        assert!(report(&findings[..1]).ends_with("\nnothing to change\n"));
+        assert_eq!(report(&results), expected);
+        assert!(report(&results[..1]).ends_with("\nnothing to change\n"));
     }
 }

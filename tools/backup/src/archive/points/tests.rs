@@ -1,4 +1,4 @@
-//! Tests of the archive of points: routes through runs, gaps and damage.
+//! Tests of the multi-range archive: replay across archiver restarts, gaps and corruption.
 
 mod partial;
 
@@ -11,10 +11,10 @@ use dstore_storage::layout::{local, tag};
 
 use super::*;
 use crate::files::Use;
-use crate::follow_ranges::Logs;
+use crate::follow_ranges::MultiRangeArchiver;
 use crate::hash::hash;
-use crate::log_source::{LogEnd, LogSource, Tip};
-use crate::manifest::{FORMAT_WITH_POINTS, RangeBackup};
+use crate::log_source::{CommitPosition, LogEnd, LogSource};
+use crate::manifest::{FORMAT_MULTI_RANGE, RangeBackup};
 use crate::place::Place;
 
 const KEYS: u8 = 16;
@@ -78,7 +78,7 @@ impl Model {
         }
     }
 
-    /// Makes the archive go on in a new file.
+    /// Writes enough incompressible data to rotate the archive file.
     fn fill_file(&mut self) {
         let noise = (0..5_u32 << 15).flat_map(|number| hash(&number.to_be_bytes()));
         self.write(0, noise.collect::<Vec<u8>>().into());
@@ -94,7 +94,7 @@ impl Model {
         };
         let ranges = self.ranges.values().map(of).collect();
         Manifest {
-            format: FORMAT_WITH_POINTS,
+            format: FORMAT_MULTI_RANGE,
             began_ms: self.now_ms,
             cluster: "c".to_owned(),
             ranges,
@@ -103,11 +103,11 @@ impl Model {
     }
 
     /// Archives up to now, three entries at a time. The node fails after `answers` replies.
-    fn reach(&self, logs: &mut Logs, answers: usize) -> anyhow::Result<()> {
-        logs.reach(&self.backup().point(), false, &mut Node(self, answers))
+    fn reach(&self, logs: &mut MultiRangeArchiver, answers: usize) -> anyhow::Result<()> {
+        logs.archive_to(&self.backup().point(), false, &mut Node(self, answers))
     }
 
-    fn archive(&self, logs: &mut Logs) -> u64 {
+    fn archive(&self, logs: &mut MultiRangeArchiver) -> u64 {
         self.reach(logs, usize::MAX).unwrap();
         logs.add_point(self.now_ms).unwrap();
         self.now_ms
@@ -126,37 +126,41 @@ impl Model {
 struct Node<'a>(&'a Model, usize);
 
 impl LogSource for Node<'_> {
-    fn entries(&mut self, _: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, _: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         self.1 = self.1.checked_sub(1).ok_or_else(|| anyhow::anyhow!("the node has failed"))?;
         let (mut records, entries) = (Vec::new(), (2_u64..).zip(&self.0.logs[&end.range]).skip(end.index as usize - 1));
         entries.take(3).for_each(|(index, payload)| Records::push(&mut records, &index.to_be_bytes(), payload));
         Ok((0, records.into()))
     }
 
-    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip> {
-        Ok(Tip { index: self.0.logs[&end.range].len() as u64 + 1, is_led: true })
+    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
+        Ok(CommitPosition { index: self.0.logs[&end.range].len() as u64 + 1, has_leader: true })
     }
 }
 
-struct Kept {
+struct TestStore {
     store: Store,
-    files: Arc<dyn Files>,
+    files: Arc<dyn StorageBackend>,
     _scratch: tempfile::TempDir,
 }
 
-impl Kept {
-    fn new() -> Kept {
+impl TestStore {
+    fn new() -> TestStore {
         let scratch = tempfile::tempdir().unwrap();
         let place = Place::Directory(scratch.path().to_owned());
-        Kept { store: Store::open(&place, Use::Adds).unwrap(), files: place.open(false).unwrap(), _scratch: scratch }
+        TestStore {
+            store: Store::open(&place, Use::Adds).unwrap(),
+            files: place.open(false).unwrap(),
+            _scratch: scratch,
+        }
     }
 
-    fn follow(&self, backup: &Manifest) -> Logs {
-        Logs::new(Sequence::begin(self.files.clone(), backup).unwrap(), backup.point())
+    fn follow(&self, backup: &Manifest) -> MultiRangeArchiver {
+        MultiRangeArchiver::new(MultiRangeWriter::begin(self.files.clone(), backup).unwrap(), backup.point())
     }
 
     fn paths(&self) -> Vec<std::path::PathBuf> {
-        self.files.list_below(POINTS).unwrap().iter().map(|file| self.files.shown(&file.name)).collect()
+        self.files.list_recursive(POINTS).unwrap().iter().map(|file| self.files.display_path(&file.name)).collect()
     }
 
     fn restore(&self, backup: &Manifest, until_ms: u64) -> Result<(Option<u64>, History), StoreError> {
@@ -172,7 +176,7 @@ impl Kept {
 
 #[test]
 fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let (mut backups, mut times) = (vec![model.backup()], Vec::new());
     let mut logs = kept.follow(&backups[0]);
     for round in 0..12 {
@@ -196,12 +200,12 @@ fn each_key_gets_its_writes_in_order_from_any_backup_to_any_point() {
 
 #[test]
 fn partial_points_follow_splits_and_merges_too() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let backup = model.backup();
     let mut logs = kept.follow(&backup);
     for round in 0..8 {
         model.run(1 + 9 * round);
-        let lag = logs.reach_tips(&mut Node(&model, usize::MAX)).unwrap().unwrap();
+        let lag = logs.archive_all_committed(&mut Node(&model, usize::MAX)).unwrap().unwrap();
         logs.add_partial_point(model.now_ms, &lag).unwrap();
         assert_eq!(kept.restore(&backup, u64::MAX).unwrap(), (Some(model.now_ms), model.history(&backup, u64::MAX)));
     }
@@ -209,7 +213,7 @@ fn partial_points_follow_splits_and_merges_too() {
 
 #[test]
 fn another_writer_continues_a_run_only_if_no_entry_is_missing_between_them() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let first = model.backup();
     let mut one = kept.follow(&first);
     model.run(9);
@@ -234,13 +238,13 @@ fn another_writer_continues_a_run_only_if_no_entry_is_missing_between_them() {
 
 #[test]
 fn a_restarted_writer_makes_no_gap_between_two_points_of_the_first() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let first = model.backup();
     let mut one = kept.follow(&first);
     model.run(9);
     let before_ms = model.archive(&mut one);
     model.run(9);
-    // Nothing is written from here on, so the second backup has this stamp.
+    // Nothing is written from here on, so the second backup has this timestamp.
     let last_write = model.backup();
     model.now_ms += 5;
     let stopped_ms = model.archive(&mut one);
@@ -256,7 +260,7 @@ fn a_restarted_writer_makes_no_gap_between_two_points_of_the_first() {
 
 #[test]
 fn an_interruption_leaves_an_earlier_point_and_damage_is_named() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let backups @ [backup] = &[model.backup()];
     let (mut logs, mut sizes) = (kept.follow(backup), BTreeMap::from([(0, None)]));
     let path = &kept.paths()[0];
@@ -285,7 +289,7 @@ fn an_interruption_leaves_an_earlier_point_and_damage_is_named() {
 
 #[test]
 fn a_lost_file_is_noticed_and_only_files_before_all_backups_are_removed() {
-    let (kept, mut model) = (Kept::new(), Model::new());
+    let (kept, mut model) = (TestStore::new(), Model::new());
     let mut backups = vec![model.backup()];
     let mut logs = kept.follow(&backups[0]);
     for _ in 0..2 {
@@ -309,14 +313,14 @@ fn a_lost_file_is_noticed_and_only_files_before_all_backups_are_removed() {
         fs::write(path, whole).unwrap();
     }
     for (removed, backup) in backups.iter().enumerate() {
-        kept.store.thin_log(&backups[removed..]).unwrap();
+        kept.store.prune_log(&backups[removed..]).unwrap();
         assert_eq!(kept.paths(), paths[removed..]);
         assert_eq!(kept.restore(backup, u64::MAX).unwrap(), (Some(end_ms), model.history(backup, end_ms)));
     }
-    kept.store.thin_log(&[]).unwrap();
+    kept.store.prune_log(&[]).unwrap();
     assert_eq!(kept.paths().len(), 1, "it may still grow");
     let file = fs::File::options().append(true).open(&paths[2]).unwrap();
     file.set_modified(SystemTime::now() - Duration::from_secs(7200)).unwrap();
-    kept.store.thin_log(&[]).unwrap();
+    kept.store.prune_log(&[]).unwrap();
     assert_eq!(kept.paths().len(), 0);
 }

@@ -1,10 +1,10 @@
-//! [`Bursts`]: finds bursts among the deletions of an application that deletes keys all the time.
+//! [`BurstDetector`]: finds bursts among the deletions of an application that deletes keys all the time.
 //!
 //! The names of the deleted keys form a tree of prefixes. Each prefix has its own usual rate, and `peaks` finds where its deletions exceed
 //! that. So a tenant stands out even if sessions are deleted much faster. From the leaves up, a burst either stands alone, or joins a burst
 //! of the shorter prefix: `tenant:42:user:` and `tenant:42:order:` become `tenant:42:`, but that does not become `tenant:`.
 //!
-//! These are heuristics. Deletions are examined in overlapping windows, which bounds the memory.
+//! The detection is heuristic. Deletions are examined in overlapping windows, which bounds the memory.
 
 mod peaks;
 
@@ -28,11 +28,11 @@ const LOOK_BACK_MS: u64 = 60_000;
 /// Unusually many deletions of keys with one prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Burst {
-    /// The stamp of the first deletion.
+    /// The timestamp of the first deletion.
     pub stamp: Stamp,
     /// The time of the last deletion, in milliseconds since the Unix epoch.
     pub last_ms: u64,
-    /// The database.
+    /// The number of the Redis database.
     pub db: u8,
     /// The common prefix of the names, up to its last separator if it has one.
     pub prefix: Vec<u8>,
@@ -52,24 +52,30 @@ struct Deletion {
     is_taken: Cell<bool>,
 }
 
-/// Deletions in the order of their stamps; never empty.
+/// Deletions in the order of their timestamps; never empty.
 type Series<'a> = Vec<&'a Deletion>;
 
 /// A burst detector over a sliding window of deletions.
-pub(super) struct Bursts {
+pub(super) struct BurstDetector {
     keys_min: usize,
     window: Vec<Deletion>,
     window_max: usize,
     /// When the window begins.
     start_ms: u64,
-    /// The bursts that begin below this number were reported by an earlier window.
+    /// A burst whose first deletion has a lower sequence number was already reported by an earlier window.
     reported: usize,
 }
 
-impl Bursts {
+impl BurstDetector {
     /// Creates a detector for bursts of at least `keys_min` keys, in an archive that begins at `start_ms`.
-    pub(super) fn new(keys_min: usize, start_ms: u64) -> Bursts {
-        Bursts { keys_min: keys_min.max(1), window: Vec::new(), window_max: WINDOW_DELETIONS, start_ms, reported: 0 }
+    pub(super) fn new(keys_min: usize, start_ms: u64) -> BurstDetector {
+        BurstDetector {
+            keys_min: keys_min.max(1),
+            window: Vec::new(),
+            window_max: WINDOW_DELETIONS,
+            start_ms,
+            reported: 0,
+        }
     }
 
     /// Adds a deletion. When the window is full, returns its new bursts and slides it by half.
@@ -95,7 +101,7 @@ impl Bursts {
     fn examine(&mut self, below: usize, end_ms: u64) -> Vec<Burst> {
         let mut left = Vec::from_iter(self.window.iter().inspect(|deletion| deletion.is_taken.set(false)));
         left.sort_by(|one, other| (one.db, &one.name).cmp(&(other.db, &other.name)));
-        let mut tree = Tree { keys_min: self.keys_min, start_ms: self.start_ms, found: Vec::new() };
+        let mut tree = PrefixSearch { keys_min: self.keys_min, start_ms: self.start_ms, found: Vec::new() };
         let by_name = left.clone();
         for pass in 0..PASSES_MAX {
             let known = tree.found.len();
@@ -107,7 +113,7 @@ impl Bursts {
             if pass > 0 {
                 // Removing the earlier bursts has fragmented the application's steady deletions. The fragments are not bursts.
                 let new = tree.found.split_off(known);
-                tree.found.extend(new.into_iter().filter(|series| !is_usual(series, &by_name, self.start_ms)));
+                tree.found.extend(new.into_iter().filter(|series| !is_steady_load(series, &by_name, self.start_ms)));
             }
             if tree.found.len() == known {
                 break;
@@ -118,7 +124,7 @@ impl Bursts {
         tree.found.retain(|series| numbers.contains(&series[0].number));
         tree.found.sort_by_key(|series| series[0].stamp);
         let burst = |series: &Series<'_>| {
-            let (common, (_, last_ms)) = (common_prefix(series), times(series));
+            let (common, (_, last_ms)) = (common_prefix(series), time_span(series));
             let prefix = Some(whole_segments(common)).filter(|prefix| !prefix.is_empty()).unwrap_or(common).to_vec();
             let (Deletion { stamp, db, .. }, keys) = (series[0], series.len() as u64);
             Burst { stamp: *stamp, last_ms, db: *db, prefix, keys, may_go_on: last_ms + SECOND_MS >= end_ms }
@@ -127,14 +133,14 @@ impl Bursts {
     }
 }
 
-/// The walk through the prefixes of one window.
-struct Tree<'a> {
+/// The state of a bottom-up search for bursts in the tree of key prefixes of one window.
+struct PrefixSearch<'a> {
     keys_min: usize,
     start_ms: u64,
     found: Vec<Series<'a>>,
 }
 
-impl<'a> Tree<'a> {
+impl<'a> PrefixSearch<'a> {
     fn take(&mut self, series: Series<'a>) {
         for deletion in &series {
             deletion.is_taken.set(true);
@@ -157,16 +163,17 @@ impl<'a> Tree<'a> {
         inner.sort_by_key(|series| series[0].stamp);
         let mut all = Vec::from_iter(by_name.iter().copied().filter(|deletion| !deletion.is_taken.get()));
         all.sort_by_key(|deletion| deletion.stamp);
-        let mut alone = Vec::from_iter((0..inner.len()).map(|at| stands_alone(&inner, at, &all, prefix))).into_iter();
+        let mut alone =
+            Vec::from_iter((0..inner.len()).map(|at| is_independent_burst(&inner, at, &all, prefix))).into_iter();
         for series in inner.extract_if(.., |_| alone.next() == Some(true)) {
             self.take(series);
         }
         all.retain(|deletion| !deletion.is_taken.get());
         let peaks = peaks(&Vec::from_iter(all.iter().map(|it| it.stamp.ms())), self.keys_min, self.start_ms);
         let mut spans =
-            Vec::from_iter(peaks.into_iter().map(|peak| times(without_usual_start(&all[peak], &all, prefix))));
+            Vec::from_iter(peaks.into_iter().map(|peak| time_span(trim_baseline_start(&all[peak], &all, prefix))));
         for series in inner {
-            let (first_ms, last_ms) = times(&series);
+            let (first_ms, last_ms) = time_span(&series);
             let at = spans.partition_point(|span| span.1 < first_ms);
             match spans.get_mut(at).filter(|span| span.0 <= last_ms) {
                 None => self.take(series),
@@ -185,32 +192,37 @@ impl<'a> Tree<'a> {
             overlaps
         });
         all.retain(|deletion| !deletion.is_taken.get());
-        spans.into_iter().map(|span| during(&all, span).to_vec()).filter(|series| !series.is_empty()).collect()
+        spans
+            .into_iter()
+            .map(|span| deletions_during(&all, span).to_vec())
+            .filter(|series| !series.is_empty())
+            .collect()
     }
 }
 
 /// Whether keys with the prefix of a series were deleted all the time, from the beginning of the window to the end of the series.
-fn is_usual(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
+fn is_steady_load(series: &[&Deletion], by_name: &[&Deletion], start_ms: u64) -> bool {
     let (db, prefix) = (series[0].db, whole_segments(common_prefix(series)));
     let later = &by_name[by_name.partition_point(|it| (it.db, &it.name[..]) < (db, prefix))..];
     let alike = later.iter().take_while(|it| it.db == db && it.name.starts_with(prefix));
     let mut times_ms = Vec::from_iter(alike.map(|it| it.stamp.ms()));
     times_ms.sort_unstable();
-    steady_until(&times_ms, start_ms) >= Some(times(series).1)
+    steady_until(&times_ms, start_ms) >= Some(time_span(series).1)
 }
 
-/// Whether the burst `inner[at]` has nothing to do with the other deletions of `all`, which are those below `prefix`.
-fn stands_alone(inner: &[Series<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
-    let (own, (first_ms, last_ms)) = (segment(inner[at][0], prefix), times(&inner[at]));
+/// Whether the burst `inner[at]` is independent of the other deletions under `prefix`, which are in `all`. If so, it is
+/// reported separately.
+fn is_independent_burst(inner: &[Series<'_>], at: usize, all: &[&Deletion], prefix: &[u8]) -> bool {
+    let (own, (first_ms, last_ms)) = (segment(inner[at][0], prefix), time_span(&inner[at]));
     let has_digit = |text: &[u8]| text.iter().any(u8::is_ascii_digit);
     let is_similar = |other: &&Series<'_>| {
-        let (from_ms, to_ms) = times(other);
+        let (from_ms, to_ms) = time_span(other);
         segment(other[0], prefix) != own
             && from_ms.abs_diff(first_ms) <= PAUSE_MS
             && to_ms - from_ms <= 2 * (last_ms - first_ms) + SECOND_MS
     };
     let neighbours = inner[at.saturating_sub(2 * SIBLINGS_MAX)..].iter().take(4 * SIBLINGS_MAX);
-    // All keys below an id, such as `tenant:42:`, have one owner.
+    // Keys under a prefix that ends in an id, such as `tenant:42:`, have one owner, so their bursts belong together.
     let is_below_id = prefix.rsplit(is_separator).nth(1).and_then(<[u8]>::first).is_some_and(u8::is_ascii_digit);
     if is_below_id || neighbours.filter(is_similar).count() >= SIBLINGS_MAX {
         return false;
@@ -218,24 +230,26 @@ fn stands_alone(inner: &[Series<'_>], at: usize, all: &[&Deletion], prefix: &[u8
     if prefix.is_empty() || has_digit(own) && !has_digit(prefix) {
         return true;
     }
-    // Otherwise, the other deletions must go on at about the rate that they had before.
-    let before = during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(SECOND_MS)));
+    // The burst is independent only if the other deletions continue at about their earlier rate.
+    let before = deletions_during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(SECOND_MS)));
     let Some(earliest) = before.first() else { return false };
     let usual = |ms: u64| before.len() as u64 * ms / (first_ms - earliest.stamp.ms()).max(1);
     let others = |margin_ms: u64| {
-        during(all, (first_ms.saturating_sub(margin_ms), last_ms + margin_ms)).len().saturating_sub(inner[at].len())
-            as u64
+        deletions_during(all, (first_ms.saturating_sub(margin_ms), last_ms + margin_ms))
+            .len()
+            .saturating_sub(inner[at].len()) as u64
     };
     let is_near = |count: u64, bound: u64| count <= 4 * bound + 8;
     is_near(usual(last_ms - first_ms), others(0))
         && is_near(others(SECOND_MS), usual(last_ms - first_ms + 2 * SECOND_MS))
 }
 
-/// Drops the stray deletions at the beginning of a peak, if keys like them were deleted before it too.
-fn without_usual_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
+/// Trims sparse deletions from the start of a peak, if keys with the same prefix were also being deleted before the
+/// peak.
+fn trim_baseline_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], prefix: &[u8]) -> &'s [&'a Deletion] {
     const EXAMPLES_MAX: usize = 100;
-    let (first_ms, last_ms) = times(peak);
-    let before = during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(1)));
+    let (first_ms, last_ms) = time_span(peak);
+    let before = deletions_during(all, (first_ms.saturating_sub(LOOK_BACK_MS), first_ms.saturating_sub(1)));
     let gap_ms_max = 10 * (last_ms - first_ms) / peak.len() as u64;
     while let [first, next, ..] = peak
         && next.stamp.ms() - first.stamp.ms() > gap_ms_max
@@ -247,11 +261,11 @@ fn without_usual_start<'s, 'a>(mut peak: &'s [&'a Deletion], all: &[&Deletion], 
 }
 
 /// The times of the first and the last deletion.
-fn times(series: &[&Deletion]) -> (u64, u64) {
+fn time_span(series: &[&Deletion]) -> (u64, u64) {
     (series[0].stamp.ms(), series[series.len() - 1].stamp.ms())
 }
 
-fn during<'s, 'a>(series: &'s [&'a Deletion], (from_ms, to_ms): (u64, u64)) -> &'s [&'a Deletion] {
+fn deletions_during<'s, 'a>(series: &'s [&'a Deletion], (from_ms, to_ms): (u64, u64)) -> &'s [&'a Deletion] {
     let later = &series[series.partition_point(|deletion| deletion.stamp.ms() < from_ms)..];
     &later[..later.partition_point(|deletion| deletion.stamp.ms() <= to_ms)]
 }

@@ -17,10 +17,10 @@ const STEADY_MS: u64 = 60_000;
 pub(super) fn peaks(times_ms: &[u64], count_min: usize, start_ms: u64) -> Vec<Range<usize>> {
     let (mut all, mut offset) = (Vec::new(), 0);
     for run in runs(times_ms) {
-        let mut found = above(run, usual_rate(run), count_min);
+        let mut found = cusum_peaks(run, baseline_rate(run), count_min);
         if found.is_empty() && !is_steady(run, start_ms) {
             // A slow script deletes at an even rate, so it shows only against a baseline of 0.
-            found = above(run, 0, count_min);
+            found = cusum_peaks(run, 0, count_min);
         }
         all.extend(found.into_iter().map(|peak| offset + peak.start..offset + peak.end));
         offset += run.len();
@@ -44,7 +44,7 @@ fn is_steady(run: &[u64], start_ms: u64) -> bool {
 }
 
 /// The baseline rate of a run: the median number of deletions per second.
-fn usual_rate(run: &[u64]) -> u64 {
+fn baseline_rate(run: &[u64]) -> u64 {
     let length_ms = run[run.len() - 1] - run[0];
     if length_ms < RUN_MS_MIN {
         return 0;
@@ -59,12 +59,12 @@ fn usual_rate(run: &[u64]) -> u64 {
     *counts.select_nth_unstable(middle).1
 }
 
-/// Finds peaks by CUSUM: each deletion adds to a sum, which drains at a multiple of `usual_rate`. A peak lasts from a sum of 0 to the maximum.
-fn above(run: &[u64], usual_rate: u64, count_min: usize) -> Vec<Range<usize>> {
+/// Finds peaks by CUSUM: each deletion adds to a sum, which drains at a multiple of `baseline_rate`. A peak lasts from a sum of 0 to the maximum.
+fn cusum_peaks(run: &[u64], baseline_rate: u64, count_min: usize) -> Vec<Range<usize>> {
     // The sum counts thousandths, so a rate per second is also its drain per millisecond.
-    let drain = (RATE_FACTOR * usual_rate).max(RATE_MIN);
-    // The application may delete the keys of a whole second at once.
-    let height_min = (count_min as u64 + 3 * usual_rate) * SECOND_MS / 2;
+    let drain = (RATE_FACTOR * baseline_rate).max(RATE_MIN);
+    // Raise the threshold with the baseline rate: an application may issue a whole second's deletions in one batch.
+    let height_min = (count_min as u64 + 3 * baseline_rate) * SECOND_MS / 2;
     let (mut found, mut first) = (Vec::new(), 0);
     while first < run.len() {
         let (mut sum, mut height, mut top) = (SECOND_MS, SECOND_MS, first);

@@ -1,4 +1,4 @@
-//! The deletion of a tenant, at several speeds and among the deletions of several applications.
+//! Tests that the deletion of a tenant's keys is detected, at several speeds and among other applications' deletions.
 
 use super::*;
 
@@ -26,7 +26,7 @@ fn tenant(prefix: &str, from_ms: u64, (batch, pause_ms): (u64, u64)) -> Deletion
 
 fn find_in(window_max: usize, parts: &[Deletions]) -> Vec<Burst> {
     let (mut all, mut found) = (parts.concat(), Vec::new());
-    let mut bursts = Bursts { window_max, ..Bursts::new(100, 0) };
+    let mut bursts = BurstDetector { window_max, ..BurstDetector::new(100, 0) };
     all.sort();
     for (ms, name) in all {
         found.extend(bursts.add(Stamp::from_ms(ms), 0, name.as_bytes()));

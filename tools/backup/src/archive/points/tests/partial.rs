@@ -1,4 +1,5 @@
-//! Tests of partial points: ranges without a leader, open transactions, and logs that a recovery has shortened.
+//! Tests of partial restore points: ranges without a leader, open transactions, and logs that disaster recovery has
+//! shortened.
 
 use dstore_transaction::messages::{Part, Participant, Record, WireChange};
 use prost::Message as _;
@@ -11,10 +12,10 @@ use crate::log_source::DIVERGED;
 /// The logs of the ranges 1 to 3.
 #[derive(Default)]
 struct Cluster {
-    /// Term and payload, from index 1 on.
+    /// Each range's log entries as (term, payload), starting at index 1.
     logs: BTreeMap<u64, Vec<(u64, Bytes)>>,
     down: Option<u64>,
-    /// Where ranges end when they are asked for their tips the first time.
+    /// The commit index that each range reports to its first `commit_position` request.
     first_tips: BTreeMap<u64, u64>,
     now_ms: u64,
 }
@@ -24,7 +25,7 @@ fn record_key(range: u64, number: u8) -> Bytes {
 }
 
 impl Cluster {
-    fn start(kept: &Kept) -> (Cluster, Manifest, Logs) {
+    fn start(kept: &TestStore) -> (Cluster, Manifest, MultiRangeArchiver) {
         let logs = (1..=3).map(|range| (range, vec![(1, Bytes::new())])).collect();
         let cluster = Cluster { logs, now_ms: 10, ..Cluster::default() };
         let backup = cluster.backup();
@@ -42,7 +43,7 @@ impl Cluster {
             ..Default::default()
         });
         Manifest {
-            format: FORMAT_WITH_POINTS,
+            format: FORMAT_MULTI_RANGE,
             began_ms: self.now_ms,
             cluster: "c".to_owned(),
             ranges: ranges.collect(),
@@ -60,7 +61,7 @@ impl Cluster {
         self.log(range, vec![WriteOp::Delete { key: key(number) }]);
     }
 
-    /// Logs a record in some ranges. A transaction writes the key with its number.
+    /// Logs a transaction record in each of `ranges`. Transaction `number` writes the key with the same number.
     fn record(&mut self, ranges: &[u64], (number, participants): (u8, [u64; 2]), is_committed: bool) {
         let changes = Vec::from_iter((!is_committed).then(|| WireChange { key: key(number), ..WireChange::default() }));
         let part = Part {
@@ -79,21 +80,21 @@ impl Cluster {
         }
     }
 
-    /// Range 3 goes on from its first entry, in a new term.
+    /// Simulates disaster recovery: truncates range 3 to its first entry, and continues in a new term.
     fn recover(&mut self) {
         self.logs.insert(3, vec![(1, Bytes::new()), (1 << 20, Bytes::new())]);
     }
 
-    fn partial(&mut self, logs: &mut Logs) -> u64 {
+    fn partial(&mut self, logs: &mut MultiRangeArchiver) -> u64 {
         self.now_ms += 1;
-        let lag = logs.reach_tips(self).unwrap().unwrap();
+        let lag = logs.archive_all_committed(self).unwrap().unwrap();
         logs.add_partial_point(self.now_ms, &lag).unwrap();
         self.now_ms
     }
 
-    fn complete(&mut self, logs: &mut Logs) -> anyhow::Result<u64> {
+    fn complete(&mut self, logs: &mut MultiRangeArchiver) -> anyhow::Result<u64> {
         self.now_ms += 1;
-        logs.reach(&self.backup().point(), true, self)?;
+        logs.archive_to(&self.backup().point(), true, self)?;
         logs.add_point(self.now_ms).map(|()| self.now_ms)
     }
 
@@ -105,22 +106,22 @@ impl Cluster {
 }
 
 impl LogSource for Cluster {
-    fn entries(&mut self, _: &Archive, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
+    fn entries(&mut self, _: &ArchiveWriter, end: LogEnd) -> anyhow::Result<(u64, Bytes)> {
         let ((term, payload), mut records) = (&self.log_with(end)?[end.index as usize], Vec::new());
         Records::push(&mut records, &(end.index + 1).to_be_bytes(), payload);
         Ok((*term, records.into()))
     }
 
-    fn tip(&mut self, end: LogEnd) -> anyhow::Result<Tip> {
+    fn commit_position(&mut self, end: LogEnd) -> anyhow::Result<CommitPosition> {
         if self.down == Some(end.range) {
-            return Ok(Tip::default());
+            return Ok(CommitPosition::default());
         }
         let last = self.log_with(end)?.len() as u64;
-        Ok(Tip { index: self.first_tips.remove(&end.range).unwrap_or(last), is_led: true })
+        Ok(CommitPosition { index: self.first_tips.remove(&end.range).unwrap_or(last), has_leader: true })
     }
 }
 
-impl Kept {
+impl TestStore {
     fn settlement(&self, backup: &Manifest, until_ms: u64) -> Option<Settlement> {
         self.store.settlement((backup, &self.store.route(backup, until_ms).unwrap())).unwrap()
     }
@@ -136,7 +137,7 @@ fn unfinished(settlement: &Settlement) -> Vec<(u64, u8)> {
 
 #[test]
 fn healthy_ranges_go_on_and_the_other_one_catches_up() {
-    let kept = Kept::new();
+    let kept = TestStore::new();
     let (mut cluster, backup, mut logs) = Cluster::start(&kept);
     cluster.write(3, 1);
     let complete_ms = cluster.complete(&mut logs).unwrap();
@@ -151,7 +152,7 @@ fn healthy_ranges_go_on_and_the_other_one_catches_up() {
     assert_eq!(kept.settlement(&later, u64::MAX).unwrap().behind, [(3, later.began_ms)].into());
     assert_eq!(kept.written(&later, u64::MAX), [3]);
     assert_eq!(kept.store.archived_until(std::slice::from_ref(&backup)).unwrap(), [complete_ms]);
-    assert_eq!(logs.sequence.archive.stored().covered_ms, complete_ms);
+    assert_eq!(logs.sequence.archive.upload_status().covered_ms, complete_ms);
 
     cluster.down = None;
     cluster.complete(&mut logs).unwrap();
@@ -164,11 +165,11 @@ fn healthy_ranges_go_on_and_the_other_one_catches_up() {
 
 #[test]
 fn only_a_finish_proves_a_commit() {
-    let kept = Kept::new();
+    let kept = TestStore::new();
     let (mut cluster, backup, mut logs) = Cluster::start(&kept);
     let [forgotten, prepared, revoked, begun, done] = [1, 2, 3, 4, 5].map(|number| (number, [1, 2]));
     for transaction in [forgotten, prepared, revoked, begun, done] {
-        // Recovery writes a record again.
+        // Range 2 logs its record twice, as transaction recovery does.
         cluster.record(&[1, 2, 2], transaction, false);
     }
     cluster.record(&[1], forgotten, true);
@@ -189,7 +190,7 @@ fn only_a_finish_proves_a_commit() {
 
 #[test]
 fn a_log_is_read_on_just_until_it_has_its_parts_of_finished_transactions() {
-    let kept = Kept::new();
+    let kept = TestStore::new();
     let (mut cluster, backup, mut logs) = Cluster::start(&kept);
     for transaction @ (_, participants) in [(1, [1, 2]), (2, [2, 3])] {
         cluster.record(&participants, transaction, false);
@@ -204,7 +205,7 @@ fn a_log_is_read_on_just_until_it_has_its_parts_of_finished_transactions() {
 #[test]
 fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_the_old_one() {
     for new_writes in 0..4 {
-        let kept = Kept::new();
+        let kept = TestStore::new();
         let (mut cluster, old, mut logs) = Cluster::start(&kept);
         (1..=3).for_each(|number| cluster.write(3, number));
         cluster.complete(&mut logs).unwrap();
@@ -228,7 +229,7 @@ fn a_shortened_log_is_noticed_whatever_its_new_length_and_is_never_mixed_with_th
 
 #[test]
 fn a_range_that_is_given_up_at_its_first_entry_is_noticed_too() {
-    let kept = Kept::new();
+    let kept = TestStore::new();
     let (mut cluster, _, mut logs) = Cluster::start(&kept);
     cluster.recover();
     assert!(has_code(&cluster.complete(&mut logs).unwrap_err(), DIVERGED));
@@ -237,7 +238,7 @@ fn a_range_that_is_given_up_at_its_first_entry_is_noticed_too() {
 #[test]
 fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
     for has_complete_point in [false, true] {
-        let kept = Kept::new();
+        let kept = TestStore::new();
         let (mut cluster, backup, mut logs) = Cluster::start(&kept);
         cluster.write(3, 1);
         if has_complete_point {
@@ -248,7 +249,7 @@ fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
         cluster.down = Some(3);
         for number in [3, 4] {
             cluster.write(1, number);
-            logs = Logs::resume(&kept.store, &backup, |_| {}).unwrap();
+            logs = MultiRangeArchiver::resume(&kept.store, &backup, |_| {}).unwrap();
             times.push(cluster.partial(&mut logs));
             assert_eq!(kept.settlement(&backup, u64::MAX).unwrap().behind, [(3, times[0])].into());
         }
@@ -264,13 +265,14 @@ fn later_runs_continue_a_partial_archive_with_what_only_that_has() {
 
 #[test]
 fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier() {
-    let kept = Kept::new();
+    let kept = TestStore::new();
     let (mut cluster, backup, mut logs) = Cluster::start(&kept);
     let [early, late] = [(1, [1, 2]), (2, [1, 3])];
     cluster.record(&[1, 2], early, false);
     cluster.record(&[1], late, false);
     cluster.write(1, 7);
-    // The clock of range 3 is ahead, so this Finish and the write after it have lower stamps than a Prepare that they follow.
+    // The clock of range 3 is ahead, so this Finish and the write after it have lower timestamps than a Prepare that
+    // they follow.
     cluster.record(&[1], late, true);
     cluster.write(1, 8);
     let at_ms = cluster.now_ms;
@@ -280,6 +282,6 @@ fn a_time_between_points_has_a_transaction_only_if_all_its_prepares_are_earlier(
     cluster.record(&[1, 2], early, true);
     cluster.complete(&mut logs).unwrap();
     let prefixes = kept.store.prefixes((&backup, &Route::default()), at_ms).unwrap().unwrap();
-    assert_eq!(prefixes.end.indexes, Indexes::from([(1, 4), (2, 2), (3, 1)]));
+    assert_eq!(prefixes.end.indexes, LogIndexes::from([(1, 4), (2, 2), (3, 1)]));
     assert_eq!(unfinished(&prefixes.settlement), [(1, early.0), (2, early.0)]);
 }
