@@ -9,7 +9,7 @@ use dstore_resp::Reply;
 use dstore_storage::RangeId;
 use dstore_storage::snapshot::{Install, spans_in};
 
-use crate::cut::{ChunkProgress, Chunker};
+use crate::chunker::{ChunkProgress, Chunker};
 use crate::files::lock;
 use crate::hash::to_hex;
 use crate::manifest::RangeBackup;

@@ -21,9 +21,9 @@ use prost::Message as _;
 
 use crate::archive::Route;
 use crate::error::StoreError;
-use crate::ledger::Settlement;
 use crate::manifest::Manifest;
 use crate::store::Store;
+use crate::transactions::Settlement;
 
 /// The search for a complete restore point first looks this far past the target time, and then widens.
 const LOOK_AHEAD_MS: u64 = 1000;

@@ -9,9 +9,9 @@
 //!
 //! While a bucket fails, entries are queued in memory. When that backlog is full, reading pauses, and they stay in the cluster's log.
 
-mod only_range;
 mod points;
 mod resumption;
+mod single_range;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +21,11 @@ use anyhow::bail;
 use dstore_import::Client;
 use dstore_resp::Reply;
 
-use self::only_range::SingleRangeArchiver;
 use self::points::MultiRangeState;
 pub use self::resumption::Resumption;
+use self::single_range::SingleRangeArchiver;
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
-use crate::dialogue::{RETRY_INTERVAL, has_code, number};
+use crate::connection::{RETRY_INTERVAL, has_code, number};
 use crate::files::lock;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;

@@ -14,12 +14,12 @@ use dstore_range::{Entry, RECOVERY_TERM_LEAP};
 use dstore_storage::snapshot::Records;
 
 use crate::archive::{ArchiveWriter, MultiRangeWriter};
-use crate::dialogue::has_code;
-use crate::ledger::TransactionTracker;
+use crate::connection::has_code;
 use crate::log_source::{DIVERGED, GONE, LogEnd, LogSource, NotYetApplied};
 use crate::manifest::Manifest;
 use crate::point::{LastTerm, LogIndexes, Point, advance, range_absorbed_by};
 use crate::store::Store;
+use crate::transactions::TransactionTracker;
 
 /// Copies the logs of all ranges into the archive, and tracks the position in each. After a failure it can continue to
 /// any later restore point.

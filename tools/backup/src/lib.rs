@@ -41,13 +41,12 @@
 //! A chunk is stored once, under the hash of its content. So a backup writes only what has changed since an earlier one, and still stands by
 //! itself. The manifest is written last: a backup exists completely or not at all. `docs/manual/backup.md` describes the files.
 
-mod ahead;
 mod archive;
 mod bucket;
 mod chunk;
+mod chunker;
 mod compression;
-mod cut;
-mod dialogue;
+mod connection;
 mod directory;
 mod download;
 mod error;
@@ -57,7 +56,6 @@ mod follow;
 mod follow_ranges;
 mod gaps;
 mod hash;
-mod ledger;
 mod log_source;
 mod manifest;
 mod parallel;
@@ -65,6 +63,7 @@ mod place;
 mod point;
 mod prefixes;
 mod read;
+mod read_ahead;
 mod remove;
 mod reporter;
 mod spans;
@@ -73,6 +72,7 @@ mod standby;
 mod store;
 mod take;
 mod timeline;
+mod transactions;
 
 pub use self::archive::Route;
 pub use self::chunk::ChunkId;
@@ -82,7 +82,6 @@ pub use self::files::Use;
 pub use self::follow::{Followed, Resumption, follow};
 pub use self::gaps::{Gap, Gaps};
 pub use self::hash::hash;
-pub use self::ledger::{OpenTransaction, Settlement};
 pub use self::manifest::{Manifest, RangeBackup, SpanText};
 pub use self::parallel::in_parallel;
 pub use self::place::Place;
@@ -96,3 +95,4 @@ pub use self::take::{Cluster, Look, Progress, Taken, take};
 pub use self::timeline::{
     Burst, Cause, Event, EventFilter, Events, KeyChange, KeyHistory, KeyState, LaterChange, Period, Tail,
 };
+pub use self::transactions::{OpenTransaction, Settlement};

@@ -14,7 +14,7 @@ use dstore_resp::Reply;
 use dstore_storage::snapshot::Records;
 
 use crate::archive::ArchiveWriter;
-use crate::dialogue::{RETRY_INTERVAL, has_code, number, numbers};
+use crate::connection::{RETRY_INTERVAL, has_code, number, numbers};
 
 /// The error code of a node whose log no longer has the requested entries.
 pub(crate) const GONE: &str = "GONE";

@@ -20,10 +20,10 @@ use prost::Message as _;
 
 use crate::archive::Route;
 use crate::error::StoreError;
-use crate::ledger::{Settlement, TransactionTracker, transaction_of};
 use crate::manifest::Manifest;
 use crate::point::{INITIAL_LOG_INDEX, LogIndexes, Point, range_absorbed_by, range_created_by};
 use crate::store::Store;
+use crate::transactions::{Settlement, TransactionTracker, transaction_of};
 
 /// A prefix of each range's log. Together they form a consistent state at the restore's target time.
 #[derive(Debug)]

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 
 use dstore_storage::snapshot::{Records, SpanSum};
 
-use crate::ahead::read_files_in_order;
 use crate::chunk::ChunkId;
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::manifest::{Manifest, RangeBackup};
+use crate::read_ahead::read_files_in_order;
 use crate::store::Store;
 
 /// The totals of a successful verification.
@@ -113,9 +113,9 @@ impl Store {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ahead::READ_AHEAD_BYTES_MAX;
     use crate::files::Use;
     use crate::place::Place;
+    use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
     #[test]
     fn a_huge_chunk_is_read_only_if_the_backup_is_as_large() {

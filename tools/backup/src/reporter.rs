@@ -9,7 +9,7 @@ use anyhow::{anyhow, ensure};
 use dstore_import::Target;
 use dstore_resp::Reply;
 
-use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_permanent};
+use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent};
 use crate::gaps::Gaps;
 use crate::log_source::call;
 use crate::manifest::Manifest;

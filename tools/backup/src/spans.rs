@@ -8,11 +8,11 @@ use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
 
-use crate::ahead::{READ_AHEAD_BYTES_MAX, read_files_in_order};
 use crate::error::StoreError;
 use crate::hash::from_hex;
 use crate::manifest::{FIRST_KEY_BYTES_MAX, RangeBackup};
 use crate::read::chunk_bytes_max;
+use crate::read_ahead::{READ_AHEAD_BYTES_MAX, read_files_in_order};
 use crate::store::Store;
 
 /// The first keys of a range's chunks.

@@ -16,7 +16,7 @@ use dstore_import::{Client, Target};
 use dstore_range::Entry;
 use dstore_storage::snapshot::Records;
 
-use crate::dialogue::dial;
+use crate::connection::dial;
 use crate::files::lock;
 use crate::log_source::{LogEnd, commit_position, entries, is_error_reply};
 use crate::point::{INITIAL_LOG_INDEX, range_absorbed_by, range_created_by};

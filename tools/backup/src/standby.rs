@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use dstore_import::{Client, Target};
 
-use crate::dialogue::dial;
+use crate::connection::dial;
 use crate::files::lock;
 
 /// Interval at which a connection is tested, or opened again.

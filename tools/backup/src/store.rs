@@ -15,13 +15,13 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use crate::ahead::READ_AHEAD_BYTES_MAX;
 use crate::chunk::{CHUNKS, ChunkId};
 use crate::compression::{FILE_BYTES_MAX, check_size, compress, decompress};
 use crate::error::{StoreError, at};
 use crate::files::{DirEntry, StorageBackend, StoreLock, Use};
 use crate::manifest::Manifest;
 use crate::place::Place;
+use crate::read_ahead::READ_AHEAD_BYTES_MAX;
 
 const FORMAT: &str = "FORMAT";
 const FORMAT_TEXT: &str = "dstore backup 1\n";

@@ -19,7 +19,7 @@ use dstore_import::{Client, Target};
 use dstore_resp::Reply;
 use dstore_storage::RangeId;
 
-use crate::dialogue::{RETRY_INTERVAL, dial, has_code, is_permanent, number, numbers};
+use crate::connection::{RETRY_INTERVAL, dial, has_code, is_permanent, number, numbers};
 use crate::download::Download;
 use crate::error::StoreError;
 use crate::log_source::{LogEnd, commit_position};

@@ -6,6 +6,7 @@
 
 pub mod access;
 pub mod crossings;
+mod discovery;
 pub mod gaps;
 pub mod info;
 pub mod lasting;
@@ -15,6 +16,5 @@ pub mod placement;
 mod quorum;
 pub mod stalls;
 pub mod status;
-mod survey;
 pub mod tls;
 mod upgrade;

@@ -36,10 +36,10 @@ use super::{ArchiveWriter, frame};
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::StorageBackend;
-use crate::ledger::{Settlement, TransactionTracker};
 use crate::manifest::{Manifest, RangeBackup};
 use crate::point::{LogIndexes, Point, advance};
 use crate::store::Store;
+use crate::transactions::{Settlement, TransactionTracker};
 
 const POINT_KEY: &[u8] = b"point";
 const DETAILS_KEY: &[u8] = &[u8::MAX; 16];

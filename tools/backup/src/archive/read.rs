@@ -11,12 +11,12 @@ use dstore_storage::snapshot::Records;
 
 use super::file::{FileEnd, LOG, LogFile, directory};
 use super::frame;
-use crate::ahead::read_files_in_order;
 use crate::compression::FILE_BYTES_MAX;
 use crate::error::StoreError;
 use crate::files::now_ms;
 use crate::manifest::{Manifest, RangeBackup};
 use crate::point::Point;
+use crate::read_ahead::read_files_in_order;
 use crate::store::Store;
 
 /// An archiver writes every few seconds. After this time without a write, it counts as stopped.

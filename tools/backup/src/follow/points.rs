@@ -11,7 +11,7 @@ use dstore_import::Client;
 
 use super::{ArchiverControl, BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, WrongCluster, node_time_ms};
 use crate::archive::ArchiveWriter;
-use crate::dialogue::is_permanent;
+use crate::connection::is_permanent;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::log_source::{
     DIVERGED, GONE, LogEnd, NodeLogs, NotYetApplied, check_not_rewritten, commit_position, is_error_reply,

@@ -5,11 +5,11 @@
 
 use std::sync::atomic::AtomicBool;
 
-use super::only_range::SingleRangeArchiver;
 use super::points::MultiRangeState;
+use super::single_range::SingleRangeArchiver;
 use super::{ArchiverControl, ArchiverState, BACKLOG_BYTES_MAX, CatchUp, Followed, follow_from};
 use crate::archive::ArchiveWriter;
-use crate::dialogue::RETRY_INTERVAL;
+use crate::connection::RETRY_INTERVAL;
 use crate::follow_ranges::MultiRangeArchiver;
 use crate::gaps::Gaps;
 use crate::manifest::Manifest;

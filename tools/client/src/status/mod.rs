@@ -14,13 +14,13 @@ use dstore_rpc::NodeId;
 use serde::Serialize;
 
 use crate::access::Credentials;
+use crate::discovery;
 use crate::gaps::ArchiveGaps;
 use crate::info::{Asked, LEARNER, Member, NodeInfo, RangeInfo, VOTER};
 use crate::lasting::Lasting;
 use crate::placement::Placement;
 use crate::quorum::{Quorum, describe_unreachable};
 use crate::stalls::{LaggingReplica, STUCK, Stalls};
-use crate::survey;
 use crate::upgrade::Upgrade;
 
 /// A healthy node may be this many entries behind.
@@ -181,7 +181,7 @@ impl ClusterStatus {
     fn poll(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
         let (begun, mut lasting, mut is_confirmed) = (Instant::now(), Lasting::default(), false);
         loop {
-            let discovery = survey::gather(addresses, credentials);
+            let discovery = discovery::gather(addresses, credentials);
             if discovery.nodes.is_empty() {
                 let why = discovery.seed_errors.join("; ");
                 if ["WRONGPASS", "NOAUTH", "NOPERM"].iter().any(|code| why.contains(code)) {
@@ -212,7 +212,7 @@ impl ClusterStatus {
     ///
     /// No node answers.
     pub fn gather_from_first(addresses: &[String], credentials: &Credentials) -> anyhow::Result<ClusterStatus> {
-        match survey::first_reachable(addresses, credentials) {
+        match discovery::first_reachable(addresses, credentials) {
             Some(first) => ClusterStatus::gather(&[first], credentials),
             None => ClusterStatus::gather(addresses, credentials),
         }

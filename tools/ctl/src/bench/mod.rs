@@ -1,10 +1,10 @@
 //! `dstore bench`: measures the throughput and latency of a cluster, or of a Redis server, under three workloads.
 //!
-//! The benchmark writes only keys with a random prefix, and deletes them at the end, also after Ctrl-C. [`loads`]
-//! generates the requests, [`figures`] records and prints the results, and `dstore-load` drives the connections.
+//! The benchmark writes only keys with a random prefix, and deletes them at the end, also after Ctrl-C. [`workloads`]
+//! generates the requests, [`stats`] records and prints the results, and `dstore-load` drives the connections.
 
-mod figures;
-mod loads;
+mod stats;
+mod workloads;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -21,8 +21,8 @@ use dstore_resp::encode_request;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag;
 
-use self::figures::{Stats, summary};
-use self::loads::{BulkKeyJob, KeySet, Workload, WorkloadRun};
+use self::stats::{Stats, summary};
+use self::workloads::{BulkKeyJob, KeySet, Workload, WorkloadRun};
 use crate::cluster::command::DEFAULT_NODES;
 
 /// The pipeline depth for preloading and deleting keys.

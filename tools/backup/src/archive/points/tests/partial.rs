@@ -5,9 +5,9 @@ use dstore_transaction::messages::{Part, Participant, Record, WireChange};
 use prost::Message as _;
 
 use super::*;
-use crate::dialogue::has_code;
-use crate::ledger::OpenTransaction;
+use crate::connection::has_code;
 use crate::log_source::DIVERGED;
+use crate::transactions::OpenTransaction;
 
 /// The logs of the ranges 1 to 3.
 #[derive(Default)]

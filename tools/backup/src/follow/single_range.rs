@@ -13,7 +13,7 @@ use dstore_storage::snapshot::Records;
 
 use super::{ArchiverControl, BACKLOG_BYTES_MAX, FOLLOW_INTERVAL, IDLE_FRAME_MS, node_time_ms};
 use crate::archive::ArchiveWriter;
-use crate::dialogue::has_code;
+use crate::connection::has_code;
 use crate::files::StorageBackend;
 use crate::log_source::{
     DIVERGED, GONE, LogEnd, NotYetApplied, check_not_recovered, check_not_rewritten, entries, is_error_reply,

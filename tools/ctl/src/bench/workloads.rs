@@ -14,7 +14,7 @@ use dstore_resp::encode_request;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
-use super::figures::{LiveStats, Stats};
+use super::stats::{LiveStats, Stats};
 
 /// The number of keys in one UNLINK command.
 const UNLINK_BATCH_KEYS: usize = 100;
