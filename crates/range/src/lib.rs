@@ -84,7 +84,7 @@ pub use replica::applied::Applied;
 pub use replica::boundary::{ops as boundary_ops, retirement};
 pub use replica::commits::Uncommitted;
 pub use replica::contact::Contact;
-pub use replica::date::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
+pub use replica::clock_skew::{BOUND_MS, Verdict, monotonic_ms, own_epoch_ms};
 pub use replica::leases::Leases;
 pub use replica::log::{check_log_continues, entry_id, position};
 pub use replica::retention::FLUSHES_MAX;

@@ -7,7 +7,7 @@ use dstore_raft::Time;
 use dstore_transaction::messages::Id;
 
 use super::commits::Commits;
-use super::crossings::Crossings;
+use super::cross_range_counts::Crossings;
 use super::outbox::{Outbox, Output};
 use crate::cache::RangeCache;
 use crate::search::shared_snapshots::SharedSnapshots;

@@ -12,7 +12,7 @@ use dstore_transaction::messages::TransactionName;
 use dstore_wire::waits::Cause;
 
 use super::clients::BatchMember;
-use super::group_pause::{CLIENTS_MAX, GroupPause};
+use super::group_commit_delay::{CLIENTS_MAX, GroupPause};
 use super::locking::BatchLocks;
 use super::outbox::Outbox;
 

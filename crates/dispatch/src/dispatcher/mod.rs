@@ -1,7 +1,7 @@
 //! [`Dispatcher`]: owns the parts of this crate, and passes events between them. `transport.rs` connects them with the leaders.
 
 mod host;
-mod links;
+mod peer_buffers;
 mod transport;
 
 use std::collections::VecDeque;
@@ -21,7 +21,7 @@ use dstore_wire::traffic::Traffic;
 use dstore_wire::{Batch, NodeLimits, Request, SessionId, SessionLane};
 
 pub use self::host::{Event, LocalRanges, Output};
-use self::links::Links;
+use self::peer_buffers::Links;
 use crate::cache::{RangeCache, Route};
 use crate::commit::Coordinator;
 use crate::evaluate::{Evaluations, Pages};

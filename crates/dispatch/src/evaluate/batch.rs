@@ -21,7 +21,7 @@ use dstore_transaction::{Locks, Member, Waiter, awaited_keys};
 use dstore_wire::{Command, Done, Item, Origin, Outgoing, Tracks, Work, planted};
 
 use super::data::AllData;
-use super::filled::Filled;
+use super::wakeup_keys::Filled;
 use super::metadata::{MetadataUse, needs_metadata_version};
 use super::sources::{HAVE_ALL_KEYS, Sources, forwarded_of};
 use crate::evaluation::{Evaluated, Evaluation, MemberResult, Members, Regroup};

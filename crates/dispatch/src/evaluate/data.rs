@@ -18,7 +18,7 @@ use dstore_transaction::messages::fetch::{SHARD_REQUEST_PREFIX, Scan, Stub};
 use prost::Message as _;
 
 use super::job::Pass;
-use super::remote::excerpt::{Excerpt, Gap};
+use super::remote::fetched_records::{Excerpt, Gap};
 use super::source::{Location, Source};
 use super::sources::{HAVE_ALL_KEYS, Sources};
 use crate::evaluate::misses::Misses;

@@ -10,7 +10,7 @@
 mod batch;
 mod data;
 mod feeds;
-mod filled;
+mod wakeup_keys;
 pub(crate) mod job;
 mod metadata;
 mod misses;
@@ -40,7 +40,7 @@ use self::data::AllData;
 use self::job::{JobDone, JobResult, Pass, job};
 pub(crate) use self::remote::fetches::EvaluationOutput;
 use self::remote::fetches::{Fetches, RoundEnd};
-pub(crate) use self::remote::pages::{PageOutput, Pages};
+pub(crate) use self::remote::fetch_server::{PageOutput, Pages};
 use self::shared_snapshots::FrozenSnapshots;
 use self::sources::Sources;
 use crate::cache::RangeCache;

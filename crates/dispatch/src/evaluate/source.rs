@@ -12,7 +12,7 @@ use dstore_transaction::KeySet;
 use dstore_transaction::messages::Id;
 use dstore_transaction::messages::fetch::State;
 
-use super::remote::excerpt::Excerpt;
+use super::remote::fetched_records::Excerpt;
 
 /// One span of keys as an evaluation sees it: the owning range, and its local replica or fetched records.
 #[derive(Clone, Debug)]

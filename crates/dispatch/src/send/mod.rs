@@ -15,7 +15,7 @@
 mod closed;
 mod deadlines;
 mod fences;
-mod homes;
+mod contention_routes;
 mod lanes;
 mod large_answers;
 mod output;

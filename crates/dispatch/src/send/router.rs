@@ -8,7 +8,7 @@ use dstore_storage::RangeId;
 use dstore_storage::layout::key;
 use dstore_wire::{Batch, Command, Item, Work, joining, publishes};
 
-use super::homes::Homes;
+use super::contention_routes::Homes;
 use crate::cache::RangeCache;
 use crate::search::indexes::searched_index;
 

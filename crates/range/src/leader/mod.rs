@@ -4,9 +4,9 @@
 //! one term reaches the next. This file passes timeouts and finished jobs between the parts; `execute.rs` runs batches,
 //! and `steps.rs` the steps of transactions.
 
-mod briefing;
-mod census;
-mod chains;
+mod access_stats_sync;
+mod size_counter;
+mod deferred_finishes;
 pub(crate) mod check;
 pub(crate) mod eviction;
 mod execute;
@@ -45,8 +45,8 @@ use dstore_transaction::PreparedPart;
 use dstore_transaction::messages::Id;
 use dstore_wire::{Now, Refused, planted};
 
-use self::briefing::Briefing;
-use self::chains::Chains;
+use self::access_stats_sync::Briefing;
+use self::deferred_finishes::Chains;
 use self::check::CheckStatus;
 use self::eviction::Eviction;
 use self::forwarded_requests::ForwardedRequests;

@@ -9,7 +9,7 @@ use dstore_storage::layout::local;
 use dstore_storage::{Caching, Engine, RangeId, WriteOp};
 
 use super::Leader;
-use super::census::Census;
+use super::size_counter::Census;
 use crate::context::Context;
 use crate::error::NodeError;
 use crate::eval::view::IoMode;

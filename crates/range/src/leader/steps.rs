@@ -22,7 +22,7 @@ use prost::Message as _;
 use super::execute::SHARED_BYTES_MAX;
 use super::portions::stricter_quota_state;
 
-use super::{Leader, chains, feeds, locking, portions, reads, validation, versions};
+use super::{Leader, deferred_finishes, feeds, locking, portions, reads, validation, versions};
 use crate::context::Context;
 use crate::output::Output;
 use crate::replica::Replica;
@@ -145,7 +145,7 @@ impl Leader {
     ) -> Result<Response, ViewError> {
         let mut chained = Vec::new();
         if let Some(Record { part, is_committed: false, .. }) = self.participant.get(subject.id).filter(|_| commits) {
-            chained = chains::chained_keys(part, &self.concurrency);
+            chained = deferred_finishes::chained_keys(part, &self.concurrency);
             // The deadlines that the part sets may have passed since its evaluation.
             self.sweeper.rewind(Stamp::from_u64(part.assumptions.stamp).ms());
         }
@@ -241,7 +241,7 @@ impl Leader {
         if part.assumptions.is_pipeline && feed_records > 0 {
             return Ok(Response::Now(RefusalReason::Observed(()).into()));
         }
-        let continues_chain = !chains::chained_keys(&part, concurrency).is_empty();
+        let continues_chain = !deferred_finishes::chained_keys(&part, concurrency).is_empty();
         let mut record = record_of(part, continues_chain);
         let (bytes, bytes_max) = (record.encoded_len(), context.executor.settings().limits.entry_bytes_max);
         if bytes.max(effect_bytes) > bytes_max {

@@ -19,7 +19,7 @@ use crate::error::NodeError;
 use crate::format::shape::Shape;
 use crate::pool::UnfinishedMetadata;
 use crate::replica::RangeCounts;
-use crate::replica::date::Verdict;
+use crate::replica::clock_skew::Verdict;
 use crate::replica::leases::Leases;
 use crate::shares::Allowance;
 

@@ -7,7 +7,7 @@
 
 pub(crate) mod command;
 mod control;
-mod currency;
+mod freshness;
 mod eviction;
 pub(crate) mod home;
 mod lease;

@@ -10,7 +10,7 @@ use crate::format::shape::Shape;
 use crate::leader::check::CheckStatus;
 use crate::replica::RangeCounts;
 use crate::replica::applied::Applied;
-use crate::replica::date::Verdict;
+use crate::replica::clock_skew::Verdict;
 
 /// A point-in-time status of a replica. The larger fields are borrowed, so a status costs no allocation.
 #[derive(Clone, Copy)]

@@ -20,7 +20,7 @@ use dstore_storage::layout::Stamp;
 
 use crate::eval::Settings;
 use crate::eval::ownership::Ownership;
-use crate::replica::date::Verdict;
+use crate::replica::clock_skew::Verdict;
 use crate::replica::pause::PauseDetector;
 
 /// A leader's lease as I/O threads see it: its end, and the parts of the applied state that reads need besides the cached records.

@@ -13,7 +13,7 @@ use dstore_transaction::messages::Subject;
 use dstore_transaction::messages::fetch::{Fetch, Page, Pin, SHARD_REQUEST_PREFIX, Scan, State};
 use dstore_wire::planted;
 
-use super::excerpt::Excerpt;
+use super::fetched_records::Excerpt;
 use crate::evaluate::misses::{Wanted, record_bytes};
 use crate::evaluate::source::Location;
 

@@ -8,12 +8,12 @@
 //!
 //! Only a pass without a miss counts. It has seen one applied state of each range, as it would over local replicas.
 
-pub(super) mod excerpt;
+pub(super) mod fetched_records;
 mod fetcher;
 pub(super) mod fetches;
 mod layer;
 mod page_reader;
-pub(super) mod pages;
+pub(super) mod fetch_server;
 mod spill;
 
 use dstore_wire::NodeLimits;
