@@ -1,4 +1,5 @@
-//! [`Decided`]: the prepared transactions of a range whose outcome is known, although their Finish is not applied yet.
+//! [`Decided`]: the prepared transactions of a range whose outcome is known, although the second phase of their
+//! two-phase commit (Finish) is not applied yet.
 //!
 //! The last participant's vote fixes the outcome. So a reader that knows the outcome need not wait for another Raft commit: it reads a
 //! committed transaction's changes from the prepared record, and ignores the locks of an aborted one.
@@ -15,62 +16,67 @@ use dstore_transaction::messages::{Id, WireChange};
 use super::ownership::{Barrier, Ownership, Prepared};
 use crate::pool::UnfinishedMetadata;
 
-/// The prepared transactions of a range whose outcome a reader knows, so that it need not wait for their Finish.
+/// The prepared transactions of a range that are known to be committed or aborted. Readers need not wait for their
+/// locks to be released.
 #[derive(Clone, Debug, Default)]
 pub struct Decided {
     /// Each transaction's id, its writes in this range, and whether it is committed.
-    parts: Vec<(Id, Arc<Prepared>, bool)>,
+    transactions: Vec<(Id, Arc<Prepared>, bool)>,
 }
 
-/// A view with the changes of committed but unfinished transactions on top.
+/// A view that adds the changes of transactions that are committed, but still only prepared in this range.
 pub struct DecidedView<'a> {
     decided: &'a Decided,
     below: &'a dyn View,
 }
 
 /// The keys written by prepared transactions whose outcome is unknown.
-pub struct Undecided<'a> {
+pub struct UndecidedLocks<'a> {
     decided: &'a Decided,
     ownership: &'a Ownership,
 }
 
 impl Decided {
-    /// Collects the prepared cross-range batches whose `outcome` is known: true for committed, false for aborted.
+    /// Collects the prepared transactions for which `outcome` returns true (committed) or false (aborted). Considers
+    /// only cross-range batches, since only their changes are kept in memory.
     pub(crate) fn of(ownership: &Ownership, outcome: impl Fn(Id) -> Option<bool>) -> Decided {
-        let of_batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
-        Decided { parts: of_batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
+        let batches = ownership.prepared().iter().filter(|(_, part)| part.changes.is_some());
+        Decided { transactions: batches.filter_map(|(id, part)| Some((*id, part.clone(), outcome(*id)?))).collect() }
     }
 
-    /// Wraps a metadata change that is committed but not finished on this node.
+    /// Makes readable a cluster metadata change that is committed, but not yet applied on this node.
     pub(crate) fn of_metadata(UnfinishedMetadata { id, part }: &UnfinishedMetadata) -> Decided {
         let by_key = BTreeMap::from_iter(part.changes.iter().map(|change| (&change.key, change.clone())));
         let prepared = Prepared { keys: (&part.locks.writes).into(), changes: Some(by_key.into_values().collect()) };
-        Decided { parts: vec![(*id, Arc::new(prepared), true)] }
+        Decided { transactions: vec![(*id, Arc::new(prepared), true)] }
     }
 
-    /// Whether no outcome is known.
+    /// Whether no prepared transaction has a known outcome.
     pub fn is_empty(&self) -> bool {
-        self.parts.is_empty()
+        self.transactions.is_empty()
     }
 
-    /// The transactions whose changes a reader sees.
+    /// The ids of the transactions that are known to be committed.
     pub fn committed(&self) -> Vec<Id> {
-        self.parts.iter().filter(|(.., is_committed)| *is_committed).map(|(id, ..)| *id).collect()
+        self.transactions.iter().filter(|(.., is_committed)| *is_committed).map(|(id, ..)| *id).collect()
     }
 
-    /// The applied state with the committed changes on top.
+    /// Returns a view of `below` with the changes of the committed transactions on top.
     pub fn over<'a>(&'a self, below: &'a dyn View) -> DecidedView<'a> {
         DecidedView { decided: self, below }
     }
 
     /// The write locks of the prepared transactions whose outcome is unknown.
-    pub fn undecided<'a>(&'a self, ownership: &'a Ownership) -> Undecided<'a> {
-        Undecided { decided: self, ownership }
+    pub fn undecided<'a>(&'a self, ownership: &'a Ownership) -> UndecidedLocks<'a> {
+        UndecidedLocks { decided: self, ownership }
     }
 
     /// The changes of each committed transaction. No two of these transactions write the same key.
     fn changes(&self) -> impl Iterator<Item = &[WireChange]> {
-        self.parts.iter().filter(|(.., is_committed)| *is_committed).filter_map(|(_, part, _)| part.changes.as_deref())
+        self.transactions
+            .iter()
+            .filter(|(.., is_committed)| *is_committed)
+            .filter_map(|(_, part, _)| part.changes.as_deref())
     }
 }
 
@@ -92,7 +98,7 @@ impl View for DecidedView<'_> {
         scan_through(self.decided, span.clone(), direction, visit, |visit| self.below.scan(span, direction, visit))
     }
 
-    /// Always fails: key counts include a transaction's changes only after its Finish.
+    /// Always fails: the stored key counts do not include the changes of transactions that are still prepared.
     fn key_count(&self, _: u8) -> Result<u64, ViewError> {
         Err(ViewError::Locked)
     }
@@ -101,16 +107,16 @@ impl View for DecidedView<'_> {
 impl Layer for Decided {
     fn nearest(&self, (lower, upper): Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
         let within = self.changes().map(|changes| {
-            let before = |key: &[u8]| changes.partition_point(|change| change.key[..] < *key);
-            let behind = |key: &[u8]| changes.partition_point(|change| change.key[..] <= *key);
+            let lower_bound = |key: &[u8]| changes.partition_point(|change| change.key[..] < *key);
+            let upper_bound = |key: &[u8]| changes.partition_point(|change| change.key[..] <= *key);
             let start = match lower {
-                Bound::Included(key) => before(key),
-                Bound::Excluded(key) => behind(key),
+                Bound::Included(key) => lower_bound(key),
+                Bound::Excluded(key) => upper_bound(key),
                 Bound::Unbounded => 0,
             };
             let end = match upper {
-                Bound::Included(key) => behind(key),
-                Bound::Excluded(key) => before(key),
+                Bound::Included(key) => upper_bound(key),
+                Bound::Excluded(key) => lower_bound(key),
                 Bound::Unbounded => changes.len(),
             };
             changes.get(start..end).unwrap_or_default()
@@ -127,13 +133,14 @@ impl Layer for Decided {
     }
 }
 
-impl Barrier for Undecided<'_> {
+impl Barrier for UndecidedLocks<'_> {
     fn has(&self, data_key: &[u8]) -> bool {
-        self.ownership.locked().has(data_key) && !self.decided.parts.iter().any(|(_, part, _)| part.keys.has(data_key))
+        self.ownership.locked().has(data_key)
+            && !self.decided.transactions.iter().any(|(_, part, _)| part.keys.has(data_key))
     }
 
     fn meets_span(&self, start: &[u8], end: &[u8]) -> bool {
-        let is_decided = |id: &Id| self.decided.parts.iter().any(|(decided, ..)| decided == id);
+        let is_decided = |id: &Id| self.decided.transactions.iter().any(|(decided, ..)| decided == id);
         self.ownership.locked().meets_span(start, end)
             && self.ownership.prepared().iter().any(|(id, part)| !is_decided(id) && part.keys.meets_span(start, end))
     }

@@ -1,6 +1,8 @@
-//! [`Evaluator`]: evaluates a command or a MULTI block over a view of the data, on any thread. It returns the changes, and never writes them.
+//! [`Evaluator`]: evaluates a command or a MULTI block over a view of the data, on any thread. It returns the reply and
+//! the changes, and never writes to the engine: the caller proposes the changes to Raft.
 //!
-//! The dispatcher evaluates cross-range work with the same evaluator, views, limits and staging, so this module exports them.
+//! The transaction coordinator in `dstore-dispatch` evaluates cross-range commands with the same code, so this module
+//! exports it.
 
 pub(crate) mod decided;
 pub(crate) mod long_work;
@@ -32,7 +34,7 @@ pub use self::staged::NewRecords;
 pub use self::view::{IoMode, OverlayView};
 use crate::pool::absent_keys::{AbsentKeys, UNKNOWN_VERSION, is_absent};
 
-/// Larger replies are encoded on the thread that built them: it would take too long on the loop.
+/// A background job encodes replies above this size as RESP itself, because encoding them would stall the event loop.
 const UNENCODED_BYTES_MAX: usize = 64 << 10;
 
 /// The limits and the state that the commands of a range run under.
@@ -40,12 +42,12 @@ const UNENCODED_BYTES_MAX: usize = 64 << 10;
 pub struct Settings {
     /// The limits of the node.
     pub limits: NodeLimits,
-    /// What commands see of the range and of the cluster.
+    /// The range and cluster state that commands depend on, such as settings, enabled features and full databases.
     pub state: RangeState,
 }
 
 impl Settings {
-    /// The OOM error for work that may grow the data while the disks are full or its database is over its quota.
+    /// Returns an OOM error if `work` may grow the data while the disks are full or its database is over its quota.
     #[inline]
     pub fn has_no_room(&self, work: &Work) -> Option<Done> {
         let state = &self.state;
@@ -61,19 +63,21 @@ impl Settings {
     }
 }
 
-/// The result of a command, MULTI block or WATCH; or the reason why it was not executed.
+/// The outcome of one attempt to run a command, MULTI block or WATCH on the event loop: its result, or the reason to
+/// retry it.
 pub(crate) enum Tried {
     /// The result, and whether the work changed anything.
     Done(Done, bool),
-    /// Retry in log order: the result depends on a time that the log's timestamps have not reached.
+    /// A key has expired by the wall clock, but not yet by the applied log timestamp. Retry through the Raft log, which
+    /// advances that timestamp.
     NeedsTime,
-    /// Retry after a prefetch has loaded the data.
+    /// A record is not cached. Retry after a prefetch has loaded it from disk.
     NotInMemory,
-    /// The work exceeds its limit for reads or for reply memory.
+    /// The command exceeds the event loop's limit on bytes read or on reply memory. Retry on a background thread.
     TooMuch,
-    /// Retry with a new entry.
+    /// The changes do not fit into the log entry being built. Propose that entry, and retry with an empty one.
     EntryFull,
-    /// Retry when the keys are unlocked.
+    /// A key that the command needs is locked. Retry when the lock is released.
     Locked,
     /// The work needs data of another range: retry as a transaction.
     NotHere,
@@ -84,15 +88,17 @@ pub struct Evaluator<'a> {
     now_ms: u64,
     settings: &'a Settings,
     cursors: &'a mut dyn CursorTable,
-    /// Limits the bytes read.
+    /// Counts the bytes that commands read, and stops them at the read limit.
     meter: &'a Meter<'a>,
     /// An empty list of changes whose allocation is reused; see [`Context::spare`].
     pub(crate) spare: Changes,
-    /// Whether a MULTI block continues after a command that lacks remote records, so that one pass finds all missing records.
+    /// Whether a MULTI block continues after a command needs records from another node, so that one run discovers all
+    /// records to fetch.
     pub finds_misses: bool,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<dstore_wire::Planted>,
-    /// The outdated state that some commands read with a planted bug.
+    /// For bug injection in tests: a view without the unapplied writes, which the affected commands read instead of the
+    /// current data.
     #[cfg(feature = "planted")]
     pub(crate) stale: Option<&'a dyn View>,
 }
@@ -134,7 +140,7 @@ impl<'a> Evaluator<'a> {
     }
 
     #[inline]
-    fn context_of<'c>(&'c mut self, command: &'c Command, mode: Mode) -> Context<'c> {
+    fn command_context<'c>(&'c mut self, command: &'c Command, mode: Mode) -> Context<'c> {
         if command.caller.is_some() {
             self.meter.set_caller(command.caller.clone());
         }
@@ -142,17 +148,22 @@ impl<'a> Evaluator<'a> {
         self.context(command.db, mode, command.user.as_ref())
     }
 
-    /// Deletes keys for eviction.
+    /// Evaluates an eviction: returns the changes that delete the keys selected by `wanted`.
     pub(crate) fn evict(&mut self, view: &dyn View, mode: Mode, wanted: Wanted<'_>) -> Result<Evicted, ViewError> {
         dstore_kv::evict(view, self.context(0, mode, None), wanted)
     }
 
     /// Evaluates a command.
     #[inline]
-    pub(crate) fn one(&mut self, command: &Command, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+    pub(crate) fn evaluate_command(
+        &mut self,
+        command: &Command,
+        view: &dyn View,
+        mode: Mode,
+    ) -> Result<Outcome, ViewError> {
         #[cfg(feature = "planted")]
         let view = self.stale.filter(|_| self.planted.is_some_and(|bug| reads_stale(bug, command))).unwrap_or(view);
-        let context = self.context_of(command, mode);
+        let context = self.command_context(command, mode);
         #[allow(unused_mut, reason = "only the feature `planted` changes it")]
         let mut outcome = dstore_kv::evaluate(command.spec, &command.args, view, context)?;
         let sets_deadline = || matches!(command.spec.full_name, "persist" | "pexpire" | "pexpireat" | "getex");
@@ -164,7 +175,12 @@ impl<'a> Evaluator<'a> {
 
     /// Evaluates the commands of a MULTI as one: each sees the changes of those before it. Returns an array of their
     /// replies, or one error if the replies are too large; then nothing changes.
-    pub(crate) fn block(&mut self, commands: &[Command], view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
+    pub(crate) fn evaluate_multi(
+        &mut self,
+        commands: &[Command],
+        view: &dyn View,
+        mode: Mode,
+    ) -> Result<Outcome, ViewError> {
         let mut block = Block::with_meter(view, self.meter);
         let mut replies = Vec::with_capacity(commands.len());
         let mut reply_bytes = 0;
@@ -178,9 +194,9 @@ impl<'a> Evaluator<'a> {
                 id => id == CommandId::FtSearch && planted!(self, StaleSearch),
             };
             let reply = match is_stale {
-                true => self.one(command, view, mode).map(|outcome| outcome.reply),
+                true => self.evaluate_command(command, view, mode).map(|outcome| outcome.reply),
                 false => {
-                    let context = self.context_of(command, mode);
+                    let context = self.command_context(command, mode);
                     block.evaluate(command.spec, &command.args, context)
                 }
             };
@@ -200,7 +216,7 @@ impl<'a> Evaluator<'a> {
             if reply_bytes > self.settings.limits.commands.reply_bytes_max {
                 return Ok(Outcome::unchanged(nothing_done(REPLIES_TOO_LARGE)));
             }
-            // A script has counted its changes and messages itself.
+            // A script has already charged its changes and Pub/Sub messages to the meter.
             let growth = block.take_growth();
             self.meter.keep(bytes + if command.spec.group == Group::Scripting { 0 } else { growth })?;
             if block.has_too_many_events() {
@@ -216,25 +232,26 @@ impl<'a> Evaluator<'a> {
     /// Evaluates `work` without checking the versions of watched keys. These keys are still read, so that they enter the read set.
     pub fn unchecked(&mut self, work: &Work, view: &dyn View, mode: Mode) -> Result<Outcome, ViewError> {
         let (Mode::Write { stamp: at, .. } | Mode::Read { applied: at }) = mode;
-        let with_spilled = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
-        let view = with_spilled.as_ref().map_or(view, |view| view as &dyn View);
+        let overflow_view = self.meter.overflow().map(|overflow| OverflowView { below: view, overflow });
+        let view = overflow_view.as_ref().map_or(view, |view| view as &dyn View);
         view.announce(if let Work::One(command) = work { Need::of(command.spec, &command.args) } else { Need::Heads });
-        let look_at = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
+        let read_version = |db: u8, key: &[u8]| dstore_kv::version_of(view, db, key, at).map(drop);
         match work {
-            Work::One(command) => self.one(command, view, mode),
+            Work::One(command) => self.evaluate_command(command, view, mode),
             Work::Watch { db, keys } => {
-                keys.iter().try_for_each(|key| look_at(*db, key))?;
+                keys.iter().try_for_each(|key| read_version(*db, key))?;
                 Ok(Outcome::unchanged(Reply::Null))
             }
             Work::Block { watched, commands } => {
-                watched.iter().try_for_each(|watched| look_at(watched.db, &watched.key))?;
-                self.block(commands, view, mode)
+                watched.iter().try_for_each(|watched| read_version(watched.db, &watched.key))?;
+                self.evaluate_multi(commands, view, mode)
             }
         }
     }
 
-    /// Evaluates a long write or a transaction as of `stamp`, over data that may change meanwhile. Returns the outcome and the records that
-    /// must be logged ahead of it, and the read set. The result is valid only if a leader finds the read set unchanged.
+    /// Evaluates `work` optimistically at timestamp `stamp`, while other writes go on. Returns the outcome, the records
+    /// of large new values that must be logged before it, and the read set. The outcome may commit only if the leader
+    /// validates the read set.
     pub fn optimistic(
         &mut self,
         work: &Work,
@@ -250,9 +267,12 @@ impl<'a> Evaluator<'a> {
         (result, recorder.finish())
     }
 
-    /// Answers a read-only piece of work off the loop, with large replies encoded. None if it needs a later time than `applied`.
-    /// Adds its keyspace events to `events`.
-    pub(crate) fn answer(
+    /// Evaluates a read-only batch item on a background thread, encodes large replies, and adds keyspace events to
+    /// `events`.
+    ///
+    /// Returns `None` if a key has expired by the wall clock but not as of the log timestamp `applied`. The caller must
+    /// then retry after the log timestamp has advanced.
+    pub(crate) fn evaluate_read_only(
         &mut self,
         item: &Item,
         view: &dyn View,
@@ -264,17 +284,17 @@ impl<'a> Evaluator<'a> {
         let versions = Versions { view, absent, at: applied, seen: applied, meter: self.meter };
         let (watched, commands) = match &item.work {
             Work::One(command) => {
-                let outcome = self.one(command, view, mode)?;
+                let outcome = self.evaluate_command(command, view, mode)?;
                 events.extend(outcome.messages);
-                return Ok((!outcome.needs_time).then(|| Done::Reply(encoded(outcome.reply, item.version))));
+                return Ok((!outcome.needs_time).then(|| Done::Reply(encode_if_large(outcome.reply, item.version))));
             }
             Work::Watch { db, keys } => return versions.watch(*db, keys).map(Some),
             Work::Block { watched, commands } => (watched, commands),
         };
-        let by_clock = Versions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
+        let versions_by_wall_clock = Versions { at: applied.max(Stamp::from_ms(self.now_ms)), ..versions };
         for Watched { db, key, version } in watched {
             let current = versions.since(*db, key, *version)?;
-            if current != by_clock.since(*db, key, *version)? {
+            if current != versions_by_wall_clock.since(*db, key, *version)? {
                 return Ok(None);
             }
             if current != *version || current == UNKNOWN_VERSION {
@@ -283,7 +303,7 @@ impl<'a> Evaluator<'a> {
         }
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(commands.len()), 0);
         for command in commands {
-            let outcome = self.one(command, view, mode)?;
+            let outcome = self.evaluate_command(command, view, mode)?;
             if outcome.needs_time {
                 return Ok(None);
             }
@@ -293,7 +313,7 @@ impl<'a> Evaluator<'a> {
                 events.clear();
                 return Ok(Some(Done::Reply(nothing_done(REPLIES_TOO_LARGE))));
             }
-            let reply = encoded(outcome.reply, item.version);
+            let reply = encode_if_large(outcome.reply, item.version);
             self.meter.keep(reply.bytes_len())?;
             replies.push(reply);
         }
@@ -301,7 +321,7 @@ impl<'a> Evaluator<'a> {
     }
 }
 
-/// Whether a planted bug hides logged writes from a command.
+/// Whether the injected `bug` makes `command` miss writes that are proposed but not yet applied.
 #[cfg(feature = "planted")]
 fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
     match bug {
@@ -312,14 +332,14 @@ fn reads_stale(bug: dstore_wire::Planted, command: &Command) -> bool {
     }
 }
 
-/// The versions of keys in one state of the data, for WATCH.
+/// Looks up the versions of keys in a view. WATCH records these versions, and EXEC compares them.
 pub(crate) struct Versions<'a> {
     pub(crate) view: &'a dyn View,
-    /// The versions of absent keys; none on a node that does not lead.
+    /// Supplies versions for keys that do not exist. `None` on a follower.
     pub(crate) absent: Option<&'a AbsentKeys>,
-    /// Keys expire as of this time.
+    /// The timestamp against which key expiry is checked.
     pub(crate) at: Stamp,
-    /// The view has the entries up to this stamp.
+    /// The timestamp of the last log entry that `view` includes.
     pub(crate) seen: Stamp,
     pub(crate) meter: &'a Meter<'a>,
 }
@@ -340,13 +360,13 @@ impl Versions<'_> {
         Ok(if is_absent(current) && self.absent.is_some_and(has_stayed) { watched } else { current })
     }
 
-    /// The result of a WATCH.
+    /// Executes WATCH: returns the current version of each key in `names`.
     pub(crate) fn watch(&self, db: u8, names: &[Bytes]) -> Result<Done, ViewError> {
         names.iter().map(|name| self.of(db, name)).collect::<Result<_, _>>().map(Done::Versions)
     }
 }
 
-/// The result of a command or block with this reply: see `Evaluator::block`.
+/// Converts the evaluator's `reply` to the result of `work`. For a MULTI block, an array holds one reply per command.
 #[inline]
 pub fn done_of(work: &Work, reply: Reply) -> Done {
     match reply {
@@ -360,26 +380,29 @@ pub(crate) fn unmetered() -> Meter<'static> {
     Meter::new(u64::MAX)
 }
 
-/// Encodes the large replies of a piece of work.
+/// Encodes `reply` as RESP if it is large. For a MULTI block, decides separately for each command's reply.
 pub fn encoded_for(item: &Item, reply: Reply) -> Reply {
     match (&item.work, reply) {
         (Work::Block { .. }, Reply::Array(replies)) => {
-            Reply::Array(replies.into_iter().map(|reply| encoded(reply, item.version)).collect())
+            Reply::Array(replies.into_iter().map(|reply| encode_if_large(reply, item.version)).collect())
         }
-        (_, reply) => encoded(reply, item.version),
+        (_, reply) => encode_if_large(reply, item.version),
     }
 }
 
-/// Encodes a large reply.
-fn encoded(reply: Reply, version: ProtocolVersion) -> Reply {
+/// Encodes `reply` as RESP if it exceeds [`UNENCODED_BYTES_MAX`]. Returns errors and smaller replies unchanged.
+fn encode_if_large(reply: Reply, version: ProtocolVersion) -> Reply {
     if matches!(reply, Reply::Error(_)) || reply.bytes_len() <= UNENCODED_BYTES_MAX {
         return reply;
     }
     Reply::Pieces(PieceEncoder::encode(reply, version))
 }
 
-/// Completes the record of script calls: removes the errors that reach the client, since these are counted as replies. If a script has
-/// stopped with a `question` for the gateway, the question replaces `done`, and the record is discarded.
+/// Finalizes the statistics of the commands that scripts have called. Removes errors that reach the client, which would
+/// otherwise be counted twice.
+///
+/// If a script stopped at a command that only the gateway can answer, replaces `done` with that command
+/// ([`Done::Question`]) and returns empty statistics.
 pub fn conclude_calls(mut calls: Box<ScriptCalls>, done: &mut Done) -> Box<ScriptCalls> {
     if let Some(question) = calls.question.take() {
         *done = Done::Question(question);

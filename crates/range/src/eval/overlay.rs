@@ -1,39 +1,41 @@
-//! [`Overlay`]: the effects that are logged, or in the open entry, but not yet applied to the engine.
+//! [`Overlay`]: the leader's writes that are not yet applied to the engine: those of proposed log entries, and of the
+//! entry being built.
 //!
-//! Commands are evaluated over the engine *and* the overlay, so each sees the effects of earlier ones that are not
-//! committed yet. Once an entry is applied, its effects leave the overlay.
+//! Commands read the engine *and* the overlay, so each sees the writes of earlier commands that are not committed yet.
+//! Once an entry is applied, its writes are removed from the overlay.
 
 use bytes::Bytes;
 use dstore_cache::KeyMap;
 use dstore_kv::{Bounds, Layer};
 use dstore_storage::{Direction, LogIndex, WriteOp};
 
-/// With each entry, `keys_peak` decays by 1/N, rounded down. So it stops decaying at about N keys.
-const FORGETS_ONE_IN: usize = 32;
+/// With each proposed log entry, `keys_peak` shrinks by `keys_peak / PEAK_DECAY_DIVISOR`. The division rounds down, so
+/// the decay stops just below this many keys.
+const PEAK_DECAY_DIVISOR: usize = 32;
 
-/// Effects on top of an engine; the newest per key.
+/// The newest unapplied write to each key, and the unapplied range deletions.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    /// The newest effect on each key. Always newer than every tombstone in `ranges` that covers the key.
-    keys: KeyMap<Slot>,
+    /// The newest write to each key. Always newer than every range tombstone that covers the key.
+    keys: KeyMap<UnappliedWrite>,
     /// Deleted key ranges: they hide the engine's records.
-    ranges: Vec<Tombstone>,
-    /// The decaying maximum of the number of keys.
+    range_tombstones: Vec<RangeTombstone>,
+    /// The recent peak of `keys.len()`, decaying with each log entry. Decides how far the table shrinks.
     keys_peak: usize,
 }
 
 #[derive(Debug)]
-struct Slot {
-    /// `None` means deleted.
+struct UnappliedWrite {
+    /// The key's new value, or `None` if the key is deleted.
     value: Option<Bytes>,
-    /// The entry with this effect.
+    /// The index of the log entry that contains this write.
     index: LogIndex,
     /// The operation's position within the entry.
     position: usize,
 }
 
 #[derive(Debug)]
-struct Tombstone {
+struct RangeTombstone {
     start: Bytes,
     end: Bytes,
     index: LogIndex,
@@ -41,44 +43,45 @@ struct Tombstone {
 
 /// The result of a lookup in the overlay.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Covered<'a> {
+pub(crate) enum OverlayLookup<'a> {
     /// The key has this value.
     Value(&'a Bytes),
     /// The key is deleted.
     Deleted,
-    /// The overlay has no effect on the key: read the engine.
-    Open,
+    /// The overlay has no write to the key, so the caller must read the engine.
+    Miss,
 }
 
 impl Layer for Overlay {
     fn nearest(&self, bounds: Bounds<'_>, direction: Direction) -> Option<(&Bytes, Option<&Bytes>)> {
-        let (key, slot) = self.keys.nearest(bounds, direction)?;
-        Some((key, slot.value.as_ref()))
+        let (key, write) = self.keys.nearest(bounds, direction)?;
+        Some((key, write.value.as_ref()))
     }
 
     fn hides(&self, key: &[u8]) -> bool {
-        self.ranges.iter().any(|range| range.start <= key && key < &range.end[..])
+        self.range_tombstones.iter().any(|range| range.start <= key && key < &range.end[..])
     }
 }
 
 impl Overlay {
-    /// Whether there are no unapplied effects.
+    /// Whether there are no unapplied writes.
     pub(crate) fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.ranges.is_empty()
+        self.keys.is_empty() && self.range_tombstones.is_empty()
     }
 
-    /// The records of user data, in no order; without a value if deleted. None if a range of keys is deleted.
+    /// Iterates over the unapplied writes to user keys, unordered; a deletion has no value. Returns `None` if the
+    /// overlay holds a range tombstone.
     pub(crate) fn user_records(&self) -> Option<impl Iterator<Item = (&Bytes, Option<&Bytes>)>> {
-        self.ranges.is_empty().then(|| self.keys.users().map(|(key, slot)| (key, slot.value.as_ref())))
+        self.range_tombstones.is_empty().then(|| self.keys.users().map(|(key, write)| (key, write.value.as_ref())))
     }
 
-    /// Looks `key` up.
-    pub(crate) fn get(&self, key: &[u8]) -> Covered<'_> {
+    /// Looks up the newest unapplied write to `key`, including range tombstones.
+    pub(crate) fn get(&self, key: &[u8]) -> OverlayLookup<'_> {
         match self.keys.get(key) {
-            Some(Slot { value: Some(value), .. }) => Covered::Value(value),
-            Some(Slot { value: None, .. }) => Covered::Deleted,
-            None if self.hides(key) => Covered::Deleted,
-            None => Covered::Open,
+            Some(UnappliedWrite { value: Some(value), .. }) => OverlayLookup::Value(value),
+            Some(UnappliedWrite { value: None, .. }) => OverlayLookup::Deleted,
+            None if self.hides(key) => OverlayLookup::Deleted,
+            None => OverlayLookup::Miss,
         }
     }
 
@@ -90,41 +93,44 @@ impl Overlay {
             WriteOp::Delete { key } => (key, None),
             WriteOp::DeleteRange { start, end } => {
                 self.keys.retain(|key| key < &start[..] || key >= &end[..]);
-                self.ranges.push(Tombstone { start: start.clone(), end: end.clone(), index });
+                self.range_tombstones.push(RangeTombstone { start: start.clone(), end: end.clone(), index });
                 return None;
             }
         };
-        let slot = self.keys.get_or_insert(key, Slot { value: None, index, position });
-        slot.value = value;
-        if slot.index != index {
-            (slot.index, slot.position) = (index, position);
+        let write = self.keys.get_or_insert(key, UnappliedWrite { value: None, index, position });
+        write.value = value;
+        if write.index != index {
+            (write.index, write.position) = (index, position);
         }
-        // A range delete removes the keys it covers from `keys`, so none lies between the two operations.
-        (slot.position != position).then_some(slot.position)
+        // Replacing the earlier operation is safe: a range deletion between the two would have removed the key from
+        // `keys`.
+        (write.position != position).then_some(write.position)
     }
 
-    /// Called when an entry is proposed. Shrinks a table that has grown in a burst, so that it fits into the CPU caches.
+    /// Shrinks the key table after a burst of writes, so that it fits into the CPU caches again. Called each time a log
+    /// entry is proposed.
     #[inline(never)]
     pub(crate) fn end_entry(&mut self) {
-        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / FORGETS_ONE_IN);
+        self.keys_peak = self.keys.len().max(self.keys_peak - self.keys_peak / PEAK_DECAY_DIVISOR);
         self.keys.shrink_for(self.keys_peak);
     }
 
-    /// Moves the effects of entry `from` to entry `to`: another entry took its place in the log.
+    /// Reassigns the writes of log index `from` to index `to`, because another entry has taken index `from`.
     pub(crate) fn move_entry(&mut self, from: LogIndex, to: LogIndex) {
-        let slots = self.keys.values_mut().map(|slot| &mut slot.index);
-        let all = slots.chain(self.ranges.iter_mut().map(|range| &mut range.index));
+        let key_indexes = self.keys.values_mut().map(|write| &mut write.index);
+        let all = key_indexes.chain(self.range_tombstones.iter_mut().map(|range| &mut range.index));
         all.filter(|index| **index == from).for_each(|index| *index = to);
     }
 
-    /// Removes the effects of entry `index`, whose operations were `ops`: the engine has them now.
+    /// Removes the writes `ops` of log entry `index`, once the engine has applied them. Keeps newer writes to the same
+    /// keys.
     pub(crate) fn applied(&mut self, index: LogIndex, ops: &[WriteOp]) {
         for op in ops {
             match op {
                 WriteOp::Put { key, .. } | WriteOp::Delete { key } => {
-                    self.keys.remove_if(key, |slot| slot.index == index);
+                    self.keys.remove_if(key, |write| write.index == index);
                 }
-                WriteOp::DeleteRange { .. } => self.ranges.retain(|range| range.index != index),
+                WriteOp::DeleteRange { .. } => self.range_tombstones.retain(|range| range.index != index),
             }
         }
     }

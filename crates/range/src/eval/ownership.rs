@@ -1,9 +1,12 @@
-//! [`Ownership`]: restricts a range's reads to its own unlocked keys when the key space is split, since all ranges of a node share one engine.
+//! [`Ownership`]: restricts a range's reads to its own unlocked keys. The check is needed because all ranges of a node
+//! share one engine.
 //!
-//! Every range reads the cluster metadata (scripts, functions, users and settings) from the node's replica of the
-//! metadata range. That is safe because a metadata change is a transaction over all ranges, which stores the new metadata version in
-//! each. But new scripts do not raise the version, and new functions and indexes skip a range that is down. So a script, function or
-//! index that is missing locally may still exist.
+//! Cluster metadata (scripts, functions, users and settings) is the exception: every range reads it from the node's
+//! replica of the metadata range. A metadata change is a transaction that stores the new metadata version in every
+//! range, so a range can detect that this replica is stale.
+//!
+//! The version does not cover everything: loading a script does not raise it, and creating a function or index skips
+//! ranges that are down. So a script, function or index that is missing locally may still exist.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -23,8 +26,8 @@ use crate::format::shape::Shape;
 use crate::format::spans::METADATA_RANGE;
 use crate::format::transaction_record;
 
-/// The span of a range, and the keys in it that prepared transactions write. The state machine has one as of the applied
-/// state, the leader another in log order.
+/// A range's key span, and the write locks of its prepared transactions. The state machine's copy reflects the applied
+/// entries. The leader has a second copy that also reflects its unapplied entries.
 #[derive(Clone, Debug, Default)]
 pub struct Ownership {
     shape: Shape,
@@ -41,15 +44,16 @@ pub struct Ownership {
 #[derive(Debug)]
 pub(crate) struct Prepared {
     pub(super) keys: KeySet,
-    /// The changes in key order; kept only for cross-range batches.
+    /// The changes in key order. Kept only if the transaction is a cross-range batch, which commits the requests of
+    /// many clients together.
     pub(super) changes: Option<Vec<WireChange>>,
 }
 
-/// A set of locked keys, which a view must not show.
+/// A set of locked keys. Reading one of them fails with [`ViewError::Locked`].
 pub trait Barrier {
-    /// Whether the key that a record belongs to is locked.
+    /// Whether the engine key `data_key` belongs to a locked Redis key.
     fn has(&self, data_key: &[u8]) -> bool;
-    /// Whether a locked key has records in this span.
+    /// Whether any locked key overlaps the span `start..end`.
     fn meets_span(&self, start: &[u8], end: &[u8]) -> bool;
 }
 
@@ -64,7 +68,8 @@ impl Barrier for KeyBag {
     }
 }
 
-/// A view of a range's data that checks reads against `barrier` instead of the range's own locks.
+/// A view that rejects reads outside the range's span, and reads of the locked keys in `barrier`, which replaces the
+/// range's own lock set.
 pub(crate) struct Guarded<'a, B> {
     pub(crate) below: &'a dyn View,
     pub(crate) ownership: &'a Ownership,
@@ -92,21 +97,21 @@ impl<B: Barrier> View for Guarded<'_, B> {
     }
 }
 
-/// The shape of a range; none if the key space is not split.
+/// Reads a range's descriptor ([`Shape`]) from `data`. Returns `None` if the key space is not split into ranges.
 ///
 /// # Errors
 ///
-/// The record cannot be read.
+/// Fails if the descriptor cannot be read or decoded.
 pub fn stored_shape(data: &dyn Reader, range: RangeId) -> Result<Option<Shape>, NodeError> {
     let decode = |stored: Bytes| Shape::decode(&stored).ok_or(NodeError::Ownership { range });
     data.get(&local::span_key(range))?.map(decode).transpose()
 }
 
-/// The data keys that a range owns; none if the key space is not split.
+/// Reads a range's key span from its descriptor in `data`. Returns `None` if the key space is not split into ranges.
 ///
 /// # Errors
 ///
-/// The record cannot be read.
+/// Fails if the descriptor cannot be read or decoded.
 pub fn stored_span(data: &dyn Reader, range: RangeId) -> Result<Option<Range<Bytes>>, NodeError> {
     Ok(stored_shape(data, range)?.map(|shape| shape.span))
 }
@@ -136,7 +141,8 @@ pub fn is_of_script(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Texts as u8)
 }
 
-/// Whether a metadata key belongs to a script, function, index or dictionary. These may exist without being in a range's metadata version.
+/// Whether a metadata key belongs to a script, function, search index or dictionary. These can be created without
+/// raising every range's metadata version, so a local miss does not prove that they do not exist.
 pub fn is_of_code(key: &[u8]) -> bool {
     matches!(key, [tag::LIBRARY, table, ..] if *table <= Table::Functions as u8)
         || library::catalog::name(key).is_some()
@@ -144,21 +150,24 @@ pub fn is_of_code(key: &[u8]) -> bool {
 }
 
 impl Ownership {
-    /// Loads a range's ownership from the applied state; none if the key space is not split.
+    /// Loads a range's descriptor, metadata version and prepared transactions from the applied state. Returns `None` if
+    /// the key space is not split.
     pub(crate) fn read(range: RangeId, data: &dyn Reader) -> Result<Option<Ownership>, NodeError> {
         let Some(shape) = stored_shape(data, range)? else { return Ok(None) };
         let metadata_version = metadata_version(data.get(&local::library_version_key(range))?.as_deref());
         let mut ownership = Ownership { shape, metadata_version, ..Ownership::default() };
-        stored_transactions(range, data)?.into_iter().for_each(|(id, record)| ownership.set(id, Some(record)));
+        stored_transactions(range, data)?
+            .into_iter()
+            .for_each(|(id, record)| ownership.set_transaction(id, Some(record)));
         Ok(Some(ownership))
     }
 
-    /// The data keys of the range.
+    /// The key span that the range owns.
     pub fn span(&self) -> &Range<Bytes> {
         &self.shape.span
     }
 
-    /// The span, the generation, and the state of a split or merge.
+    /// The range descriptor: the key span, the generation, and the state of any split or merge.
     pub fn shape(&self) -> &Shape {
         &self.shape
     }
@@ -171,7 +180,7 @@ impl Ownership {
         self.metadata_version
     }
 
-    /// Whether a metadata change is prepared.
+    /// Whether a prepared transaction changes the cluster metadata.
     pub(crate) fn is_metadata_changing(&self) -> bool {
         self.metadata_change.is_some()
     }
@@ -210,12 +219,12 @@ impl Ownership {
     pub(crate) fn note(&mut self, op: &WriteOp) {
         let stored = if let WriteOp::Put { value, .. } = op { Some(value.clone()) } else { None };
         match op.key().and_then(|key| transaction_record::id_of(key)) {
-            Some(id) => self.set(id, stored.and_then(|stored| Record::decode(stored).ok())),
+            Some(id) => self.set_transaction(id, stored.and_then(|stored| Record::decode(stored).ok())),
             None => self.metadata_version = metadata_version(stored.as_deref()),
         }
     }
 
-    fn set(&mut self, id: Id, record: Option<Record>) {
+    fn set_transaction(&mut self, id: Id, record: Option<Record>) {
         self.prepared.remove(&id).iter().for_each(|prepared| self.locked.remove(&prepared.keys));
         self.feed_versions.remove(&id);
         self.metadata_change.take_if(|change| *change == id);
@@ -235,11 +244,12 @@ impl Ownership {
         self.shape.span.start[..] <= *data_key && *data_key < self.shape.span.end[..]
     }
 
-    fn has_span(&self, start: &[u8], end: &[u8]) -> bool {
+    fn contains_span(&self, start: &[u8], end: &[u8]) -> bool {
         self.shape.span.start[..] <= *start && *end <= self.shape.span.end[..]
     }
 
-    /// Fails unless the range may make these changes without a transaction.
+    /// Fails with [`ViewError::NotHere`] unless all `changes` are to user keys in this range. Other changes need a
+    /// cross-range transaction.
     pub(crate) fn check_changes(&self, changes: &[Change]) -> Result<(), ViewError> {
         let is_own = |change: &Change| match change {
             Change::Key { key, .. } | Change::Sub { key, .. } => key::is_users(key) && self.has(key),
@@ -248,62 +258,66 @@ impl Ownership {
         changes.iter().all(is_own).then_some(()).ok_or(ViewError::NotHere)
     }
 
-    /// Reads a record from `all`, the data of the whole node. Fails if the key is locked or outside the range, or if the metadata may be stale.
+    /// Reads a record from `node_view`, which covers all ranges of the node. Fails if the key is locked or outside this
+    /// range, or if it is cluster metadata whose local copy may be stale.
     #[inline(never)]
     pub(super) fn get(
         &self,
-        all: &dyn View,
+        node_view: &dyn View,
         locked: &impl Barrier,
         data_key: &[u8],
     ) -> Result<Option<Bytes>, ViewError> {
         match data_key {
-            // A search has checked the span of its index already.
-            [tag::RANGE_LOCAL | tag::INDEX, ..] => all.get(data_key),
+            // Range-local records have no locks. For index records, the search has already checked the indexed key
+            // span.
+            [tag::RANGE_LOCAL | tag::INDEX, ..] => node_view.get(data_key),
             _ if locked.has(data_key) => Err(ViewError::Locked),
-            [tag::USER, ..] if self.has(data_key) => all.get(data_key),
+            [tag::USER, ..] if self.has(data_key) => node_view.get(data_key),
             [tag::LIBRARY, ..] => {
-                let found = all.get(data_key)?;
-                let version = metadata_version(all.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
-                let is_certain = version == self.metadata_version && (found.is_some() || !is_of_code(data_key));
-                is_certain.then_some(found).ok_or(ViewError::NotHere)
+                let found = node_view.get(data_key)?;
+                let version = metadata_version(node_view.get(&local::library_version_key(METADATA_RANGE))?.as_deref());
+                let is_up_to_date = version == self.metadata_version && (found.is_some() || !is_of_code(data_key));
+                is_up_to_date.then_some(found).ok_or(ViewError::NotHere)
             }
             _ => Err(ViewError::NotHere),
         }
     }
 
-    /// Scans `all`, and fails on locked keys. `span` may extend beyond the range, if the visitor stops within the range.
+    /// Scans `node_view`, and fails if the scan passes a locked key. `span` may extend beyond the range, provided that
+    /// the visitor stops within the range.
     #[inline(never)]
     pub(super) fn scan(
         &self,
-        all: &dyn View,
+        node_view: &dyn View,
         locked: &impl Barrier,
         span: Range<&[u8]>,
         direction: Direction,
         visit: &mut Visitor<'_>,
     ) -> Result<(), ViewError> {
         if span.is_empty() || matches!(span.start, [tag::RANGE_LOCAL | tag::INDEX, ..]) {
-            return all.scan(span, direction, visit);
+            return node_view.scan(span, direction, visit);
         }
-        let own = span.start.max(&self.shape.span.start[..])..span.end.min(&self.shape.span.end[..]);
-        let begins_here = if direction == Direction::Forward { own.start == span.start } else { own.end == span.end };
-        if own.is_empty() || !begins_here {
+        let clamped = span.start.max(&self.shape.span.start[..])..span.end.min(&self.shape.span.end[..]);
+        let starts_in_range =
+            if direction == Direction::Forward { clamped.start == span.start } else { clamped.end == span.end };
+        if clamped.is_empty() || !starts_in_range {
             return Err(ViewError::NotHere);
         }
-        let stopped_at = scan_until_break(all, own, direction, visit)?;
-        let read = scanned(span, direction, stopped_at);
+        let stopped_at = scan_until_break(node_view, clamped, direction, visit)?;
+        let read = scanned_span(span, direction, stopped_at);
         self.check_span(locked, &read.start, &read.end)
     }
 
-    /// Fails unless the range may read all of a span.
+    /// Fails if `start..end` extends beyond the range or overlaps a locked key.
     pub(super) fn check_span(&self, locked: &impl Barrier, start: &[u8], end: &[u8]) -> Result<(), ViewError> {
-        if !self.has_span(start, end) {
+        if !self.contains_span(start, end) {
             return Err(ViewError::NotHere);
         }
         if locked.meets_span(start, end) { Err(ViewError::Locked) } else { Ok(()) }
     }
 }
 
-/// Scans a view. Returns the record at which the visitor has stopped, if it has.
+/// Scans `view`. Returns the key at which the visitor stopped, or `None` if the scan reached the end of `span`.
 pub(super) fn scan_until_break(
     view: &dyn View,
     span: Range<&[u8]>,
@@ -320,7 +334,7 @@ pub(super) fn scan_until_break(
 }
 
 /// The part of `span` that a scan has read, given the result of `scan_until_break`.
-pub(super) fn scanned(span: Range<&[u8]>, direction: Direction, stopped_at: Option<Vec<u8>>) -> Range<Vec<u8>> {
+pub(super) fn scanned_span(span: Range<&[u8]>, direction: Direction, stopped_at: Option<Vec<u8>>) -> Range<Vec<u8>> {
     match (stopped_at, direction) {
         (None, _) => span.start.to_vec()..span.end.to_vec(),
         (Some(last), Direction::Forward) => span.start.to_vec()..[&last[..], &[0]].concat(),

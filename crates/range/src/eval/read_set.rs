@@ -1,6 +1,7 @@
-//! [`Recorder`]: a view that records the [`ReadSet`] of work on another thread.
+//! [`Recorder`]: a view that records the [`ReadSet`] of a background evaluation, for optimistic concurrency control.
 //!
-//! Such work reads an engine snapshot. Its result is valid if nothing in its read set has changed since the snapshot.
+//! The evaluation reads an engine snapshot. Its result is valid if nothing in its read set has changed since the
+//! snapshot.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -13,14 +14,16 @@ use dstore_storage::layout::{Stamp, key, local};
 use dstore_storage::{Direction, Engine, RangeId};
 use dstore_transaction::KeySet;
 
-use super::ownership::{scan_until_break, scanned};
+use super::ownership::{scan_until_break, scanned_span};
 
 /// The unit in which reads are recorded. A scan is recorded up to the key at which it stopped.
 #[derive(Clone, Copy, Debug)]
 pub enum Granularity {
-    /// Single engine records, present or absent, including the internal records of the given range.
+    /// Tracks each engine record that is read, whether or not it exists. Includes the internal records of the given
+    /// range, such as its key counts.
     Record(RangeId),
-    /// Whole keys, as locks need them. A key is identified by its head record, a script or function by its only record. Keys expire as of this stamp.
+    /// Tracks whole Redis keys, the unit of locking; a script or function counts as one key. Holds the timestamp
+    /// against which key expiry is checked.
     Key(Stamp),
 }
 
@@ -28,7 +31,7 @@ pub enum Granularity {
 #[derive(Debug)]
 pub struct ReadSet {
     keys: KeySet,
-    /// The earliest deadline among the whole keys that were read and had not expired.
+    /// The earliest expiry time among the live keys that were read, or `u64::MAX` if none expires.
     first_deadline_ms: u64,
 }
 
@@ -48,7 +51,8 @@ impl ReadSet {
         Some(self.first_deadline_ms).filter(|ms| *ms < u64::MAX)
     }
 
-    /// Whether reads that bypassed the cache and the write buffer at `frozen_at` would see the same records through them now.
+    /// Whether the records that were read from the engine snapshot at `frozen_at` are still the latest, considering
+    /// both the engine and the write buffer above it.
     pub(crate) fn is_current(&self, engine: &Cached<impl Engine>, frozen_at: EngineWrites) -> bool {
         engine.is_current(
             frozen_at,
@@ -78,7 +82,7 @@ impl<'a> Recorder<'a> {
         Recorder { view, granularity, read }
     }
 
-    /// All reads so far.
+    /// Ends the recording, and returns the read set.
     pub fn finish(self) -> ReadSet {
         self.read.into_inner()
     }
@@ -88,8 +92,9 @@ impl<'a> Recorder<'a> {
         self.read.borrow().ends()
     }
 
-    /// Records the deadline of a key that was read, from its head record.
-    fn note_deadline(&self, data_key: &[u8], record: &[u8]) {
+    /// Lowers the read set's earliest expiry time if `record` is the head (metadata) record of a key that expires
+    /// sooner, or whose members do.
+    fn record_expiry(&self, data_key: &[u8], record: &[u8]) {
         if let Granularity::Key(at) = self.granularity
             && key::is_head(data_key) == Ok(true)
             && let Ok(head) = Head::decode(record)
@@ -115,7 +120,7 @@ impl View for Recorder<'_> {
         }
         let found = self.view.get(key)?;
         if let Some(record) = &found {
-            self.note_deadline(key, record);
+            self.record_expiry(key, record);
         }
         Ok(found)
     }
@@ -134,10 +139,11 @@ impl View for Recorder<'_> {
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
         let stopped_at = scan_until_break(self.view, span.clone(), direction, &mut |key, value| {
-            self.note_deadline(key, value);
+            self.record_expiry(key, value);
             visit(key, value)
         })?;
-        let (Range { start, end }, keys) = (scanned(span, direction, stopped_at), &mut self.read.borrow_mut().keys);
+        let (Range { start, end }, keys) =
+            (scanned_span(span, direction, stopped_at), &mut self.read.borrow_mut().keys);
         match self.granularity {
             Granularity::Key(_) => keys.add_scanned(&start, &end),
             Granularity::Record(_) => keys.add_records(&start, &end),

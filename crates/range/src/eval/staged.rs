@@ -1,15 +1,17 @@
-//! Staging: the records that a long write or a transaction logs in several entries, before the one that makes them visible.
+//! Staging: writes a large new value in several log entries, and makes it visible atomically with a final entry.
 //!
 //! ```text
 //!  the changes of the work ──────> records of new generations ──> a portion in each entry
 //!                              └─> everything else, with the heads that name these generations ──> the last entry
 //! ```
 //!
-//! A *generation* is one incarnation of a large value: the sub-records under one key prefix, its *name*. Staging keeps entries small
-//! however large a value is, and the event loop handles one chunk of records (a *portion*) at a time.
+//! A large value is a *head record* with its metadata, which points to a *generation*: the value's elements under one
+//! versioned key prefix. Staging logs these elements one chunk (a *portion*) per entry, so entries stay small however
+//! large the value is.
 //!
-//! Until the last entry, no head record refers to the new generations, so their records are invisible. The expiry index lists them as
-//! orphans meanwhile. So the expiry sweep removes them if that entry never comes, because leadership is lost or the write restarts.
+//! Until the final entry, no head record points to the new generations, so their records are invisible. Meanwhile the
+//! expiry index lists them as orphans. If the final entry never comes, because leadership is lost or the write
+//! restarts, the expiry sweep deletes them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,30 +26,32 @@ use dstore_wire::NodeLimits;
 use super::overflow::{WorkMemory, adopted_generation, generation_of, portion_bytes_max};
 use super::refusals::changes_too_large;
 
-/// The key prefix of the generation that a record belongs to, if the generation was created at `stamp` or later.
-fn new_generation(change: &Change, stamp: Stamp) -> Option<&[u8]> {
+/// If `change` writes an element of a value created at `stamp` or later, returns the key prefix of that value's
+/// elements.
+fn new_generation_prefix(change: &Change, stamp: Stamp) -> Option<&[u8]> {
     let Change::Sub { key, .. } = change else { return None };
-    generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(name, _)| name)
+    generation_of(key).filter(|(_, number)| *number >= stamp.as_u64()).map(|(prefix, _)| prefix)
 }
 
-/// The records of new generations that must be staged.
+/// The element records of large new values. They are logged in chunks, before the entry that makes the values visible.
 #[derive(Clone, Default)]
 pub struct NewRecords {
-    /// The key prefixes of the generations that have spilled to the scratch file.
+    /// The key prefixes of the values whose records have spilled to the temporary file.
     pub spilled: Vec<Bytes>,
     /// The records in memory. They may replace or remove spilled ones.
     pub changes: Changes,
 }
 
 impl NewRecords {
-    /// Whether the records of new generations among these changes fit into one portion.
+    /// Whether the elements of the values that `changes` create fit into one log entry, so that they need no staging.
     pub fn are_few(changes: &Changes, stamp: Stamp, limits: &NodeLimits) -> bool {
-        let new = changes.iter().filter(|change| new_generation(change, stamp).is_some());
+        let new = changes.iter().filter(|change| new_generation_prefix(change, stamp).is_some());
         let (records, bytes) = new.fold((0, 0), |(records, bytes), change| (records + 1, bytes + change.bytes_len()));
         records <= limits.staged_records_max && bytes <= portion_bytes_max(limits)
     }
 
-    /// Moves the records of generations created at `stamp` or later out of `outcome`, if they have spilled or exceed one portion.
+    /// Moves the elements of values created at `stamp` or later out of `outcome`, if they have spilled to disk or are
+    /// too many for one log entry.
     pub(super) fn take_from(
         outcome: &mut Outcome,
         stamp: Stamp,
@@ -57,16 +61,16 @@ impl NewRecords {
         let changes = &mut outcome.changes;
         // FLUSHDB or FLUSHALL in the last entry would delete the records staged before it.
         if changes.iter().any(|change| matches!(change, Change::Emptied { .. })) {
-            if !memory.map_or(Ok(true), |memory| memory.restore(changes, limits.entry_bytes_max))? {
+            if !memory.map_or(Ok(true), |memory| memory.read_back_into(changes, limits.entry_bytes_max))? {
                 *outcome = Outcome::unchanged(changes_too_large());
             }
             return Ok(NewRecords::default());
         }
-        let spilled = memory.map(|memory| memory.named_by(changes)).unwrap_or_default();
+        let spilled = memory.map(|memory| memory.referenced_prefixes(changes)).unwrap_or_default();
         if spilled.is_empty() && NewRecords::are_few(changes, stamp, limits) {
             return Ok(NewRecords::default());
         }
-        let others = changes.extract_if(.., |change| new_generation(change, stamp).is_none()).collect();
+        let others = changes.extract_if(.., |change| new_generation_prefix(change, stamp).is_none()).collect();
         Ok(NewRecords { spilled, changes: std::mem::replace(changes, others) })
     }
 
@@ -75,44 +79,46 @@ impl NewRecords {
         self.spilled.is_empty() && self.changes.is_empty()
     }
 
-    /// Divides the records into portions, which must be logged in the returned order.
+    /// Splits the records into chunks, one per log entry. The chunks must be logged in the returned order.
     pub fn into_portions(
         self,
         limits: &NodeLimits,
         memory: Option<&WorkMemory>,
     ) -> Result<Vec<StagedPortion>, ViewError> {
-        let (mut left, bytes_max) = (self.changes.into_iter().peekable(), portion_bytes_max(limits));
-        let of_changes = std::iter::from_fn(|| {
-            let mut portion = vec![left.next()?];
+        let (mut remaining, bytes_max) = (self.changes.into_iter().peekable(), portion_bytes_max(limits));
+        let chunks = std::iter::from_fn(|| {
+            let mut portion = vec![remaining.next()?];
             let mut bytes = portion[0].bytes_len();
             while portion.len() < limits.staged_records_max
-                && let Some(change) = left.next_if(|next| bytes + next.bytes_len() <= bytes_max)
+                && let Some(change) = remaining.next_if(|next| bytes + next.bytes_len() <= bytes_max)
             {
                 bytes += change.bytes_len();
                 portion.push(change);
             }
             Some(portion)
         });
-        let Some(memory) = memory else { return Ok(of_changes.map(StagedPortion::in_memory).collect()) };
+        let Some(memory) = memory else { return Ok(chunks.map(StagedPortion::in_memory).collect()) };
         let mut portions = memory.portions_of(&self.spilled)?;
-        portions.extend(memory.put_aside(of_changes));
+        portions.extend(memory.spill_excess(chunks));
         Ok(portions)
     }
 }
 
-/// The key prefixes of the generations that these records belong to. None unless all were created at `stamp` or later.
+/// The key prefixes of the values whose elements `changes` write. Returns `None` unless every change is an element of a
+/// value created at `stamp` or later.
 pub(crate) fn new_generations(changes: &Changes, stamp: Stamp) -> Option<Vec<Bytes>> {
-    let mut names: Vec<Bytes> = Vec::new();
+    let mut prefixes: Vec<Bytes> = Vec::new();
     for change in changes {
-        let name = new_generation(change, stamp)?;
-        if names.last().is_none_or(|last| last != name) {
-            names.push(Bytes::copy_from_slice(name));
+        let prefix = new_generation_prefix(change, stamp)?;
+        if prefixes.last().is_none_or(|last| last != prefix) {
+            prefixes.push(Bytes::copy_from_slice(prefix));
         }
     }
-    Some(names)
+    Some(prefixes)
 }
 
-/// Lists staged generations in a range's expiry index. From `due_ms` on, the expiry sweep removes them unless their keys are locked.
+/// Builds the expiry index entries that garbage-collect partly written values. From `due_ms` on, the expiry sweep
+/// deletes these values unless their keys are locked.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Orphans {
     pub(crate) range: RangeId,
@@ -120,32 +126,35 @@ pub(crate) struct Orphans {
 }
 
 impl Orphans {
-    pub(crate) fn file(self, name: &[u8]) -> WriteOp {
-        WriteOp::Put { key: local::expiry_key(self.range, self.due_ms, name), value: Bytes::new() }
+    pub(crate) fn file(self, prefix: &[u8]) -> WriteOp {
+        WriteOp::Put { key: local::expiry_key(self.range, self.due_ms, prefix), value: Bytes::new() }
     }
 
-    pub(crate) fn withdraw(self, name: &[u8]) -> WriteOp {
-        WriteOp::Delete { key: local::expiry_key(self.range, self.due_ms, name) }
+    pub(crate) fn withdraw(self, prefix: &[u8]) -> WriteOp {
+        WriteOp::Delete { key: local::expiry_key(self.range, self.due_ms, prefix) }
     }
 }
 
-/// The records that a long write logs ahead of its last entry.
+/// The large values that a background write logs in chunks, before the final entry that makes them visible.
 #[derive(Debug, Default)]
 pub(crate) struct Staged {
     pub(crate) portions: PortionQueue,
     generations: BTreeSet<Bytes>,
-    /// The generations that a head record will refer to. The others stay orphans.
-    adopted: BTreeSet<Bytes>,
-    /// Where the expiry index lists the generations; none before the first portion.
-    filed: Option<Orphans>,
+    /// The key prefixes of the staged values that the final entry makes visible. The expiry sweep deletes the other
+    /// staged values.
+    referenced: BTreeSet<Bytes>,
+    /// The range and deadline under which the expiry index lists the staged values for cleanup. `None` until the first
+    /// chunk is logged.
+    cleanup: Option<Orphans>,
 }
 
 impl Staged {
-    /// Divides new records into portions, and loads the first. `rest` are the other changes of the work. May block on the disk.
+    /// Splits `new` into chunks, one per log entry, and loads the first chunk, which may block on the disk.
+    /// `final_changes` are the changes of the final entry.
     pub(crate) fn new(
         range: RangeId,
         new: NewRecords,
-        rest: &Changes,
+        final_changes: &Changes,
         stamp: Stamp,
         limits: &NodeLimits,
         memory: &WorkMemory,
@@ -154,32 +163,33 @@ impl Staged {
         if !new.is_empty() {
             let in_memory = new_generations(&new.changes, stamp).expect("the records are new");
             staged.generations = new.spilled.iter().cloned().chain(in_memory).collect();
-            staged.adopted = rest.iter().filter_map(|change| adopted_generation(change, stamp)).collect();
+            staged.referenced = final_changes.iter().filter_map(|change| adopted_generation(change, stamp)).collect();
             staged.portions.extend(range, new.into_portions(limits, Some(memory))?);
             staged.portions.take_load().map_or(Ok(()), PortionLoad::run)?;
         }
         Ok(staged)
     }
 
-    /// Whether the generations are due for the sweep by `now_ms`.
+    /// Whether the cleanup deadline has passed, so that the expiry sweep may have deleted staged records.
     pub(crate) fn is_overdue(&self, now_ms: u64) -> bool {
-        self.filed.is_some_and(|filed| filed.due_ms <= now_ms)
+        self.cleanup.is_some_and(|cleanup| cleanup.due_ms <= now_ms)
     }
 
-    /// The expiry index updates to log with a portion, so that the sweep removes the generations if the write stalls for `timeout`.
+    /// Returns the expiry index updates that move the cleanup deadline of the staged values to `timeout` from now.
+    /// Returns nothing while more than half of `timeout` remains.
     pub(crate) fn keep(&mut self, range: RangeId, now_ms: u64, timeout: Duration) -> Vec<WriteOp> {
         let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
-        if self.filed.is_some_and(|filed| filed.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
+        if self.cleanup.is_some_and(|cleanup| cleanup.due_ms > now_ms.saturating_add(timeout_ms / 2)) {
             return Vec::new();
         }
         let next = Orphans { range, due_ms: now_ms.saturating_add(timeout_ms.max(1)) };
-        let before = self.filed.replace(next);
-        let withdrawn = self.generations.iter().filter_map(|name| Some(before?.withdraw(name)));
-        withdrawn.chain(self.generations.iter().map(|name| next.file(name))).collect()
+        let before = self.cleanup.replace(next);
+        let withdrawn = self.generations.iter().filter_map(|prefix| Some(before?.withdraw(prefix)));
+        withdrawn.chain(self.generations.iter().map(|prefix| next.file(prefix))).collect()
     }
 
-    /// The operations for the last entry that remove the adopted generations from the expiry index.
+    /// The operations for the final log entry that cancel the cleanup of the values that it makes visible.
     pub(crate) fn adoptions(&self) -> impl Iterator<Item = WriteOp> {
-        self.generations.intersection(&self.adopted).filter_map(|name| Some(self.filed?.withdraw(name)))
+        self.generations.intersection(&self.referenced).filter_map(|prefix| Some(self.cleanup?.withdraw(prefix)))
     }
 }

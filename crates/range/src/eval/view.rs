@@ -1,4 +1,5 @@
-//! [`OverlayView`]: the data that commands are evaluated over: the engine with the overlay of unapplied effects on top.
+//! [`OverlayView`]: the data that commands read. It merges the storage engine with the leader's proposed but unapplied
+//! writes.
 
 use std::ops::Range;
 
@@ -7,10 +8,10 @@ use dstore_kv::{View, ViewError, Visitor, scan_through};
 use dstore_storage::layout::key;
 use dstore_storage::{Direction, EngineError, RangeId, Reader};
 
-use super::overlay::{Covered, Overlay};
+use super::overlay::{Overlay, OverlayLookup};
 use super::ownership::Ownership;
 
-/// The engine with an optional overlay on top.
+/// A read view of the storage engine, optionally merged with the leader's unapplied writes (the overlay).
 pub struct OverlayView<'a, E: ?Sized> {
     /// The range whose key counts are visible; none for a view of all ranges, where the caller adds up the counts.
     pub(crate) range: Option<RangeId>,
@@ -31,7 +32,7 @@ pub enum IoMode {
 }
 
 impl IoMode {
-    /// After this many prefetches, a piece of work waits for the disk on the loop.
+    /// After this many prefetches have failed to cache a command's data, the command reads from disk on the event loop.
     const PREFETCHES_MAX: u8 = 3;
 
     pub(crate) fn after_prefetches(count: u8) -> IoMode {
@@ -44,14 +45,14 @@ impl<E: Reader + ?Sized> View for OverlayView<'_, E> {
         if let Some(ownership) = self.ownership {
             return ownership.get(&self.within(None), ownership.locked(), key);
         }
-        match self.overlay.map_or(Covered::Open, |overlay| overlay.get(key)) {
-            Covered::Value(value) => Ok(Some(value.clone())),
-            Covered::Deleted => Ok(None),
-            Covered::Open => match self.io {
+        match self.overlay.map_or(OverlayLookup::Miss, |overlay| overlay.get(key)) {
+            OverlayLookup::Value(value) => Ok(Some(value.clone())),
+            OverlayLookup::Deleted => Ok(None),
+            OverlayLookup::Miss => match self.io {
                 IoMode::Blocking => self.engine.get(key),
                 IoMode::NonBlocking => self.engine.try_get(key),
             }
-            .map_err(unreadable),
+            .map_err(to_view_error),
         }
     }
 
@@ -108,18 +109,18 @@ impl<'a, E: Reader + ?Sized> OverlayView<'a, E> {
             IoMode::Blocking => self.engine.scan(span, direction),
             IoMode::NonBlocking => self.engine.try_scan(span, direction),
         };
-        let mut cursor = cursor.map_err(unreadable)?;
+        let mut cursor = cursor.map_err(to_view_error)?;
         while let Some((key, value)) = cursor.entry() {
             if visit(key, value).is_break() {
                 break;
             }
-            cursor.advance().map_err(unreadable)?;
+            cursor.advance().map_err(to_view_error)?;
         }
         Ok(())
     }
 }
 
-fn unreadable(error: EngineError) -> ViewError {
+fn to_view_error(error: EngineError) -> ViewError {
     match error {
         EngineError::WouldBlock => ViewError::NotInMemory,
         error => ViewError::Unreadable(Box::new(error)),
@@ -142,7 +143,7 @@ mod tests {
         WriteOp::Delete { key: Bytes::from(key) }
     }
 
-    fn seen(engine: &MemoryEngine, overlay: &Overlay, direction: Direction) -> String {
+    fn scan_to_string(engine: &MemoryEngine, overlay: &Overlay, direction: Direction) -> String {
         let (range, io) = (RangeId(1), IoMode::Blocking);
         let view = OverlayView { ownership: None, range: Some(range), engine, overlay: Some(overlay), io };
         let mut out = Vec::new();
@@ -164,8 +165,8 @@ mod tests {
         for (at, op) in [put("a", "2"), delete("b"), put("d", "2"), put("e", "2"), delete("g")].iter().enumerate() {
             overlay.add(op, LogIndex(1), at);
         }
-        assert_eq!(seen(&engine, &overlay, Direction::Forward), "a=2 d=2 e=2 f=1 h=1");
-        assert_eq!(seen(&engine, &overlay, Direction::Backward), "h=1 f=1 e=2 d=2 a=2");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "a=2 d=2 e=2 f=1 h=1");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Backward), "h=1 f=1 e=2 d=2 a=2");
     }
 
     #[test]
@@ -177,17 +178,17 @@ mod tests {
         overlay.add(&put("c", "2"), LogIndex(1), 0);
         overlay.add(&range, LogIndex(2), 0);
         overlay.add(&put("d", "3"), LogIndex(3), 0);
-        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
 
         engine.write(&[put("c", "2")]).unwrap();
         overlay.applied(LogIndex(1), &[put("c", "2")]);
-        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
         engine.write(std::slice::from_ref(&range)).unwrap();
         overlay.applied(LogIndex(2), &[range]);
-        assert_eq!(seen(&engine, &overlay, Direction::Forward), "d=3 f=1");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "d=3 f=1");
         overlay.applied(LogIndex(3), &[put("d", "3")]);
         assert!(overlay.is_empty());
-        assert_eq!(seen(&engine, &overlay, Direction::Forward), "f=1");
+        assert_eq!(scan_to_string(&engine, &overlay, Direction::Forward), "f=1");
     }
 
     #[test]
@@ -201,6 +202,6 @@ mod tests {
         assert_eq!(overlay.add(&range, LogIndex(1), 2), None);
         assert_eq!(overlay.add(&put("k", "4"), LogIndex(1), 3), None, "a deleted range lies between");
         assert_eq!(overlay.add(&put("k", "5"), LogIndex(2), 0), None, "another entry");
-        assert_eq!(overlay.get(b"k"), Covered::Value(&Bytes::from("5")));
+        assert_eq!(overlay.get(b"k"), OverlayLookup::Value(&Bytes::from("5")));
     }
 }

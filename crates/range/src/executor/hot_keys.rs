@@ -1,6 +1,6 @@
 //! [`HotKeySampler`]: finds the most frequently accessed keys, for the web console.
 //!
-//! Counting every command would cost too much. So one of [`ONE_OF`] commands is counted, chosen at random.
+//! Counting every command would cost too much, so it samples at random, on average one in [`COMMANDS_PER_SAMPLE`].
 
 use std::time::Duration;
 
@@ -9,64 +9,71 @@ use dstore_raft::Time;
 use dstore_wire::overview::KeyFigure;
 
 /// On average, one of this many commands is counted.
-pub(super) const ONE_OF: u32 = 16;
-/// The time over which commands are counted.
-const PERIOD: Duration = Duration::from_secs(10);
+pub(super) const COMMANDS_PER_SAMPLE: u32 = 16;
+/// The length of one counting window. Hot keys are reported from the last complete window.
+const WINDOW: Duration = Duration::from_secs(10);
 /// Maximum number of keys tracked at a time. A key with more than 1/N of the sampled commands is always tracked.
-const COUNTED_MAX: usize = 128;
-/// Keys with longer names are left out.
+const TRACKED_KEYS_MAX: usize = 128;
+/// Keys longer than this are not tracked.
 const NAME_BYTES_MAX: usize = 256;
 
-/// A database and the name of a key.
+/// A database number and a key.
 pub(crate) type Name = (u8, Bytes);
 
 /// Estimates a range's hottest keys from a random sample of its commands, with the Misra-Gries algorithm.
 #[derive(Debug)]
 pub(crate) struct HotKeySampler {
     /// Commands until the next sample.
-    skip: u32,
-    random: u32,
-    since: Time,
-    /// Keys and their counts in this period, and in the one before.
+    commands_until_sample: u32,
+    rng_state: u32,
+    window_start: Time,
+    /// The sampled keys and their counts in the current window.
     counts: Vec<(Name, u64)>,
-    before: Vec<(Name, u64)>,
+    previous_counts: Vec<(Name, u64)>,
 }
 
 impl Default for HotKeySampler {
     fn default() -> HotKeySampler {
-        HotKeySampler { skip: 1, random: 1, since: Time::default(), counts: Vec::new(), before: Vec::new() }
+        HotKeySampler {
+            commands_until_sample: 1,
+            rng_state: 1,
+            window_start: Time::default(),
+            counts: Vec::new(),
+            previous_counts: Vec::new(),
+        }
     }
 }
 
 impl HotKeySampler {
     /// Whether to sample the next command. Called for every command.
     #[inline]
-    pub(crate) fn is_next(&mut self) -> bool {
-        self.skip -= 1;
-        if self.skip > 0 {
+    pub(crate) fn should_sample(&mut self) -> bool {
+        self.commands_until_sample -= 1;
+        if self.commands_until_sample > 0 {
             return false;
         }
-        // Marsaglia's xorshift. Regular steps would miss keys of clients that repeat a few commands.
-        self.random ^= self.random << 13;
-        self.random ^= self.random >> 17;
-        self.random ^= self.random << 5;
-        self.skip = 1 + self.random % (2 * ONE_OF - 1);
+        // Draws a random gap with Marsaglia's xorshift. A fixed gap could always miss the same keys of a client that
+        // repeats a short cycle of commands.
+        self.rng_state ^= self.rng_state << 13;
+        self.rng_state ^= self.rng_state >> 17;
+        self.rng_state ^= self.rng_state << 5;
+        self.commands_until_sample = 1 + self.rng_state % (2 * COMMANDS_PER_SAMPLE - 1);
         true
     }
 
-    /// Counts a command on this key.
+    /// Counts one sampled access to the key `name` in database `db`.
     pub(crate) fn count(&mut self, now: Time, (db, name): (u8, &[u8])) {
-        if now.since(self.since) >= PERIOD {
-            self.before = self.period_before(now).to_vec();
-            (self.since, self.counts) = (now, Vec::new());
+        if now.since(self.window_start) >= WINDOW {
+            self.previous_counts = self.last_window_counts(now).to_vec();
+            (self.window_start, self.counts) = (now, Vec::new());
         }
         if name.len() > NAME_BYTES_MAX {
             return;
         }
         // Misra and Gries, "Finding repeated elements" (1982).
         match self.counts.iter().position(|((at, known), _)| *at == db && known == name) {
-            Some(place) => self.counts[place].1 += 1,
-            None if self.counts.len() < COUNTED_MAX => self.counts.push(((db, Bytes::copy_from_slice(name)), 1)),
+            Some(index) => self.counts[index].1 += 1,
+            None if self.counts.len() < TRACKED_KEYS_MAX => self.counts.push(((db, Bytes::copy_from_slice(name)), 1)),
             None => self.counts.retain_mut(|(_, count)| {
                 *count -= 1;
                 *count > 0
@@ -74,19 +81,19 @@ impl HotKeySampler {
         }
     }
 
-    /// The counts of the last complete period.
-    fn period_before(&self, now: Time) -> &[(Name, u64)] {
-        match now.since(self.since) {
-            age if age < PERIOD => &self.before,
-            age if age < 2 * PERIOD => &self.counts,
+    /// The per-key counts of the last complete window.
+    fn last_window_counts(&self, now: Time) -> &[(Name, u64)] {
+        match now.since(self.window_start) {
+            age if age < WINDOW => &self.previous_counts,
+            age if age < 2 * WINDOW => &self.counts,
             _ => &[],
         }
     }
 
-    /// The most used keys with their commands per second, in no order.
+    /// The hottest keys of the last complete window, unordered, each with its estimated commands per second.
     pub(crate) fn busy(&self, now: Time) -> impl Iterator<Item = (&Name, u64)> {
-        let per_second = |count: u64| (count * u64::from(ONE_OF)).div_ceil(PERIOD.as_secs());
-        self.period_before(now).iter().map(move |(name, count)| (name, per_second(*count)))
+        let per_second = |count: u64| (count * u64::from(COMMANDS_PER_SAMPLE)).div_ceil(WINDOW.as_secs());
+        self.last_window_counts(now).iter().map(move |(name, count)| (name, per_second(*count)))
     }
 }
 
@@ -105,7 +112,7 @@ mod tests {
     #[test]
     fn one_of_sixteen_commands_counts() {
         let mut sampler = HotKeySampler::default();
-        let counted = (0..160_000).filter(|_| sampler.is_next()).count();
+        let counted = (0..160_000).filter(|_| sampler.should_sample()).count();
         assert!((9_000..11_000).contains(&counted), "{counted}");
     }
 
@@ -122,7 +129,7 @@ mod tests {
         assert_eq!((*db, &name[..]), (0, &b"busy"[..]));
         // Misra-Gries undercounts by at most the number of samples divided by the table size.
         assert!((1_600 - 16 * 8..=1_600).contains(&per_second), "{per_second}");
-        assert!(sampler.counts.len() <= COUNTED_MAX);
+        assert!(sampler.counts.len() <= TRACKED_KEYS_MAX);
         assert_eq!(sampler.busy(at(50)).count(), 0, "that was long ago");
     }
 }

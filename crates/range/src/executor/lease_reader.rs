@@ -1,6 +1,7 @@
-//! [`LeaseReader`]: answers simple reads on an I/O thread, from the cache and under a published [lease](crate::replica::leases).
+//! [`LeaseReader`]: serves simple reads directly on an I/O thread, from the record cache, while the range's leader
+//! holds a [lease](crate::replica::leases).
 //!
-//! It never waits and changes nothing. Whatever it cannot answer at once goes to the loop.
+//! It never blocks and never writes. A read that it cannot serve at once goes to the event loop.
 
 use std::sync::Arc;
 
@@ -17,24 +18,27 @@ use crate::eval::view::OverlayView;
 use crate::pool::NodePool;
 use crate::replica::leases::{Lease, Leases};
 
-/// Maximum bytes that one command may read. The event loop cannot apply an entry during the read.
+/// Maximum bytes that one command may read on an I/O thread. Kept small, because the read blocks the event loop from
+/// applying log entries.
 const READ_BYTES_MAX: u64 = 128 << 10;
 
-/// Maximum arguments of a command, since the event loop cannot apply an entry during the read.
+/// Maximum arguments of a command served on an I/O thread. Kept small, because the read blocks the event loop from
+/// applying log entries.
 const ARGS_MAX: usize = 256;
 
-/// Answers simple reads on an I/O thread.
+/// Serves cached reads on an I/O thread under the leader lease, bypassing the event loop.
 pub struct LeaseReader<E> {
     engine: Cached<E>,
     leases: Arc<Leases>,
     pool: NodePool,
-    /// Stays empty: no simple read has a cursor.
+    /// The cursor table that the evaluator requires. Stays empty, since no command served here uses a cursor.
     cursors: Cursors,
-    /// Only picks the reads to sample. Their ranges do the counting.
+    /// Chooses which reads to sample for the load and hot-key statistics. The range that owns the key keeps the counts.
     sampler: HotKeySampler,
 }
 
-/// Whether a command's reply depends only on the records of its keys and on the time. Its first argument is a key.
+/// Whether a [`LeaseReader`] may serve the command: its first argument is a key, and its reply depends only on its
+/// keys' records and on the time.
 pub fn is_simple_read(spec: &CommandSpec) -> bool {
     use CommandId::*;
     matches!(spec.id, Get | MGet | StrLen | GetRange | GetBit | Exists | Type | Ttl | PTtl | ExpireTime | PExpireTime)
@@ -44,7 +48,7 @@ pub fn is_simple_read(spec: &CommandSpec) -> bool {
 }
 
 impl<E: Engine> LeaseReader<E> {
-    /// Creates the reader of one thread.
+    /// Creates the lease reader of one I/O thread.
     pub fn new(engine: Cached<E>, pool: NodePool, leases: Arc<Leases>) -> LeaseReader<E> {
         LeaseReader { engine, leases, pool, cursors: Cursors::new(0), sampler: HotKeySampler::default() }
     }
@@ -52,10 +56,11 @@ impl<E: Engine> LeaseReader<E> {
     /// Answers a [simple read](is_simple_read) that arrived before `now`; none if the event loop must answer it. For a sampled read,
     /// also returns its range: pass the command to that range's [`count_read`](crate::Range::count_read).
     pub fn read(&mut self, now: Now, command: &Command) -> Option<(Reply, Option<RangeId>)> {
-        let first = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
-        // The order matters: a lease that was loaded before the pin could describe an earlier state.
+        let first_key = key::encode_buf(command.db, command.args.get(1).filter(|_| command.args.len() <= ARGS_MAX)?);
+        // Pins the cache before loading the lease. In the other order, the lease could describe an older state than the
+        // data.
         let data = self.engine.try_pin()?;
-        let (reply, range) = self.leases.with(&first, |lease| {
+        let (reply, range) = self.leases.with(&first_key, |lease| {
             let reply = evaluate(now, command, &data, lease, &mut self.cursors)?;
             if let Some(uses) = &lease.settings.state.uses {
                 uses.note_command(
@@ -72,7 +77,7 @@ impl<E: Engine> LeaseReader<E> {
             return None;
         }
         mark!(ReadOnThread);
-        Some((reply, self.sampler.is_next().then_some(range)))
+        Some((reply, self.sampler.should_sample().then_some(range)))
     }
 }
 
@@ -89,7 +94,7 @@ fn evaluate(now: Now, command: &Command, data: &Pinned<'_>, lease: &Lease, curso
         return dstore_kv::get_plain(view, meter, (command.db, name), now_ms.max(lease.applied.ms())).ok()?;
     }
     let mode = Mode::Read { applied: lease.applied };
-    let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).one(command, view, mode).ok()?;
+    let outcome = Evaluator::new(now_ms, &lease.settings, cursors, meter).evaluate_command(command, view, mode).ok()?;
     // Errors and keyspace events are left to the event loop, where the gateway counts and publishes them.
     (!outcome.needs_time && outcome.messages.is_empty() && !matches!(outcome.reply, Reply::Error(_)))
         .then_some(outcome.reply)

@@ -1,4 +1,5 @@
-//! [`LoadMeter`]: how many commands a range serves, and on which keys. It sees only the commands that the hot-key sampler counts.
+//! [`LoadMeter`]: estimates a range's request rate and key distribution from sampled commands, for load-based
+//! splitting.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,113 +10,120 @@ use dstore_storage::layout::key;
 use dstore_transaction::messages::Part;
 use dstore_wire::{Batch, Work};
 
-use super::hot_keys::ONE_OF;
+use super::hot_keys::COMMANDS_PER_SAMPLE;
 
 /// Rates are averaged over this many complete seconds.
-const SECONDS: usize = 5;
-/// Minimum time between two samples of a kind. So the samples cover two seconds or more.
+const RATE_WINDOW_SECONDS: usize = 5;
+/// Minimum time between two samples in one buffer, so that a full buffer covers at least two seconds.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(8);
-/// Samples kept of each kind. The median of this many keys is about 3 % off the true median.
+/// The capacity of a sample buffer. The median of this many keys is about 3 % off the true median.
 const SAMPLES_MAX: usize = 256;
-/// Older samples are ignored.
+/// Key samples older than this are ignored.
 const SAMPLE_AGE_MAX: Duration = Duration::from_secs(60);
-/// Longer key names are truncated.
+/// Sampled keys are truncated to this length.
 const NAME_BYTES_MAX: usize = 256;
 
 /// A range's generation and Raft term. Load counts restart when either changes.
-pub(crate) type Period = (u64, u64);
+pub(crate) type LoadEpoch = (u64, u64);
 
-/// The lowest and the highest head key of a request.
-pub(crate) type Ends = (Bytes, Bytes);
+/// The lowest and the highest key that a request accesses, encoded as engine keys.
+pub(crate) type KeyBounds = (Bytes, Bytes);
 
 /// A range's read and write rates, and samples of the requested keys for choosing a split key.
 #[derive(Debug, Default)]
 pub(crate) struct LoadMeter {
-    period: Option<Period>,
-    since: Time,
-    /// A ring buffer with a slot for each second: the seconds elapsed since `since`, and the sampled reads and writes.
-    counts: [(u64, [u64; 2]); SECONDS + 1],
-    requests: Samples<Ends>,
-    groups: Samples<Ends>,
-    pipelines: u32,
+    epoch: Option<LoadEpoch>,
+    epoch_start: Time,
+    /// A ring buffer with a slot for each second: the seconds elapsed since `epoch_start`, and the counts of sampled
+    /// reads and writes.
+    counts: [(u64, [u64; 2]); RATE_WINDOW_SECONDS + 1],
+    request_samples: Samples<KeyBounds>,
+    multi_key_samples: Samples<KeyBounds>,
+    pipelines_seen: u32,
 }
 
 impl LoadMeter {
-    /// Counts a sampled piece of work.
-    pub(super) fn count_work(&mut self, now: Time, period: Period, work: &Work) {
-        self.count(now, period, work.writes(), work.commands().len());
-        let names = || work.commands().iter().flat_map(|one| one.spec.keys(&one.args).map(|name| (one.db, &name[..])));
-        let ends = || names().min().zip(names().max()).map(|(first, last)| (head(first), head(last)));
-        self.requests.offer(now, ends);
+    /// Adds a sampled command or MULTI block to the rates and to the key samples.
+    pub(super) fn count_work(&mut self, now: Time, epoch: LoadEpoch, work: &Work) {
+        self.count(now, epoch, work.writes(), work.commands().len());
+        let names = || {
+            work.commands()
+                .iter()
+                .flat_map(|command| command.spec.keys(&command.args).map(|name| (command.db, &name[..])))
+        };
+        let key_bounds = || names().min().zip(names().max()).map(|(first, last)| (sample_key(first), sample_key(last)));
+        self.request_samples.offer(now, key_bounds);
         if work.commands().len() > 1 || work.runs_script() {
-            self.groups.offer(now, || ends().filter(|(first, last)| first != last));
+            self.multi_key_samples.offer(now, || key_bounds().filter(|(first, last)| first != last));
         }
     }
 
     /// Samples the lowest and highest key of a pipeline. A split between them would turn the pipeline into a transaction.
     pub(super) fn note_pipeline(&mut self, now: Time, batch: &Batch) {
-        self.pipelines = self.pipelines.wrapping_add(1);
-        if self.pipelines.is_multiple_of(ONE_OF) {
-            let names = || batch.commands().flat_map(|one| one.keys().map(|name| (one.db, &name[..])));
-            self.requests
-                .offer(now, || names().min().zip(names().max()).map(|(first, last)| (head(first), head(last))));
+        self.pipelines_seen = self.pipelines_seen.wrapping_add(1);
+        if self.pipelines_seen.is_multiple_of(COMMANDS_PER_SAMPLE) {
+            let names = || batch.commands().flat_map(|command| command.keys().map(|name| (command.db, &name[..])));
+            self.request_samples.offer(now, || {
+                names().min().zip(names().max()).map(|(first, last)| (sample_key(first), sample_key(last)))
+            });
         }
     }
 
-    /// Counts a sampled part of a transaction, as one command for each key.
-    pub(super) fn count_part(&mut self, now: Time, period: Period, part: &Part) {
+    /// Counts this range's share of a sampled cross-range transaction, as one command per key.
+    pub(super) fn count_transaction(&mut self, now: Time, epoch: LoadEpoch, part: &Part) {
         let writes = !part.changes.is_empty();
         let keys = if writes { &part.locks.writes.keys } else { &part.locks.reads.keys };
-        self.count(now, period, writes, keys.len());
-        self.requests.offer(now, || {
+        self.count(now, epoch, writes, keys.len());
+        self.request_samples.offer(now, || {
             // Picks an arbitrary key: the keys are sorted, so the first would bias the sample.
-            let any = (part.assumptions.date_ms as usize).checked_rem(keys.len())?;
-            key::decode(&keys[any]).ok().map(|name| head((name.db, &name.key))).map(|head| (head.clone(), head))
+            let index = (part.assumptions.date_ms as usize).checked_rem(keys.len())?;
+            key::decode(&keys[index]).ok().map(|name| sample_key((name.db, &name.key))).map(|key| (key.clone(), key))
         });
     }
 
-    fn count(&mut self, now: Time, period: Period, writes: bool, commands: usize) {
-        if self.period.replace(period) != Some(period) {
-            (self.since, self.counts) = (now, Default::default());
+    fn count(&mut self, now: Time, epoch: LoadEpoch, writes: bool, commands: usize) {
+        if self.epoch.replace(epoch) != Some(epoch) {
+            (self.epoch_start, self.counts) = (now, Default::default());
         }
-        let second = now.since(self.since).as_secs();
-        let slot = &mut self.counts[second as usize % (SECONDS + 1)];
+        let second = now.since(self.epoch_start).as_secs();
+        let slot = &mut self.counts[second as usize % (RATE_WINDOW_SECONDS + 1)];
         if slot.0 != second {
             *slot = (second, [0; 2]);
         }
         slot.1[usize::from(writes)] += commands.max(1) as u64;
     }
 
-    /// Reads and writes a second. Zero in the first second of a period.
-    pub(crate) fn rates(&self, now: Time, period: Period) -> (u64, u64) {
-        let end = now.since(self.since).as_secs();
-        if self.period != Some(period) || end == 0 {
+    /// The estimated reads and writes per second. Both are zero for the first second after the range's generation or
+    /// Raft term changes.
+    pub(crate) fn rates(&self, now: Time, epoch: LoadEpoch) -> (u64, u64) {
+        let end = now.since(self.epoch_start).as_secs();
+        if self.epoch != Some(epoch) || end == 0 {
             return (0, 0);
         }
-        let start = end.saturating_sub(SECONDS as u64);
+        let start = end.saturating_sub(RATE_WINDOW_SECONDS as u64);
         let rate = |kind: usize| {
             let counts = self.counts.iter().filter(|(second, _)| (start..end).contains(second));
-            counts.map(|(_, counts)| counts[kind]).sum::<u64>() * u64::from(ONE_OF) / (end - start)
+            counts.map(|(_, counts)| counts[kind]).sum::<u64>() * u64::from(COMMANDS_PER_SAMPLE) / (end - start)
         };
         (rate(0), rate(1))
     }
 
     /// The lowest and highest keys of recently sampled requests, oldest first.
-    pub(crate) fn requests(&self, now: Time) -> impl Iterator<Item = &Ends> {
-        self.requests.recent(now)
+    pub(crate) fn requests(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
+        self.request_samples.recent(now)
     }
 
     /// The lowest and highest keys of recently sampled scripts and MULTIs with several keys.
-    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &Ends> {
-        self.groups.recent(now)
+    pub(crate) fn groups(&self, now: Time) -> impl Iterator<Item = &KeyBounds> {
+        self.multi_key_samples.recent(now)
     }
 }
 
-fn head((db, name): (u8, &[u8])) -> Bytes {
+fn sample_key((db, name): (u8, &[u8])) -> Bytes {
     key::encode(db, &name[..name.len().min(NAME_BYTES_MAX)])
 }
 
-/// The last samples of a kind, oldest first.
+/// A bounded buffer of recent samples with their times, oldest first.
 #[derive(Debug, Default)]
 struct Samples<T>(VecDeque<(Time, T)>);
 

@@ -1,20 +1,22 @@
-//! Reads that are too long for the loop: another thread runs them.
+//! Runs reads on background threads when they would stall the event loop.
 //!
 //! ```text
-//!  a piece of work that only reads ── too much for the loop ──> the applied state may be read ──> waiting
-//!                                                                                                    │
-//!         finish <──── handle_read    <── all of it, elsewhere <── Output::Read <── the data is frozen
-//!                         └── needs time ──> the log gets the time ──> waiting, to begin again as of that time
+//!  read exceeds the event loop's limit ──> leadership confirmed ──> queued ──> engine snapshot
+//!                                                                                    │
+//!    reply <── handle_read <── evaluation on a background thread <── Output::Read <──┘
+//!                  └── a key has just expired ──> the current time is logged ──> queued again
 //! ```
 //!
-//! Every read-only command or MULTI moves here once it has read as much as the loop allows;
-//! its partial result is dropped.
+//! A read-only command or MULTI block moves here once it reaches the event loop's read limit. Its partial result is
+//! dropped.
 //!
-//! The answer reflects an engine snapshot (*frozen* data), taken after the request arrived and after this node's
-//! leadership was confirmed. Later writes are not visible. Only a few reads run at a time, since each occupies a
-//! thread, holds its reply in memory and keeps old data alive; the others wait. There are several [queues](Queue): a read that does
-//! not finish within [`FIRST_TRY_PORTIONS`] restarts in `Queue::Endless`. So a GET of a few megabytes does not wait for a
-//! scan of the whole database. A read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
+//! The reply reflects an engine snapshot, taken after the request arrived and after this node's leadership was
+//! confirmed. Only a few reads run at a time, since each occupies a thread, holds its reply in memory and pins old
+//! data.
+//!
+//! There are several [queues](Queue), so that a GET of a few megabytes does not wait for a scan of the whole database:
+//! a read that exceeds [`FIRST_ATTEMPT_LIMIT_FACTOR`] times the event loop's limit restarts in `Queue::Oversized`. A
+//! read also restarts if its reply must wait for [memory](dstore_wire::ReplyBudget).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -28,7 +30,7 @@ use dstore_storage::{Engine, Reader};
 use dstore_wire::{Batch, Claim, Done, Now, Origin, Refused, Work};
 
 use super::Executor;
-use super::searches::{CachingPace, SearchCosts, is_costly, is_search};
+use super::searches::{CacheFillLimiter, SearchCosts, is_costly, is_search};
 use crate::eval::refusals::{RUNS_TOO_LONG, nothing_done};
 use crate::eval::view::OverlayView;
 use crate::eval::{CancelOnDrop, Evaluator, LongWork, conclude_calls, freeze_for};
@@ -38,22 +40,24 @@ use crate::pool::absent_keys::AbsentKeys;
 use crate::replica::Replica;
 use crate::scheduler::{Reason, Resume, Scheduler, Task};
 
-/// Concurrent reads per queue. In total fewer than there are reader threads, so that other reads still get through.
+/// Maximum concurrent reads per queue, except for searches. The total stays below the number of reader threads, so that
+/// other disk reads still get a thread.
 const RUNNING_MAX: usize = 2;
 
-/// Concurrent searches. Each core has a search thread, which should find its next job without waiting for the event loop.
+/// Maximum concurrent searches. High enough that each core's search thread finds its next job without waiting for the
+/// event loop.
 const SEARCHES_RUNNING_MAX: usize = 16;
 
-/// The read limit of a first try, as a multiple of the loop's limit.
-const FIRST_TRY_PORTIONS: u64 = 128;
+/// The read limit of a first attempt on a background thread, as a multiple of the event loop's read limit.
+const FIRST_ATTEMPT_LIMIT_FACTOR: u64 = 128;
 
 /// The queued and running reads that are too long for the event loop. Their batches wait in the scheduler with [`Reason::LongRead`].
 #[derive(Default)]
 pub(crate) struct LongReads {
-    running: Vec<Running>,
+    running: Vec<RunningRead>,
     queued: VecDeque<LongRead>,
     pub(crate) search_costs: SearchCosts,
-    caching: CachingPace,
+    cache_fill_limiter: CacheFillLimiter,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,8 +65,8 @@ enum Queue {
     /// First attempts of reads other than searches.
     Reads,
     Searches,
-    /// Second attempts of reads that have exceeded `FIRST_TRY_PORTIONS`.
-    Endless,
+    /// Retries of reads that have exceeded the read limit of their first attempt.
+    Oversized,
 }
 
 struct LongRead {
@@ -72,16 +76,17 @@ struct LongRead {
     /// The memory reservation for the reply.
     claim: Claim,
     queue: Queue,
-    /// When the read is cancelled, unless its gateway reports that it still waits. None for a local client.
+    /// The time at which the read is cancelled, unless the client's gateway node extends it. `None` for a client of
+    /// this node.
     deadline: Option<Time>,
-    /// If set, the read waits until the applied stamp reaches this time, and then runs as of this time.
+    /// If set, the read waits until the applied log timestamp reaches this time, and then runs as of this time.
     as_of_ms: Option<u64>,
 }
 
-struct Running {
+struct RunningRead {
     read: LongRead,
     now_ms: u64,
-    handle: CancelOnDrop,
+    cancel_handle: CancelOnDrop,
     misses: Option<Misses>,
 }
 
@@ -89,23 +94,25 @@ impl LongReads {
     /// Whether a search should go straight to another thread, without an attempt on the event loop.
     pub(crate) fn wants_search(&self, search: &Work, executor: &Executor, replica: &Replica<impl Engine>) -> bool {
         let limits = &executor.settings.limits;
-        let is_crowded =
-            is_costly(executor.pool.turn.read_bytes(), limits) || self.all().any(|read| read.queue == Queue::Searches);
-        // Only on the loop can a read wait for a transaction.
+        let is_busy = is_costly(executor.pool.turn.read_bytes(), limits)
+            || self.running_and_queued().any(|read| read.queue == Queue::Searches);
+        // A background read cannot wait for a lock, so searches start on the event loop while any transaction is
+        // prepared.
         let may_be_locked = replica.state().ownership().is_some_and(|ownership| !ownership.prepared().is_empty());
-        !may_be_locked && self.search_costs.favour_thread(search, is_crowded, limits)
+        !may_be_locked && self.search_costs.should_offload(search, is_busy, limits)
     }
 
     /// Queues the first item of a batch for another thread. The caller has confirmed that the applied state is the latest.
     pub(crate) fn push(&mut self, now: Time, task: Task, executor: &Executor, scheduler: &mut Scheduler) {
-        // A gateway does not renew a blocking command before the command's timeout, and reports when its client disconnects.
-        let blocks = task
+        // Adds a blocking command's timeout to the deadline, because the gateway sends no keepalive before that
+        // timeout. The gateway does report a client's disconnect.
+        let blocking_timeout = task
             .batch()
             .waiting_command()
             .and_then(|command| dstore_kv::Wait::of(command.spec, &command.args))
             .map(|wait| wait.timeout);
-        let deadline =
-            (!task.is_local()).then(|| now + executor.settings.limits.request_timeout + blocks.unwrap_or_default());
+        let deadline = (!task.is_local())
+            .then(|| now + executor.settings.limits.request_timeout + blocking_timeout.unwrap_or_default());
         let (origin, batch, claim) = (task.origin(), task.request.batch.clone(), executor.pool.replies.claim());
         let token = scheduler.park(now, task, Reason::LongRead, Resume::LongRead);
         let queue = if is_search(&batch.items[0].work) { Queue::Searches } else { Queue::Reads };
@@ -113,11 +120,11 @@ impl LongReads {
     }
 
     /// Whether a queued read may start. If so, its memory reservation is granted.
-    fn try_begin(&self, read: &LongRead, applied: Stamp) -> bool {
-        let beside = self.running.iter().filter(|running| running.read.queue == read.queue);
+    fn try_admit(&self, read: &LongRead, applied: Stamp) -> bool {
+        let same_queue = self.running.iter().filter(|running| running.read.queue == read.queue);
         let running_max = if read.queue == Queue::Searches { SEARCHES_RUNNING_MAX } else { RUNNING_MAX };
         read.as_of_ms.is_none_or(|as_of_ms| applied.ms() >= as_of_ms)
-            && beside.count() < running_max
+            && same_queue.count() < running_max
             && read.claim.try_grant()
     }
 
@@ -130,27 +137,30 @@ impl LongReads {
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) {
-        while let Some(at) = self.queued.iter().position(|read| self.try_begin(read, replica.state().applied().stamp))
+        while let Some(at) = self.queued.iter().position(|read| self.try_admit(read, replica.state().applied().stamp))
             && let Some(read) = self.queued.remove(at)
         {
             mark!(LongReadElsewhere);
             let now_ms = read.as_of_ms.unwrap_or_else(|| replica.date_ms(now));
             let work = &read.batch.items[0].work;
             let is_one_search = read.queue == Queue::Searches && matches!(work, Work::One(_));
-            let (data, misses) = if is_one_search && self.caching.begin_search() {
+            let (data, misses) = if is_one_search && self.cache_fill_limiter.begin_search() {
                 let (data, misses) = replica.state().engine().freeze_with_misses();
                 (data, Some(misses))
             } else {
                 (freeze_for(work, replica.state().engine()), None)
             };
-            let running = Running { read, now_ms, handle: CancelOnDrop::default(), misses };
+            let running = RunningRead { read, now_ms, cancel_handle: CancelOnDrop::default(), misses };
             running.spawn(data, absent.map(AbsentKeys::freeze), replica, executor, scheduler);
             self.running.push(running);
         }
     }
 
-    /// Handles the end of a read's job; `answer` is none if the job was stopped. True if the read must wait until the current time is
-    /// logged, because a key has expired by the clock but not by the log's timestamp.
+    /// Handles the end of a read's background job: sends the reply or queues the read again. `answer` is `None` if the
+    /// job stopped at a limit.
+    ///
+    /// Returns true if the caller must log the current time, because a key has expired by the wall clock but not by the
+    /// log timestamp.
     pub(crate) fn ended(
         &mut self,
         token: Token,
@@ -160,7 +170,7 @@ impl LongReads {
         scheduler: &mut Scheduler,
     ) -> bool {
         let Some(at) = self.running.iter().position(|running| running.read.token == token) else { return false };
-        let Running { mut read, now_ms, misses, .. } = self.running.remove(at);
+        let RunningRead { mut read, now_ms, misses, .. } = self.running.remove(at);
         if read.claim.waits() {
             mark!(ReplyWaitsForMemory);
             self.queued.push_front(read);
@@ -170,14 +180,14 @@ impl LongReads {
         read.claim = executor.pool.replies.claim();
         let Some(Answer { spent, done, events, script_calls, cursors }) = answer else {
             mark!(LongReadEndless);
-            self.queued.push_back(LongRead { queue: Queue::Endless, ..read });
+            self.queued.push_back(LongRead { queue: Queue::Oversized, ..read });
             return false;
         };
         if read.queue == Queue::Searches {
             self.search_costs.note(&read.batch.items[0].work, spent);
         }
         if let Some(misses) = misses {
-            self.caching.count(replica.state().engine().cache_misses(&misses));
+            self.cache_fill_limiter.record_fills(replica.state().engine().cache_misses(&misses));
         }
         executor.cursors.join(cursors);
         let Some(mut done) = done else {
@@ -191,41 +201,44 @@ impl LongReads {
         false
     }
 
-    /// The batches that other threads work on.
+    /// The batches whose reads are running on background threads.
     pub(crate) fn running(&self) -> impl Iterator<Item = &Batch> {
         self.running.iter().map(|running| &*running.read.batch)
     }
 
-    fn all(&self) -> impl Iterator<Item = &LongRead> {
+    fn running_and_queued(&self) -> impl Iterator<Item = &LongRead> {
         self.running.iter().map(|running| &running.read).chain(&self.queued)
     }
 
-    /// The earliest time at which a remote gateway gives up a read.
+    /// The earliest deadline of a queued or running read. Only reads from other nodes have deadlines.
     #[inline]
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.all().filter_map(|read| read.deadline).min()
+        self.running_and_queued().filter_map(|read| read.deadline).min()
     }
 
     pub(crate) fn waits_for_memory(&self) -> bool {
         self.queued.iter().any(|read| read.claim.waits())
     }
 
-    /// Extends the deadlines of the remote reads whose connection `is_awaited`.
+    /// Extends to `until` the deadline of each read from another node whose client still waits, according to
+    /// `is_awaited`.
     pub(crate) fn renew(&mut self, until: Time, is_awaited: impl Fn(Origin) -> bool) {
-        let all = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
-        all.filter(|read| is_awaited(read.origin)).for_each(|read| read.deadline = read.deadline.and(Some(until)));
+        let running_and_queued = self.running.iter_mut().map(|running| &mut running.read).chain(&mut self.queued);
+        running_and_queued
+            .filter(|read| is_awaited(read.origin))
+            .for_each(|read| read.deadline = read.deadline.and(Some(until)));
     }
 
-    /// Cancels a read's job, and returns its batch to the gateway.
-    pub(crate) fn cancel(&mut self, token: Token, why: Refused, scheduler: &mut Scheduler) {
+    /// Cancels a queued or running read, and rejects its batch with `reason`.
+    pub(crate) fn cancel(&mut self, token: Token, reason: Refused, scheduler: &mut Scheduler) {
         self.running.retain(|running| running.read.token != token);
         self.queued.retain(|read| read.token != token);
-        scheduler.cancel(Reason::LongRead, token, why);
+        scheduler.cancel(Reason::LongRead, token, reason);
     }
 
-    /// Ends reads whose remote gateways have fallen silent.
+    /// Cancels the reads whose deadline has passed without a keepalive from their gateway node.
     pub(crate) fn cancel_overdue(&mut self, now: Time, scheduler: &mut Scheduler) {
-        let mut stays = |token, deadline: Option<Time>| {
+        let mut keep_or_cancel = |token, deadline: Option<Time>| {
             let is_overdue = deadline.is_some_and(|deadline| deadline <= now);
             if is_overdue {
                 mark!(LongReadGivenUp);
@@ -233,8 +246,8 @@ impl LongReads {
             }
             !is_overdue
         };
-        self.running.retain(|running| stays(running.read.token, running.read.deadline));
-        self.queued.retain(|read| stays(read.token, read.deadline));
+        self.running.retain(|running| keep_or_cancel(running.read.token, running.read.deadline));
+        self.queued.retain(|read| keep_or_cancel(read.token, read.deadline));
     }
 
     /// Cancels the reads that wait for a later log timestamp. After a step-down, the log may never reach it.
@@ -246,8 +259,8 @@ impl LongReads {
     }
 }
 
-impl Running {
-    /// Runs the read on another thread, over frozen data.
+impl RunningRead {
+    /// Starts the read on a background thread, over the engine snapshot `data`.
     fn spawn(
         &self,
         data: Box<dyn Reader + Send + Sync>,
@@ -256,12 +269,12 @@ impl Running {
         executor: &mut Executor,
         scheduler: &mut Scheduler,
     ) {
-        let (batch, is_endless) = (self.read.batch.clone(), self.read.queue == Queue::Endless);
+        let (batch, is_oversized) = (self.read.batch.clone(), self.read.queue == Queue::Oversized);
         let (range, applied, now_ms) = (replica.id(), replica.state().applied().stamp, self.now_ms);
         let (settings, work) = (executor.settings.clone(), &batch.items[0].work);
-        let mut long = LongWork::new(work, self.read.claim.clone(), &self.handle);
-        if !is_endless {
-            long.set_limit(FIRST_TRY_PORTIONS * settings.limits.portion_bytes_max);
+        let mut long_work = LongWork::new(work, self.read.claim.clone(), &self.cancel_handle);
+        if !is_oversized {
+            long_work.set_limit(FIRST_ATTEMPT_LIMIT_FACTOR * settings.limits.portion_bytes_max);
         }
         let ownership = replica.state().ownership().cloned();
         let mut cursors = executor.cursors.branch(&work.cursors());
@@ -270,23 +283,23 @@ impl Running {
             _ if is_search(work) || work.commands().iter().any(|it| it.spec.id == CommandId::KvSizes) => {
                 JobPurpose::Scan
             }
-            Queue::Reads | Queue::Endless => JobPurpose::Clients,
+            Queue::Reads | Queue::Oversized => JobPurpose::Clients,
         };
         let job = Reading::new(range, self.read.token, move || {
             let view = OverlayView::frozen(range, &*data).within(ownership.as_deref());
             let (item, mut events) = (&batch.items[0], Vec::new());
             let evaluate = |meter: &Meter<'_>| {
                 let mut evaluator = Evaluator::new(now_ms, &settings, &mut cursors, meter);
-                let answer = evaluator.answer(item, &view, applied, absent.as_ref(), &mut events);
+                let answer = evaluator.evaluate_read_only(item, &view, applied, absent.as_ref(), &mut events);
                 (answer, meter.take_script_calls(), meter.spent())
             };
-            let (answer, script_calls, spent) = long.metered(&settings.limits, None, || true, evaluate);
+            let (answer, script_calls, spent) = long_work.metered(&settings.limits, None, || true, evaluate);
             match answer {
-                Ok(Some(done)) if !long.claim().hold(done.bytes()) => Ok(Read::Stopped),
-                Err(ViewError::TooMuch) if long.claim().waits() => Ok(Read::Stopped),
+                Ok(Some(done)) if !long_work.claim().hold(done.bytes()) => Ok(Read::Stopped),
+                Err(ViewError::TooMuch) if long_work.claim().waits() => Ok(Read::Stopped),
                 Ok(done) => Ok(Read::Answer(Answer { spent, done, events, script_calls, cursors })),
-                // A script may run forever; end it, since others need the thread.
-                Err(ViewError::TooMuch) if is_endless && item.work.runs_script() => {
+                // Fails a script that has used up its budget: it may never end, and other reads need the thread.
+                Err(ViewError::TooMuch) if is_oversized && item.work.runs_script() => {
                     let done = Some(Done::Reply(nothing_done(RUNS_TOO_LONG)));
                     Ok(Read::Answer(Answer { spent, done, events: Vec::new(), script_calls: None, cursors }))
                 }

@@ -2,9 +2,9 @@
 //! since followers read too.
 //!
 //! ```text
-//!  a piece of work ── reads little ──> done at once
-//!                  ├─ its data is not in memory ──> prefetch, then again
-//!                  └─ more than the loop has time for ──> another thread: long_reads, or the leader's long_writes
+//!  a command ──┬─ reads little ──> runs at once
+//!              ├─ its data is not in memory ──> prefetch, then retry
+//!              └─ would stall the event loop ──> background thread: long_reads, or the leader's long_writes
 //! ```
 
 pub(crate) mod hot_keys;
@@ -29,7 +29,7 @@ use dstore_transaction::messages::{Action, Step};
 use dstore_wire::{Batch, Done, NodeLimits, Now, Request, Work, planted};
 
 use self::hot_keys::HotKeySampler;
-use self::load::{LoadMeter, Period};
+use self::load::{LoadEpoch, LoadMeter};
 use self::preload::preload_for;
 use crate::error::NodeError;
 use crate::eval::decided::Decided;
@@ -44,37 +44,37 @@ use crate::pool::absent_keys::AbsentKeys;
 use crate::pool::data_size::DataSize;
 use crate::replica::Replica;
 
-/// A batch ends early once its replies reach this size; the gateway resends the rest. Bounds the memory held for the
-/// log and for slow readers.
+/// A batch ends early once its replies reach this size, and the gateway resends the remaining commands. Bounds the
+/// memory of replies that wait for a Raft commit or for a slow client.
 const REPLIES_BYTES_MAX: usize = 1 << 20;
 
 /// Runs a range's commands on the event loop. Owns the range's settings, cursors and load statistics.
 pub(crate) struct Executor {
-    /// Jobs on other threads keep the settings that they began with.
+    /// Copied on write, so that background jobs keep the settings that they started with.
     settings: Arc<Settings>,
     /// The metadata version that `settings` were read from, if the key space is split.
     metadata_version: u64,
-    /// The feature level, on the leader.
+    /// The range's feature level, which gates new features during a rolling upgrade. Set only on the leader.
     level: u32,
     pool: NodePool,
-    /// How often the metadata was reloaded. A new value means that it may have changed.
+    /// Counts the reloads of the cluster metadata. Callers compare it to detect that the metadata may have changed.
     metadata_reads: u64,
     cursors: Cursors,
     hot_keys: HotKeySampler,
     load: LoadMeter,
     /// When key access statistics are next sent to the other replicas.
-    tells_uses_at: Time,
+    next_access_report_at: Time,
     /// The commands that the current batch's scripts have called.
     script_calls: Option<Box<ScriptCalls>>,
-    /// The keyspace events of the current batch's reads that bypass the log.
+    /// The keyspace events, such as key misses, raised by the current batch's reads of the applied state.
     read_events: Vec<Message>,
-    /// Empty between commands; kept to reuse its memory.
-    spare: Changes,
+    /// An empty list of changes, whose allocation the next command reuses.
+    spare_changes: Changes,
 }
 
 impl Executor {
     pub(crate) fn new(mut limits: NodeLimits, pool: NodePool, seed: u64) -> Executor {
-        // Leaves space for the request record, which is in the same entry as the batch's effects.
+        // Reserves space for the deduplication record, which shares a log entry with the batch's writes.
         limits.entry_bytes_max = limits.entry_bytes_max.saturating_sub(2 * RECORD_BYTES_MAX);
         let mut state = RangeState { segments: pool.segments.clone(), ..RangeState::default() };
         state.features.has_short_cursors = false;
@@ -88,10 +88,10 @@ impl Executor {
             cursors: Cursors::new(seed),
             hot_keys: HotKeySampler::default(),
             load: LoadMeter::default(),
-            tells_uses_at: Time::default(),
+            next_access_report_at: Time::default(),
             script_calls: None,
             read_events: Vec::new(),
-            spare: Changes::new(),
+            spare_changes: Changes::new(),
         }
     }
 
@@ -132,7 +132,8 @@ impl Executor {
         &self.load
     }
 
-    /// Samples pipelines for the choice of a split key. Skips the extra lanes of `KV.ORDER KEY`, whose commands are only ordered per key.
+    /// Samples pipelines for the choice of a split key. After `KV.ORDER KEY`, a connection has several request streams
+    /// (lanes) that are ordered only per key; only the first is sampled.
     #[inline]
     pub(crate) fn note_pipeline(&mut self, now: Now, request: &Request) {
         if request.batch.items.len() > 1 && request.origin.lane == request.origin.lane.first() {
@@ -143,9 +144,9 @@ impl Executor {
     /// Samples the Validate and Prepare steps of transactions for the load statistics.
     pub(crate) fn note_step(&mut self, now: Now, step: &Step, replica: &Replica<impl Engine>) {
         if let Some(Action::Validate(part) | Action::Prepare(part)) = &step.action
-            && self.hot_keys.is_next()
+            && self.hot_keys.should_sample()
         {
-            self.load.count_part(now.mono, period_of(replica), part);
+            self.load.count_transaction(now.mono, period_of(replica), part);
         }
     }
 
@@ -157,7 +158,7 @@ impl Executor {
         }
     }
 
-    /// Derives the databases that must not grow from `size`, which is called only if a size limit is set.
+    /// Recomputes which databases are over their size limit. Calls `size` only if a limit is set.
     #[inline]
     pub(crate) fn set_full_by(&mut self, size: impl FnOnce(&NodePool) -> DataSize) {
         let shared = &self.settings.state.shared;
@@ -167,13 +168,14 @@ impl Executor {
     /// Reads the cluster's settings again if applied entries may have changed them.
     pub(crate) fn refresh_settings(&mut self, replica: &mut Replica<impl Engine>) -> Result<(), NodeError> {
         if replica.state_mut().take_new_settings() && !replica.is_system() {
-            self.read_shared(replica)?;
+            self.reload_cluster_settings(replica)?;
             let state = &mut self.settings_mut().state;
-            // Followers hand out cursors too, with `follower_reads`.
+            // Followers need this feature flag too: with `follower_reads`, they return SCAN cursors.
             let applied = level::applied(replica.id(), replica.state().engine())?;
             state.features.has_short_cursors |=
                 level::features(applied).has_short_cursors || replica.state().span().is_some();
-            // A coordinator evaluates writes with the settings of its own replica, which may be a follower.
+            // A transaction coordinator evaluates writes with its local replica's settings, so followers need this flag
+            // too.
             state.features.has_member_pages |= level::features(applied).has_member_pages;
         }
         replica
@@ -183,7 +185,7 @@ impl Executor {
             .map(drop)
     }
 
-    fn read_shared(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
+    fn reload_cluster_settings(&mut self, replica: &Replica<impl Engine>) -> Result<(), NodeError> {
         let (stored, unfinished) = (stored_metadata_version(replica)?, self.pool.unfinished_metadata());
         let changes =
             if stored < unfinished.version() { Decided::of_metadata(&unfinished) } else { Decided::default() };
@@ -191,13 +193,14 @@ impl Executor {
         state.shared = Shared::read(&state.shared, &changes.over(&replica.state().view(IoMode::Blocking)))?;
         self.metadata_reads += 1;
         state.shared.tuning.apply(&mut limits.commands);
-        // Cross-range evaluations use the metadata range's settings. They may be repeated, so the participants' leaders record their keys.
+        // Cross-range transactions are evaluated with the metadata range's settings, possibly several times. To avoid
+        // counting retries, the participants' leaders record their key accesses instead.
         let recorder = || UseRecorder::new(self.pool.uses.clone(), &limits.commands, replica.id() != METADATA_RANGE);
         state.uses = state.shared.records_uses().then(|| recorder().into());
         Ok(())
     }
 
-    /// Whether the users and settings in use are at least of this version.
+    /// Whether the loaded cluster metadata (users and settings) is at `version` or newer.
     pub(crate) fn has_metadata(&self, version: u64) -> bool {
         self.metadata_version >= version
     }
@@ -207,11 +210,13 @@ impl Executor {
     pub(crate) fn load_metadata(&mut self, version: u64, replica: &Replica<impl Engine>) -> Result<bool, NodeError> {
         if self.metadata_version < version {
             self.metadata_version = stored_metadata_version(replica)?.max(self.pool.unfinished_metadata().version());
-            self.read_shared(replica)?;
+            self.reload_cluster_settings(replica)?;
         }
-        // Outdated settings may have a lower limit than the cluster has now.
-        let own = self.metadata_version;
-        self.set_full_by(|pool| if own < pool.latest_metadata() { DataSize::default() } else { pool.size.get() });
+        // Enforces no size limit while the settings are stale, since the limit may have been raised.
+        let loaded_version = self.metadata_version;
+        self.set_full_by(
+            |pool| if loaded_version < pool.latest_metadata() { DataSize::default() } else { pool.size.get() },
+        );
         Ok(self.metadata_version >= version)
     }
 
@@ -223,7 +228,8 @@ impl Executor {
         self.metadata_version
     }
 
-    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. For a single command the node has preloaded them.
+    /// Resets the per-batch state, and preloads the batch's records into the CPU caches. Skips the preload for a single
+    /// command, for which the node has already done it.
     pub(crate) fn begin_batch(&mut self, batch: &Batch, replica: &Replica<impl Engine>) {
         self.script_calls = None;
         self.read_events.clear();
@@ -232,7 +238,8 @@ impl Executor {
         }
     }
 
-    /// Whether a batch ends early after replies of this size.
+    /// Whether a batch must stop after `bytes` of replies: the event loop iteration has used up its budget, or the
+    /// replies need too much memory.
     #[inline]
     pub(crate) fn ends_batch(&self, bytes: usize) -> bool {
         self.pool.turn.is_spent() || bytes > REPLIES_BYTES_MAX || !self.pool.replies.admits(|| bytes)
@@ -243,13 +250,14 @@ impl Executor {
         self.script_calls.take()
     }
 
-    /// The keyspace events of the last [read](Executor::read), if it had any.
+    /// Takes the keyspace events that the current batch's [reads](Executor::read) have raised, if any.
     #[inline]
     pub(crate) fn take_read_events(&mut self) -> Option<Vec<Message>> {
         (!self.read_events.is_empty()).then(|| std::mem::take(&mut self.read_events))
     }
 
-    /// Calls `run` with a meter for `work`, and charges its reads to the turn's budget. Replies with an OOM error instead if space is lacking.
+    /// Calls `run` with the read limit for `work`, and charges the bytes read to this event loop iteration. Returns an
+    /// OOM reply instead if `work` may grow the data while the disks or its database are full.
     #[inline]
     pub(crate) fn metered<E: Engine>(
         &mut self,
@@ -277,27 +285,30 @@ impl Executor {
         tried
     }
 
-    /// An evaluator for the loop. Give the changes of its outcome to [`Executor::recycle`].
+    /// Creates an evaluator for use on the event loop. Afterwards, pass the emptied list of changes to
+    /// [`Executor::recycle`] to reuse its allocation.
     #[inline]
     pub(crate) fn evaluator<'a>(&'a mut self, now_ms: u64, meter: &'a Meter<'a>) -> Evaluator<'a> {
         let mut evaluator = Evaluator::new(now_ms, &self.settings, &mut self.cursors, meter);
-        evaluator.spare = std::mem::take(&mut self.spare);
+        evaluator.spare = std::mem::take(&mut self.spare_changes);
         evaluator
     }
 
-    /// Keeps an empty list of changes for the next evaluation.
+    /// Keeps the allocation of an empty list of changes for the next evaluation.
     #[inline]
     pub(crate) fn recycle(&mut self, changes: Changes) {
-        self.spare = changes;
+        self.spare_changes = changes;
     }
 
-    /// Fails if the memory budget cannot hold `reply`. The command then restarts as a long read or write, which waits for memory.
+    /// Fails if the memory budget cannot hold `reply`. The command then restarts as a background job, which can wait
+    /// for memory.
     #[inline]
     pub(crate) fn admit(&self, reply: &Reply) -> Result<(), ViewError> {
         if self.pool.replies.admits(|| reply.bytes_len()) { Ok(()) } else { Err(ViewError::TooMuch) }
     }
 
-    /// Runs a read-only piece of work over the applied state. `absent` is the leader's, if this node leads.
+    /// Runs read-only `work` over the applied state. `absent` supplies the WATCH versions of keys that do not exist; it
+    /// is `None` on a follower.
     pub(crate) fn read(
         &mut self,
         now: Now,
@@ -330,7 +341,7 @@ impl Executor {
         })
     }
 
-    /// Runs a read-only piece of work over a view of the applied state.
+    /// Runs read-only `work` over `view`, which must be based on the applied state.
     #[inline]
     pub(crate) fn read_over(
         &mut self,
@@ -353,11 +364,11 @@ impl Executor {
                 {
                     return Ok(Tried::Done(Done::Reply(reply), false));
                 }
-                self.evaluator(now_ms, meter).one(command, view, mode)?
+                self.evaluator(now_ms, meter).evaluate_command(command, view, mode)?
             }
-            // A block that watches keys runs in log order.
-            Work::Block { commands, .. } => self.evaluator(now_ms, meter).block(commands, view, mode)?,
-            // Uses the applied versions, not the logged ones: a later GET must not see an older state than WATCH did.
+            // No WATCH check is needed here: a MULTI block with watched keys takes the leader's write path.
+            Work::Block { commands, .. } => self.evaluator(now_ms, meter).evaluate_multi(commands, view, mode)?,
+            // WATCH ignores unapplied writes, because a later GET must not see an older state than WATCH did.
             Work::Watch { db, keys } => {
                 let at = if planted!(replica, WatchMissesExpiry) { Stamp::ZERO } else { applied };
                 return Ok(Tried::Done(Versions { view, absent, at, seen: applied, meter }.watch(*db, keys)?, false));
@@ -369,10 +380,11 @@ impl Executor {
         Ok(if outcome.needs_time { Tried::NeedsTime } else { Tried::Done(done_of(work, outcome.reply), false) })
     }
 
-    /// [Samples](Executor::sample) a random fraction of the work. Must be called for all work.
+    /// Passes a random fraction of its calls on to [`Executor::sample`]. Call it for every command or MULTI block, so
+    /// that the estimated rates are right.
     #[inline(always)]
     pub(crate) fn maybe_sample(&mut self, now: Now, work: &Work, replica: &Replica<impl Engine>) {
-        if self.hot_keys.is_next() {
+        if self.hot_keys.should_sample() {
             self.sample(now, work, replica);
         }
     }
@@ -387,8 +399,8 @@ impl Executor {
     }
 }
 
-/// The range's current generation and term, under which its load is counted.
-pub(crate) fn period_of(replica: &Replica<impl Engine>) -> Period {
+/// The range's descriptor generation and Raft term. The load statistics restart when either changes.
+pub(crate) fn period_of(replica: &Replica<impl Engine>) -> LoadEpoch {
     (replica.state().shape().map_or(0, |shape| shape.generation), replica.raft().term().0)
 }
 

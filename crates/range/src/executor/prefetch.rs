@@ -1,4 +1,5 @@
-//! Work that needs data from the disk: another thread reads it, so the loop never waits.
+//! Prefetching: when a command needs data that is not in memory, a background thread loads it, so that the event loop
+//! does not block on the disk.
 //!
 //! ```text
 //!  evaluation ── not in memory ──> parked ── Output::Read ──> a prefetch, on a thread that may wait
@@ -53,7 +54,7 @@ impl Prefetches {
         spawn(token, data, replica, scheduler, |view| read(view).map(|()| Read::Nothing));
     }
 
-    /// Records the end of a prefetch. Ignores the tokens of other work.
+    /// Marks the running prefetch as finished, if `token` identifies it.
     pub(crate) fn ended(&mut self, token: Token) {
         self.running.take_if(|running| *running == token);
     }
@@ -62,7 +63,7 @@ impl Prefetches {
         self.running.is_some()
     }
 
-    /// Whether the work may block on the disk. It may after several prefetches.
+    /// The I/O mode for the next attempt: non-blocking at first, and blocking once several prefetches have not helped.
     pub(crate) fn io(&self) -> IoMode {
         IoMode::after_prefetches(self.count)
     }
@@ -73,7 +74,7 @@ impl Prefetches {
     }
 }
 
-/// Parks a batch until its data is in memory.
+/// Starts a prefetch for the batch, and suspends the batch in the scheduler until the prefetch ends.
 pub(crate) fn park(
     now: Now,
     mut task: Task,
@@ -87,7 +88,7 @@ pub(crate) fn park(
         && matches!(&task.batch().items[..], [Item { work: work @ Work::One(_), .. }] if !work.runs_script());
     let engine = replica.state().engine();
     if is_single_read {
-        let (read, (data, frozen_at)) = (with_answer(now, &task, replica, executor), engine.freeze_inner());
+        let (read, (data, frozen_at)) = (single_read_job(now, &task, replica, executor), engine.freeze_inner());
         let token = scheduler.park(now.mono, task, Reason::Disk, resume);
         return spawn(token, data, replica, scheduler, move |view| read(view, frozen_at));
     }
@@ -111,7 +112,7 @@ pub(crate) fn of_batch<E: Engine>(
 ) -> impl FnOnce(&dyn View) -> Result<(), ViewError> + Send + use<E> {
     let (batch, remembered, owner) = (task.request.batch.clone(), task.remembered(), replica.state().owner().clone());
     let (applied, now_ms) = (replica.state().applied().stamp, replica.date_ms(now));
-    // No entry has this stamp, but it is close to the current time.
+    // The dry run needs only an approximate timestamp, since its writes are discarded.
     let stamp = Stamp::next(applied.as_u64(), now_ms);
     let cursors: Vec<u64> = batch.items.iter().flat_map(|item| item.work.cursors()).collect();
     let mut cursors = executor.cursors.twin(&cursors);
@@ -119,7 +120,7 @@ pub(crate) fn of_batch<E: Engine>(
     move |view| {
         remembered.map_or(Ok(None), |origin| view.get(&request_record::key(owner.range, origin)))?;
         let mode = if batch.only_reads() { Mode::Read { applied } } else { Mode::Write { stamp, ordinal: 0 } };
-        // Stops at the read budget of one turn, as the real execution will.
+        // Stops at the read budget of one event loop iteration, as the real execution will.
         let mut read_bytes = 0;
         for item in &batch.items {
             let meter = loop_meter(&settings.limits, &item.work);
@@ -134,8 +135,9 @@ pub(crate) fn of_batch<E: Engine>(
     }
 }
 
-/// Returns the prefetch of a single read, which keeps its reply.
-fn with_answer<E: Engine>(
+/// Returns the prefetch job for a single read command. The job returns the reply and the read set, so that the event
+/// loop need not evaluate the command again.
+fn single_read_job<E: Engine>(
     now: Now,
     task: &Task,
     replica: &Replica<E>,
@@ -149,9 +151,14 @@ fn with_answer<E: Engine>(
         let (item, view) = (&batch.items[0], Recorder::new(view, Granularity::Record(range)));
         let meter = loop_meter(&settings.limits, &item.work);
         let mut events = Vec::new();
-        let done =
-            Evaluator::new(now_ms, &settings, &mut cursors, &meter).answer(item, &view, applied, None, &mut events)?;
-        // Only the loop may use up cursors and random numbers.
+        let done = Evaluator::new(now_ms, &settings, &mut cursors, &meter).evaluate_read_only(
+            item,
+            &view,
+            applied,
+            None,
+            &mut events,
+        )?;
+        // Discards the reply if the command used a cursor or a random number: the job has only a copy of that state.
         let Some(done) = done.filter(|_| uses_before == Some(cursors.uses())) else { return Ok(Read::Nothing) };
         Ok(Read::Prefetched(Box::new(Prefetched { done, events, read: view.finish(), frozen_at })))
     }

@@ -6,7 +6,8 @@ use dstore_storage::Engine;
 use dstore_storage::layout::key;
 use dstore_wire::Command;
 
-/// Preloads the records that these commands name into the CPU caches: first the keys' head records, then collection members.
+/// Preloads the records that `commands` will read into the CPU caches: first each key's head (metadata) record, then
+/// the collection members named in the arguments.
 pub fn preload_for<'a, E: Engine>(engine: &Cached<E>, commands: impl Iterator<Item = &'a Command>) {
     let Some(records) = engine.preloader() else { return };
     let mut members = Vec::new();

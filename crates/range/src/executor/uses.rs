@@ -16,7 +16,7 @@ use crate::output::Output;
 use crate::replica::Replica;
 use crate::scheduler::Scheduler;
 
-/// Keys in one message: about 200 KiB.
+/// Maximum number of keys in one message of access statistics, which is then about 200 KiB.
 pub(crate) const TOLD_KEYS_MAX: usize = 1 << 14;
 
 impl Executor {
@@ -37,7 +37,8 @@ impl Executor {
         let Some(uses) = &self.settings.state.uses else { return };
         let (part, date_ms) = match action {
             Action::Validate(part) => (part, replica.date_ms(now)),
-            // A write carries the time of its evaluation. With a later access time, the key would seem to have been read after the write.
+            // Uses the time at which the write was evaluated. With a later access time, the key would seem to have been
+            // read after the write.
             Action::Prepare(part) => (part, replica.date_ms(now).min(Stamp::from_u64(part.assumptions.stamp).ms())),
             _ => return,
         };
@@ -47,21 +48,25 @@ impl Executor {
     /// Periodically sends recent key accesses to the other members. A lost message only makes eviction slightly less accurate.
     #[inline]
     pub(crate) fn tell_uses(&mut self, now: Now, replica: &Replica<impl Engine>, scheduler: &mut Scheduler) {
-        let Some(uses) = self.settings.state.uses.as_ref().filter(|_| now.mono >= self.tells_uses_at) else { return };
-        self.tells_uses_at = now.mono + Duration::from_millis(USES_TOLD_EVERY_MS);
+        let Some(uses) = self.settings.state.uses.as_ref().filter(|_| now.mono >= self.next_access_report_at) else {
+            return;
+        };
+        self.next_access_report_at = now.mono + Duration::from_millis(USES_TOLD_EVERY_MS);
         let (now_ms, raft) = (replica.date_ms(now), replica.raft());
         for keys in uses.take_untold().chunks(TOLD_KEYS_MAX) {
-            let known = keys.iter().filter_map(|key| Some((*key, uses.get(now_ms, *key)?)));
-            let others = Vec::from_iter(raft.configuration().members().into_iter().filter(|node| *node != raft.id()));
-            send_uses(now_ms, known, &others, scheduler);
+            let accesses = keys.iter().filter_map(|key| Some((*key, uses.get(now_ms, *key)?)));
+            let peers = Vec::from_iter(raft.configuration().members().into_iter().filter(|node| *node != raft.id()));
+            send_uses(now_ms, accesses, &peers, scheduler);
         }
     }
 
     /// Merges the key access statistics of another node's replica, of any range, into this node's table.
-    pub(crate) fn hear_uses(&self, now: Now, told: &Uses, replica: &Replica<impl Engine>) {
+    pub(crate) fn hear_uses(&self, now: Now, received: &Uses, replica: &Replica<impl Engine>) {
         let (Some(uses), now_ms) = (&self.settings.state.uses, replica.date_ms(now)) else { return };
-        for ((key, idle_ms), count) in told.keys.iter().zip(&told.idle_ms).zip(&told.counts).take(TOLD_KEYS_MAX) {
-            uses.merge(now_ms, KeyHash(*key), Use { at_ms: told.now_ms.saturating_sub(*idle_ms), count: *count });
+        for ((key, idle_ms), count) in
+            received.keys.iter().zip(&received.idle_ms).zip(&received.counts).take(TOLD_KEYS_MAX)
+        {
+            uses.merge(now_ms, KeyHash(*key), Use { at_ms: received.now_ms.saturating_sub(*idle_ms), count: *count });
         }
     }
 }
@@ -69,7 +74,7 @@ impl Executor {
 /// Sends the access times and counts of at most [`TOLD_KEYS_MAX`] keys.
 pub(crate) fn send_uses(
     now_ms: u64,
-    known: impl Iterator<Item = (KeyHash, Use)>,
+    accesses: impl Iterator<Item = (KeyHash, Use)>,
     to: &[NodeId],
     scheduler: &mut Scheduler,
 ) {
@@ -77,7 +82,7 @@ pub(crate) fn send_uses(
         return;
     }
     let mut uses = Uses { now_ms, ..Uses::default() };
-    for (key, Use { at_ms, count }) in known {
+    for (key, Use { at_ms, count }) in accesses {
         uses.keys.push(key.0);
         uses.idle_ms.push(now_ms.saturating_sub(at_ms));
         uses.counts.push(count);

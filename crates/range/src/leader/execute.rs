@@ -1,13 +1,17 @@
-//! Executes batches of commands on the leader, in log order. A *piece* is one item of a batch: a command, a WATCH or a MULTI block.
+//! The leader's write path: executes batches of commands in log order, and adds their writes to the log entry being
+//! built (the *open entry*). Each *item* of a batch is a command, a WATCH or a MULTI block.
 //!
 //! ```text
 //!  execute ──> run_batch ──> try_work ──> append ──> open entry
 //!     │            └── a key with blocked clients was written ──> wake_blocked ──> try_work
-//!     └── the result waits for its entry; or the batch waits in the scheduler, if its first piece cannot run
+//!     └── the reply waits for its entry to commit; or the batch waits in the scheduler, if its first item cannot run
 //! ```
 //!
-//! A batch that may be retried stores a deduplication record (its *request record*) in the same log entry as its effects. Items that
-//! the record covers are not executed again. The gateway resends the unfinished rest of a batch.
+//! A batch that may be retried stores a deduplication record ([`RequestRecord`]) in the same log entry as its writes. A
+//! retry does not execute the recorded items again. If a batch stops early, the gateway resends the remaining items.
+//!
+//! To avoid conflicts, all nodes send contending cross-range requests to the leader of one range, their *home range*.
+//! The coordinator on that node commits them together in one transaction.
 
 use dstore_kv::{Meter, View, ViewError};
 use dstore_resp::{CommandId, Reply};
@@ -30,79 +34,86 @@ use crate::replica::Replica;
 use crate::replica::tracking::Author;
 use crate::scheduler::{Reason, Task};
 
-/// An entry is sealed early once it holds this many bytes of effects, and work with larger arguments gets a new entry.
-/// So a flood of writes does not become one huge write to disk.
+/// The log entry being built is proposed early once its writes exceed this size, and a command with larger arguments
+/// starts a new entry. This keeps a burst of writes from becoming one huge disk write.
 pub(super) const SHARED_BYTES_MAX: usize = 1 << 20;
 
-/// The result of running a batch in log order.
-enum Ran {
+/// The outcome of the leader's attempt to execute a batch.
+enum BatchOutcome {
     /// At least the first item has run. Holds the position of the batch's first log entry, if that is already proposed, and the results.
     Done(Option<Position>, Vec<Done>),
-    /// The batch must not be executed.
+    /// The batch is rejected for this reason.
     Refused(Refused),
-    /// Nothing has run: the batch should join a cross-range batch at this node's coordinator, with this range as its home.
-    Joins,
-    /// Nothing has run: the gateway should send the batch to the home range that the hint names.
-    HasHome(Hint),
+    /// Nothing has run: this node's transaction coordinator should commit the batch together with other cross-range
+    /// requests.
+    ToCoordinator,
+    /// Nothing has run: the gateway should resend the batch to the range in the hint, whose leader serializes the
+    /// requests for a contended key.
+    Redirect(Hint),
     /// Nothing has run: the first item must wait.
-    Waits(Reason),
+    MustWait(Reason),
     /// Nothing has run: the first item is a blocking command that found no data. Holds the reply to send on timeout.
-    Blocks(Reply),
+    BlockedOnKeys(Reply),
 }
 
 impl Leader {
-    /// Executes or parks a batch. Returns the batch if its first item is a read that is too long for the event loop.
+    /// Executes a batch, or suspends it until it can run. Returns the batch to the caller if its first item is a read
+    /// that needs a background thread.
     pub(crate) fn execute(
         &mut self,
         mut task: Task,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Option<Task>, NodeError> {
-        let ran = match recall(&task, &self.proposals, context.replica) {
-            Err(NodeError::View(ViewError::NotInMemory)) => Ran::Waits(Reason::Disk),
+        let outcome = match read_dedup_record(&task, &self.proposals, context.replica) {
+            Err(NodeError::View(ViewError::NotInMemory)) => BatchOutcome::MustWait(Reason::Disk),
             Ok(Some(record)) if record.is_later_than(task.batch().first) && !planted!(context.replica, AcceptStale) => {
-                // An outdated copy. Only a read-only batch gets here: its gateway gave it up while it waited for confirmation.
-                // Writing batches are given up only with their connection, and their late copies carry an earlier `Life` of the gateway.
+                // The connection has since run a later batch. This happens only to a read-only batch that its gateway
+                // abandoned during leadership confirmation. A write batch is abandoned only with its connection, so a
+                // late duplicate is recognized by its older gateway epoch (`Life`).
                 mark!(BatchOvertaken);
-                Ran::Refused(Refused::Stale)
+                BatchOutcome::Refused(Refused::Stale)
             }
             Ok(_)
                 if self.participant.is_in_prepared_part(&task) && !planted!(context.replica, IgnorePreparedGuests) =>
             {
                 mark!(GuestComesAgain);
-                Ran::Refused(Refused::Lost)
+                BatchOutcome::Refused(Refused::Lost)
             }
             Ok(record)
-                if self.may_have_home(&task)
-                    && let Some(ran) = self.send_home(&task, record.as_ref(), context) =>
+                if self.may_need_rerouting(&task)
+                    && let Some(outcome) = self.reroute_contended(&task, record.as_ref(), context) =>
             {
-                ran
+                outcome
             }
             record => {
                 context.executor.begin_batch(task.batch(), context.replica);
                 let record = record?;
-                let ran = self.run_batch(&task, record.as_ref(), context)?;
-                // A request record omits the commands that scripts called. Report none on a replay, or the gateway would get a partial list.
+                let outcome = self.run_batch(&task, record.as_ref(), context)?;
+                // The deduplication record omits the commands that scripts called. Report none on a retry, or the
+                // gateway would get a partial list.
                 let is_new = || record.is_none_or(|record| !record.has(task.batch().first));
                 task.script_calls = context.executor.take_script_calls().filter(|_| is_new());
-                ran
+                outcome
             }
         };
-        match ran {
-            Ran::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
-            Ran::Refused(why) => context.scheduler.refuse(task, why),
-            Ran::Joins if context.executor.has_homes() => {
+        match outcome {
+            BatchOutcome::Done(begun, done) => self.proposals.answer(Pending { begun, task, done }, context),
+            BatchOutcome::Refused(reason) => context.scheduler.refuse(task, reason),
+            BatchOutcome::ToCoordinator if context.executor.has_homes() => {
                 self.forwarded_requests.hand_over(context.now, task, context.scheduler)
             }
-            Ran::Joins => context.scheduler.refuse(task, Refused::Unbatched),
-            Ran::HasHome(hint) => context.scheduler.refuse_with(task, Refused::Contended, hint),
-            Ran::Blocks(nothing) => waking::block(task, nothing, &mut self.proposals, &mut self.concurrency, context),
-            Ran::Waits(Reason::LongRead) => return Ok(Some(task)),
-            Ran::Waits(reason) => self.park(task, reason, context),
+            BatchOutcome::ToCoordinator => context.scheduler.refuse(task, Refused::Unbatched),
+            BatchOutcome::Redirect(hint) => context.scheduler.refuse_with(task, Refused::Contended, hint),
+            BatchOutcome::BlockedOnKeys(on_timeout) => {
+                waking::block(task, on_timeout, &mut self.proposals, &mut self.concurrency, context)
+            }
+            BatchOutcome::MustWait(Reason::LongRead) => return Ok(Some(task)),
+            BatchOutcome::MustWait(reason) => self.park(task, reason, context),
         }
         Ok(None)
     }
 
-    /// Parks a batch that will run in log order, and starts what it waits for.
+    /// Suspends a batch on the write path. Starts a prefetch or queues a background write, if `reason` calls for one.
     pub(crate) fn park(&mut self, task: Task, reason: Reason, context: &mut Context<'_, impl Engine>) {
         let resume = self.gateways.resume(&task);
         match reason {
@@ -121,23 +132,24 @@ impl Leader {
     }
 
     #[inline]
-    fn may_have_home(&self, task: &Task) -> bool {
+    fn may_need_rerouting(&self, task: &Task) -> bool {
         task.request.routing == Routing::ToHome
             || self.forwarded_requests.is_inviting()
             || self.concurrency.blocked().has_forwarded()
     }
 
-    /// Decides whether a batch that has not run yet should join the cross-range batch of a home range. None if it should run here.
-    fn send_home(
+    /// Decides whether a batch on contended keys should go to the coordinator that serializes requests for those keys,
+    /// on this node or another. Returns `None` if this range should execute the batch itself.
+    fn reroute_contended(
         &self,
         task: &Task,
         record: Option<&RequestRecord>,
         context: &mut Context<'_, impl Engine>,
-    ) -> Option<Ran> {
+    ) -> Option<BatchOutcome> {
         if record.is_some_and(|record| record.has(task.batch().first)) {
             return None;
         } else if self.forwarded_requests.is_invited(&task.request, context.executor.has_homes(), &self.concurrency) {
-            return Some(Ran::Joins);
+            return Some(BatchOutcome::ToCoordinator);
         }
         let (key, home) = forwarded_requests::awaited_at_home(
             task.batch(),
@@ -146,7 +158,7 @@ impl Leader {
             context.scheduler,
         )?;
         let hint = Hint { contended: Some(key), home: Some(home.0), ..Hint::default() };
-        Some(if home == context.replica.id() { Ran::Joins } else { Ran::HasHome(hint) })
+        Some(if home == context.replica.id() { BatchOutcome::ToCoordinator } else { BatchOutcome::Redirect(hint) })
     }
 
     /// Runs the items of a batch, as many as the budget of one event loop iteration allows.
@@ -155,9 +167,10 @@ impl Leader {
         task: &Task,
         record: Option<&RequestRecord>,
         context: &mut Context<'_, impl Engine>,
-    ) -> Result<Ran, ViewError> {
+    ) -> Result<BatchOutcome, ViewError> {
         let Batch { first, items, .. } = task.batch();
-        let mut run = Progress { task, done: Vec::with_capacity(items.len()), begun: None, is_unrecorded: false };
+        let mut run =
+            BatchProgress { task, done: Vec::with_capacity(items.len()), begun: None, needs_dedup_record: false };
         let mut bytes = 0;
         for (at, item) in items.iter().enumerate() {
             let item = if planted!(context.replica, ReorderConnection) { &items[items.len() - 1 - at] } else { item };
@@ -169,18 +182,18 @@ impl Leader {
                 }
                 Remembered::Forgotten => {
                     mark!(BatchForgotten);
-                    return Ok(Ran::Refused(Refused::Forgotten));
+                    return Ok(BatchOutcome::Refused(Refused::Forgotten));
                 }
-                Remembered::No => match self.run_piece(&item.work, &mut run, context)? {
-                    // A `Question` is returned alone, so that no request record stores it.
+                Remembered::No => match self.run_item(&item.work, &mut run, context)? {
+                    // A script's query to the gateway is returned alone, to keep it out of the deduplication record.
                     Tried::Done(question @ Done::Question(_), _) if at == 0 => {
-                        return Ok(Ran::Done(None, vec![question]));
+                        return Ok(BatchOutcome::Done(None, vec![question]));
                     }
                     Tried::Done(Done::Question(_), _) => break,
-                    // Side effects of an empty result (a new consumer) may safely be repeated.
+                    // A blocking command found no data. Its side effects (creating a consumer) are idempotent.
                     Tried::Done(done, _) if Found::of(&item.work, &done, item.has_waited && at == 0).is_some() => {
                         if at == 0 {
-                            return Ok(Ran::Blocks(timeout_reply(&done)));
+                            return Ok(BatchOutcome::BlockedOnKeys(timeout_reply(&done)));
                         }
                         break;
                     }
@@ -189,21 +202,22 @@ impl Leader {
                             context.scheduler.tell(Told::FlushedNothing);
                         }
                         self.proposals.sign_messages(task, at);
-                        run.is_unrecorded |= has_changed;
+                        run.needs_dedup_record |= has_changed;
                         run.done.push(done);
                         if self.concurrency.blocked().has_ready_keys() {
-                            // The record must be in the same entry as the effects, whatever is added to the entry next.
-                            run.record(context.now, &mut self.proposals, context.replica);
+                            // Waking clients may start a new entry, so log the deduplication record with the writes
+                            // now.
+                            run.write_dedup_record(context.now, &mut self.proposals, context.replica);
                             self.wake_blocked(context)?;
                         }
                     }
-                    Tried::NotHere if at == 0 => return Ok(self.not_here(task.batch())),
-                    tried if at == 0 => return Ok(Ran::Waits(reason_to_wait(&tried, &item.work))),
+                    Tried::NotHere if at == 0 => return Ok(self.route_cross_range(task.batch())),
+                    tried if at == 0 => return Ok(BatchOutcome::MustWait(reason_to_wait(&tried, &item.work))),
                     _ => break,
                 },
             }
             bytes += run.done.last().map_or(0, Done::bytes);
-            // Never stop before a recorded item: the gateway reroutes the rest, perhaps to a range without the request record.
+            // Never stop before an item that already ran: its retry could reach a range that cannot deduplicate it.
             if context.executor.ends_batch(bytes) && !record.is_some_and(|record| record.has(first + at as u64 + 1)) {
                 break;
             }
@@ -211,31 +225,32 @@ impl Leader {
         if planted!(context.replica, ReorderConnection) {
             run.done.reverse();
         }
-        run.record(context.now, &mut self.proposals, context.replica);
-        Ok(Ran::Done(run.begun, run.done))
+        run.write_dedup_record(context.now, &mut self.proposals, context.replica);
+        Ok(BatchOutcome::Done(run.begun, run.done))
     }
 
     /// Handles a batch whose first item needs keys of other ranges.
-    fn not_here(&self, batch: &Batch) -> Ran {
+    fn route_cross_range(&self, batch: &Batch) -> BatchOutcome {
         mark!(BatchNotHere);
         if forwarded_requests::is_home_of_script(batch, &self.proposals) {
-            Ran::Joins
+            BatchOutcome::ToCoordinator
         } else {
-            Ran::Refused(Refused::WrongRange)
+            BatchOutcome::Refused(Refused::WrongRange)
         }
     }
 
-    /// Runs the next item of a batch. Proposes the open log entry first if the effects do not fit into it.
-    fn run_piece(
+    /// Runs the next item of a batch. If its writes do not fit into the log entry being built, proposes that entry
+    /// first.
+    fn run_item(
         &mut self,
         work: &Work,
-        run: &mut Progress<'_>,
+        run: &mut BatchProgress<'_>,
         context: &mut Context<'_, impl Engine>,
     ) -> Result<Tried, ViewError> {
         let mut is_full = self.proposals.has_open() && work.bytes().max(self.proposals.open_bytes()) > SHARED_BYTES_MAX;
         loop {
             if is_full {
-                run.record(context.now, &mut self.proposals, context.replica);
+                run.write_dedup_record(context.now, &mut self.proposals, context.replica);
                 // This entry may be committed without the rest of the batch.
                 let sealed = self.proposals.seal(context.replica);
                 run.begun = run.begun.or(sealed.filter(|_| !run.done.is_empty()));
@@ -294,7 +309,8 @@ impl Leader {
         tried
     }
 
-    /// Evaluates a command or block over the overlay, and adds its changes to the open entry.
+    /// Evaluates a command or MULTI block over the leader's latest state, including unapplied writes, and adds its
+    /// changes to the log entry being built.
     #[inline]
     fn evaluate(
         &mut self,
@@ -316,8 +332,8 @@ impl Leader {
                 evaluator.stale = Some(&applied);
             }
             match work {
-                Work::One(command) => evaluator.one(command, &view, mode),
-                block => evaluator.block(block.commands(), &view, mode),
+                Work::One(command) => evaluator.evaluate_command(command, &view, mode),
+                block => evaluator.evaluate_multi(block.commands(), &view, mode),
             }?
         };
         executor.admit(&outcome.reply)?;
@@ -338,20 +354,20 @@ impl Leader {
     }
 }
 
-/// A batch while it runs.
-struct Progress<'a> {
+/// The results and the logging state of a batch that is being executed.
+struct BatchProgress<'a> {
     task: &'a Task,
     done: Vec<Done>,
     /// The position of the batch's first log entry, once that is proposed.
     begun: Option<Position>,
-    /// Whether the batch has changed data since its request record was last written.
-    is_unrecorded: bool,
+    /// Whether the batch has changed data since its deduplication record was last written.
+    needs_dedup_record: bool,
 }
 
-impl Progress<'_> {
+impl BatchProgress<'_> {
     #[inline]
-    fn record(&mut self, now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
-        if std::mem::take(&mut self.is_unrecorded) {
+    fn write_dedup_record(&mut self, now: Now, proposals: &mut Proposals, replica: &mut Replica<impl Engine>) {
+        if std::mem::take(&mut self.needs_dedup_record) {
             proposals.remember(now, self.task, &self.done, replica);
         }
     }
@@ -379,8 +395,9 @@ fn has_flushed(work: &Work, done: &Done) -> bool {
     succeeded && work.commands().iter().any(flushes)
 }
 
-/// The request record of the batch's connection.
-fn recall(
+/// Reads the deduplication record of the batch's connection. While records are still being moved in from another range,
+/// as after a merge, returns the newer of the two ranges' records.
+fn read_dedup_record(
     task: &Task,
     proposals: &Proposals,
     replica: &Replica<impl Engine>,
@@ -390,6 +407,6 @@ fn recall(
         let stored = proposals.view(task.io(), replica).get(&request_record::key(range, origin))?;
         stored.map(|stored| RequestRecord::decode(stored).ok_or(NodeError::RequestRecord { range })).transpose()
     };
-    let Some(annex) = replica.state().shape().and_then(Shape::inherited) else { return read(replica.id()) };
-    Ok([read(replica.id())?, read(annex)?].into_iter().flatten().max_by_key(RequestRecord::progress))
+    let Some(source_range) = replica.state().shape().and_then(Shape::inherited) else { return read(replica.id()) };
+    Ok([read(replica.id())?, read(source_range)?].into_iter().flatten().max_by_key(RequestRecord::progress))
 }

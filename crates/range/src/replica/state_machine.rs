@@ -1,10 +1,11 @@
 //! [`StateMachine`]: applies a range's committed entries to the engine.
 //!
-//! The leader adds an entry when it proposes it; a follower decodes it once it is committed. Committed entries go to the engine several
-//! at a time, in one batch with their position.
+//! The leader appends an entry here when it proposes it; a follower does so once the entry is committed. Several
+//! committed entries go to the engine in one write batch, together with the new applied index.
 //!
-//! Invariants: `applied <= committed <= last`. `logged` holds the entries from `applied + 1` to `last`, in order without gaps.
-//! Stamps increase along the log. An entry with a new `Shape` is applied alone; if it moves the range's boundary, only after `open_boundary`.
+//! Invariants: `applied <= committed <= last`. `unapplied` holds the entries from `applied + 1` to `last`, in order
+//! without gaps. Timestamps never decrease along the log. An entry with a new range descriptor (`Shape`) is applied
+//! alone. If it changes the key span, it waits until the node allows it with `open_boundary`.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -31,48 +32,51 @@ use crate::format::spans::spans_of;
 use crate::format::stored_size::StoredSize;
 use crate::pool::creations::Creations;
 
-/// Maximum operations applied together. Bounds the time per turn of the loop.
+/// Maximum operations in one apply batch, unless a single entry has more. Bounds how long the batch occupies the event
+/// loop.
 const APPLY_OPS_MAX: usize = 2_000;
 
 /// A consistency check's id, its log position, and the pending checksum of the engine snapshot at that position.
-pub(crate) type Frozen = (u64, Position, Checksum);
+pub(crate) type PendingChecksum = (u64, Position, Checksum);
 
 /// A range's applied state, and the log entries that are not applied yet.
 pub(crate) struct StateMachine<E> {
     owner: Owner,
-    /// The applied span and locks; none if the key space is not split. Jobs keep the version that matches their engine snapshot.
+    /// The range's key span and transaction locks as of the applied index; `None` if the key space is not split. Copied
+    /// on write, so that background jobs keep the version that matches their engine snapshot.
     ownership: Option<Arc<Ownership>>,
-    /// Whether `ownership` has changed since the reads that wait for locks were last tried.
+    /// Whether the key span or the locks have changed since the reads that wait for locks were last retried.
     has_new_ownership: bool,
     /// The applied size of each database; zero if the key space is not split.
     stored_size: StoredSize,
     /// Key creation times for WATCH; none if the key space is not split.
     creations: Option<Arc<Creations>>,
-    /// Set while this node's leader prepares a split.
-    division: Option<Box<Division>>,
-    /// The new shape, while the next entry moves the boundary and waits for the node to set `is_boundary_open`.
-    boundary: Option<Box<Shape>>,
-    is_boundary_open: bool,
+    /// The split that this replica is preparing as leader, if any.
+    pending_split: Option<Box<Division>>,
+    /// The new range descriptor, while the next entry is a split or merge that waits for the node to set
+    /// `may_change_span`.
+    pending_descriptor: Option<Box<Shape>>,
+    may_change_span: bool,
     engine: Cached<E>,
-    logged: VecDeque<Logged>,
-    /// Bytes of operations in `logged`.
-    logged_bytes: usize,
+    unapplied: VecDeque<UnappliedEntry>,
+    /// The total size of the entries in `unapplied`.
+    unapplied_bytes: usize,
     applied: Applied,
     /// Highest index known to be committed. Never moves back.
     committed: LogIndex,
-    /// Highest stamp up to the last entry.
+    /// The highest timestamp of any appended entry, applied or not.
     last_stamp: Stamp,
-    /// Entries up to here were logged before this start and are replayed.
+    /// Entries up to this index were already in the log when the process started, so applying them is a replay.
     replays_until: LogIndex,
     /// The engine snapshot of the latest consistency check. A new leader may begin a check at any time, which supersedes earlier ones.
-    frozen: Option<Frozen>,
+    pending_checksum: Option<PendingChecksum>,
     tracking: Tracking,
     /// Whether the cluster's settings may have changed since they were last read.
     has_new_settings: bool,
 }
 
 #[derive(Debug)]
-struct Logged {
+struct UnappliedEntry {
     position: Position,
     ops: Vec<WriteOp>,
     last_stamp: Stamp,
@@ -81,17 +85,17 @@ struct Logged {
 
 /// Committed entries to be applied together.
 #[derive(Debug)]
-struct Run {
+struct ApplyBatch {
     entries: usize,
     ops: usize,
     bytes: usize,
-    removes_ranges: bool,
+    has_range_deletion: bool,
     changes_settings: bool,
     /// The applied state after these entries.
     applied: Applied,
     /// The id of the consistency check that the last entry starts, if any.
-    check: Option<u64>,
-    /// The new shape, if the run is a single entry that stores one.
+    consistency_check_id: Option<u64>,
+    /// The new range descriptor, if the batch is a single entry that writes one.
     shape: Option<Box<Shape>>,
 }
 
@@ -109,17 +113,17 @@ impl<E: Engine> StateMachine<E> {
             has_new_ownership: false,
             ownership: None,
             creations: None,
-            division: None,
-            boundary: None,
-            is_boundary_open: false,
+            pending_split: None,
+            pending_descriptor: None,
+            may_change_span: false,
             engine,
-            logged: VecDeque::new(),
-            logged_bytes: 0,
+            unapplied: VecDeque::new(),
+            unapplied_bytes: 0,
             applied,
             committed: applied.position.index,
             last_stamp: applied.stamp,
             replays_until,
-            frozen: None,
+            pending_checksum: None,
             tracking: Tracking::default(),
             has_new_settings: true,
         };
@@ -173,26 +177,26 @@ impl<E: Engine> StateMachine<E> {
     }
 
     pub(crate) fn begin_division(&mut self, division: Division) {
-        self.division = Some(Box::new(division));
+        self.pending_split = Some(Box::new(division));
     }
 
     pub(crate) fn division(&mut self) -> Option<&mut Division> {
-        self.division.as_deref_mut()
+        self.pending_split.as_deref_mut()
     }
 
     pub(crate) fn end_division(&mut self) {
-        self.division = None;
+        self.pending_split = None;
     }
 
-    /// The new shape, if the next committed entry moves the range's boundary.
+    /// The new range descriptor, if the next committed entry changes the range's key span (a split or merge).
     #[inline]
     pub(crate) fn boundary(&self) -> Option<&Shape> {
-        self.boundary.as_deref()
+        self.pending_descriptor.as_deref()
     }
 
-    /// Sets whether one entry that moves the boundary may be applied.
+    /// Allows or forbids applying the next entry that changes the range's key span. The permission covers one entry.
     pub(crate) fn open_boundary(&mut self, is_open: bool) {
-        self.is_boundary_open = is_open;
+        self.may_change_span = is_open;
     }
 
     pub(crate) fn stored_size(&self) -> &StoredSize {
@@ -213,22 +217,22 @@ impl<E: Engine> StateMachine<E> {
         self.applied
     }
 
-    /// Whether committed entries wait because the engine was busy.
+    /// Whether committed entries are ready but not applied yet, as happens when the engine stalls writes.
     pub(crate) fn is_behind(&self) -> bool {
-        self.applied.position.index < self.committed && (self.boundary.is_none() || self.is_boundary_open)
+        self.applied.position.index < self.committed && (self.pending_descriptor.is_none() || self.may_change_span)
     }
 
     pub(crate) fn engine(&self) -> &Cached<E> {
         &self.engine
     }
 
-    /// The applied data.
+    /// A read view of the applied state, without span or lock checks.
     pub(crate) fn view(&self, io: IoMode) -> OverlayView<'_, Cached<E>> {
         OverlayView { range: Some(self.range()), engine: &self.engine, overlay: None, io, ownership: None }
     }
 
     pub(crate) fn last(&self) -> LogIndex {
-        LogIndex(self.applied.position.index.0 + self.logged.len() as u64)
+        LogIndex(self.applied.position.index.0 + self.unapplied.len() as u64)
     }
 
     pub(crate) fn last_stamp(&self) -> Stamp {
@@ -236,11 +240,11 @@ impl<E: Engine> StateMachine<E> {
     }
 
     pub(crate) fn has_unapplied(&self) -> bool {
-        !self.logged.is_empty()
+        !self.unapplied.is_empty()
     }
 
     pub(crate) fn logged_bytes(&self) -> usize {
-        self.logged_bytes
+        self.unapplied_bytes
     }
 
     pub(crate) fn tracking(&mut self) -> &mut Tracking {
@@ -251,21 +255,21 @@ impl<E: Engine> StateMachine<E> {
         index <= self.replays_until
     }
 
-    /// Whether the cluster's settings or the range's level may have changed since the last call.
+    /// Whether the cluster's settings or the range's feature level may have changed since the last call.
     pub(crate) fn take_new_settings(&mut self) -> bool {
         std::mem::take(&mut self.has_new_settings)
     }
 
-    pub(super) fn take_frozen(&mut self) -> Option<Frozen> {
-        self.frozen.take()
+    pub(super) fn take_frozen(&mut self) -> Option<PendingChecksum> {
+        self.pending_checksum.take()
     }
 
-    /// Adds the next entry of the log.
+    /// Appends the next log entry to the queue of unapplied entries.
     pub(super) fn append(&mut self, position: Position, ops: Vec<WriteOp>, last_stamp: Stamp, bytes: usize) {
         assert_eq!(position.index, self.last().next(), "entries are logged in order");
         self.last_stamp = last_stamp;
-        self.logged_bytes += bytes;
-        self.logged.push_back(Logged { position, ops, last_stamp, bytes });
+        self.unapplied_bytes += bytes;
+        self.unapplied.push_back(UnappliedEntry { position, ops, last_stamp, bytes });
     }
 
     /// Decodes and appends an entry that another leader has proposed.
@@ -287,8 +291,8 @@ impl<E: Engine> StateMachine<E> {
     /// Advances the commit index to an appended entry.
     pub(super) fn commit(&mut self, position: Position) {
         let at = position.index.0 - self.applied.position.index.0 - 1;
-        let logged = usize::try_from(at).ok().and_then(|at| self.logged.get(at));
-        assert_eq!(logged.map(|logged| logged.position), Some(position), "a committed entry is the one logged here");
+        let entry = usize::try_from(at).ok().and_then(|at| self.unapplied.get(at));
+        assert_eq!(entry.map(|entry| entry.position), Some(position), "a committed entry is the one logged here");
         self.committed = position.index;
     }
 
@@ -298,31 +302,32 @@ impl<E: Engine> StateMachine<E> {
             mark!(StepDownDropsEntries);
         }
         self.tracking.forget_writers();
-        self.division = None;
-        self.logged.retain(|logged| logged.position.index <= self.committed);
-        self.last_stamp = self.logged.back().map_or(self.applied.stamp, |logged| logged.last_stamp);
-        self.logged_bytes = self.logged.iter().map(|logged| logged.bytes).sum();
+        self.pending_split = None;
+        self.unapplied.retain(|entry| entry.position.index <= self.committed);
+        self.last_stamp = self.unapplied.back().map_or(self.applied.stamp, |entry| entry.last_stamp);
+        self.unapplied_bytes = self.unapplied.iter().map(|entry| entry.bytes).sum();
     }
 
-    /// Applies committed entries. Returns early without an error if the engine is busy; see [`Self::is_behind`].
-    /// On a leader, their effects leave its `overlay`.
+    /// Applies committed entries, and removes their writes from the leader's `overlay` of unapplied writes. Returns
+    /// early without an error if the engine is busy; see [`Self::is_behind`].
     pub(crate) fn apply(&mut self, mut overlay: Option<&mut Overlay>) -> Result<(), NodeError> {
         while self.is_behind() {
-            let run = self.next_run();
-            let mut besides = Vec::new();
-            if let Some(shape) = run.shape.as_ref().filter(|shape| Some(&shape.span) != self.span()) {
-                self.boundary = Some(shape.clone());
-                if !std::mem::take(&mut self.is_boundary_open) {
+            let batch = self.next_apply_batch();
+            let mut extra_ops = Vec::new();
+            if let Some(shape) = batch.shape.as_ref().filter(|shape| Some(&shape.span) != self.span()) {
+                self.pending_descriptor = Some(shape.clone());
+                if !std::mem::take(&mut self.may_change_span) {
                     return Ok(());
                 }
-                besides = boundary::ops(self.range(), shape, run.applied.stamp, &self.engine)?;
+                extra_ops = boundary::ops(self.range(), shape, batch.applied.stamp, &self.engine)?;
             }
-            let ops = || self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
-            let divided = self.division.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
-            let entries = self.logged.iter().take(if self.tracking.is_on() { run.entries } else { 0 });
+            let ops = || self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
+            let split_changes =
+                self.pending_split.as_ref().map(|division| division.changes(ops(), &self.engine)).transpose()?;
+            let entries = self.unapplied.iter().take(if self.tracking.is_on() { batch.entries } else { 0 });
             let touched: Vec<_> =
                 entries.map(|it| self.tracking.of(it.position, &it.ops, self.ownership().map(|it| &**it))).collect();
-            match self.apply_run(&run, besides, overlay.as_deref_mut()) {
+            match self.apply_batch(&batch, extra_ops, overlay.as_deref_mut()) {
                 Ok(()) => {}
                 Err(EngineError::Busy(_)) => {
                     mark!(EngineBusy);
@@ -330,30 +335,30 @@ impl<E: Engine> StateMachine<E> {
                 }
                 Err(error) => return Err(error.into()),
             }
-            self.applied = run.applied;
-            self.logged_bytes -= run.bytes;
-            if let Some((division, changes)) = self.division.as_mut().zip(divided) {
+            self.applied = batch.applied;
+            self.unapplied_bytes -= batch.bytes;
+            if let Some((division, changes)) = self.pending_split.as_mut().zip(split_changes) {
                 division.applied(changes);
-                self.division.take_if(|_| run.removes_ranges);
+                self.pending_split.take_if(|_| batch.has_range_deletion);
             }
-            if let Some(shape) = run.shape {
-                self.take_shape(*shape)?;
+            if let Some(shape) = batch.shape {
+                self.install_descriptor(*shape)?;
             }
-            self.has_new_settings |= run.changes_settings;
+            self.has_new_settings |= batch.changes_settings;
             touched.into_iter().for_each(|entry| self.tracking.add(entry));
-            self.tracking.applied(run.applied.position.index);
-            if let Some(check) = run.check {
+            self.tracking.applied(batch.applied.position.index);
+            if let Some(check) = batch.consistency_check_id {
                 mark!(CheckOfReplicas);
                 let checksum = Checksum::begin(&self.engine, spans_of(self.range(), self.shape()));
-                self.frozen = Some((check, run.applied.position, checksum));
+                self.pending_checksum = Some((check, batch.applied.position, checksum));
             }
         }
         Ok(())
     }
 
-    /// Adopts the shape of the entry that was just applied.
-    fn take_shape(&mut self, shape: Shape) -> Result<(), NodeError> {
-        self.boundary = None;
+    /// Installs the range descriptor from the entry that was just applied.
+    fn install_descriptor(&mut self, shape: Shape) -> Result<(), NodeError> {
+        self.pending_descriptor = None;
         let Some(ownership) = &mut self.ownership else { return self.read_ownership() };
         (self.owner.span, self.has_new_ownership) = (shape.span.clone(), true);
         Arc::make_mut(ownership).set_shape(shape);
@@ -361,97 +366,100 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// The next committed entries to apply together.
-    fn next_run(&self) -> Run {
-        let (entries, ops, bytes, removes_ranges, changes_settings) = (0, 0, 0, false, false);
-        let mut run = Run {
+    fn next_apply_batch(&self) -> ApplyBatch {
+        let (entries, ops, bytes, has_range_deletion, changes_settings) = (0, 0, 0, false, false);
+        let mut batch = ApplyBatch {
             entries,
             ops,
             bytes,
-            removes_ranges,
+            has_range_deletion,
             changes_settings,
             applied: self.applied,
-            check: None,
+            consistency_check_id: None,
             shape: None,
         };
-        for logged in self.logged.iter().take_while(|logged| logged.position.index <= self.committed) {
-            let shape = logged.ops.last().and_then(Shape::written_by).map(Box::new);
+        for entry in self.unapplied.iter().take_while(|entry| entry.position.index <= self.committed) {
+            let shape = entry.ops.last().and_then(Shape::written_by).map(Box::new);
             let is_full = || {
-                run.ops + logged.ops.len() > APPLY_OPS_MAX || run.bytes + logged.bytes > self.engine.paced_bytes_max()
+                batch.ops + entry.ops.len() > APPLY_OPS_MAX || batch.bytes + entry.bytes > self.engine.paced_bytes_max()
             };
-            if run.entries > 0 && (shape.is_some() || is_full()) {
+            if batch.entries > 0 && (shape.is_some() || is_full()) {
                 break;
             }
-            run.shape = shape;
-            run.entries += 1;
-            run.ops += logged.ops.len();
-            run.bytes += logged.bytes;
-            for op in &logged.ops {
+            batch.shape = shape;
+            batch.entries += 1;
+            batch.ops += entry.ops.len();
+            batch.bytes += entry.bytes;
+            for op in &entry.ops {
                 match op {
-                    WriteOp::DeleteRange { .. } => run.removes_ranges = true,
-                    WriteOp::Put { key, .. } => run.changes_settings |= is_setting(key) || local::is_level(key),
-                    WriteOp::Delete { key } => run.changes_settings |= is_setting(key),
+                    WriteOp::DeleteRange { .. } => batch.has_range_deletion = true,
+                    WriteOp::Put { key, .. } => {
+                        batch.changes_settings |= is_setting_or_index(key) || local::is_level(key)
+                    }
+                    WriteOp::Delete { key } => batch.changes_settings |= is_setting_or_index(key),
                 }
             }
-            run.applied = Applied { position: logged.position, stamp: logged.last_stamp };
-            run.check = logged.check(self.range()).filter(|_| logged.position.index > self.replays_until);
-            if run.check.is_some() || run.shape.is_some() {
+            batch.applied = Applied { position: entry.position, stamp: entry.last_stamp };
+            batch.consistency_check_id =
+                entry.consistency_check_id(self.range()).filter(|_| entry.position.index > self.replays_until);
+            if batch.consistency_check_id.is_some() || batch.shape.is_some() {
                 break;
             }
         }
-        run
+        batch
     }
 
-    /// Applies the entries of `run` and the extra operations `besides` atomically. On an error, nothing is applied.
-    fn apply_run(
+    /// Applies the entries of `batch` and `extra_ops` atomically. On an error, nothing is applied.
+    fn apply_batch(
         &mut self,
-        run: &Run,
-        besides: Vec<WriteOp>,
+        batch: &ApplyBatch,
+        extra_ops: Vec<WriteOp>,
         mut overlay: Option<&mut Overlay>,
     ) -> Result<(), EngineError> {
         let engine = &self.engine;
-        let mut leave_overlay = |logged: Logged| {
+        let mut on_applied = |entry: UnappliedEntry| {
             if let Some(overlay) = &mut overlay {
-                overlay.applied(logged.position.index, &logged.ops);
+                overlay.applied(entry.position.index, &entry.ops);
             } else if let Some(creations) = &self.creations {
-                creations.note_entry(&logged.ops, logged.last_stamp);
+                creations.note_entry(&entry.ops, entry.last_stamp);
             }
             if let Some(ownership) = &mut self.ownership {
-                logged.ops.iter().for_each(|op| self.stored_size.note(op));
-                for op in logged.ops.iter().filter(|op| Ownership::follows(op)) {
+                entry.ops.iter().for_each(|op| self.stored_size.note(op));
+                for op in entry.ops.iter().filter(|op| Ownership::follows(op)) {
                     Arc::make_mut(ownership).note(op);
                     self.has_new_ownership = true;
                 }
             }
-            logged.ops
+            entry.ops
         };
-        let applied = WriteOp::Put { key: Applied::key(self.owner.range), value: run.applied.encode() };
-        if !run.removes_ranges && engine.make_room(run.ops + besides.len() + 1, run.bytes)? {
-            if run.ops > 1 {
-                let ops = self.logged.iter().take(run.entries).flat_map(|logged| &logged.ops);
+        let applied = WriteOp::Put { key: Applied::key(self.owner.range), value: batch.applied.encode() };
+        if !batch.has_range_deletion && engine.make_room(batch.ops + extra_ops.len() + 1, batch.bytes)? {
+            if batch.ops > 1 {
+                let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| &entry.ops);
                 engine.preload_replaced(ops.filter_map(WriteOp::key));
             }
-            let ops = self.logged.drain(..run.entries).flat_map(leave_overlay);
-            engine.buffer(ops.chain(besides).chain(std::iter::once(applied)));
+            let ops = self.unapplied.drain(..batch.entries).flat_map(on_applied);
+            engine.buffer(ops.chain(extra_ops).chain(std::iter::once(applied)));
             return Ok(());
         }
-        let ops = self.logged.iter().take(run.entries).flat_map(|logged| logged.ops.iter().cloned());
-        engine.write(&ops.chain(std::iter::once(applied)).chain(besides).collect::<Vec<_>>())?;
-        self.logged.drain(..run.entries).for_each(|logged| drop(leave_overlay(logged)));
+        let ops = self.unapplied.iter().take(batch.entries).flat_map(|entry| entry.ops.iter().cloned());
+        engine.write(&ops.chain(std::iter::once(applied)).chain(extra_ops).collect::<Vec<_>>())?;
+        self.unapplied.drain(..batch.entries).for_each(|entry| drop(on_applied(entry)));
         Ok(())
     }
 }
 
-impl Logged {
+impl UnappliedEntry {
     /// The id of the consistency check that this entry starts, if any.
-    fn check(&self, range: RangeId) -> Option<u64> {
+    fn consistency_check_id(&self, range: RangeId) -> Option<u64> {
         let [WriteOp::Put { key, value }] = &self.ops[..] else { return None };
         let is_check = key.first() == Some(&tag::RANGE_LOCAL) && *key == local::check_key(range);
         is_check.then(|| Some(u64::from_le_bytes(value.as_ref().try_into().ok()?)))?
     }
 }
 
-/// Whether a record is a setting, or defines an index.
+/// Whether `key` stores a cluster setting or the definition of a search index.
 #[inline]
-fn is_setting(key: &[u8]) -> bool {
+fn is_setting_or_index(key: &[u8]) -> bool {
     key.first() == Some(&tag::LIBRARY) && (library::is_setting(key) || library::catalog::name(key).is_some())
 }

@@ -1,6 +1,6 @@
-//! [`BlockFile`]: the scratch file of one evaluation, with blocks of new records.
+//! [`BlockFile`]: the temporary file to which one evaluation spills the records of large new values.
 //!
-//! Writing never fails. If the disk has no room, the blocks stay in memory: a RENAME must work then too.
+//! Writing never fails. If the disk is full, the blocks stay in memory, because RENAME must still work on a full disk.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,14 +13,14 @@ use prost::Message as _;
 use crate::pool::NodePool;
 use crate::scratch::{BlockAddress, ScratchBlocks};
 
-/// The memory of a block's handle and first key in an index.
+/// Estimated memory per block in the in-memory block index: the block's location and its separator key.
 const INDEX_ENTRY_BYTES: usize = 160;
 
 /// The temporary file to which one evaluation spills blocks of records. Clones share the file.
 #[derive(Clone)]
-pub(super) struct BlockFile(Arc<Mutex<State>>);
+pub(super) struct BlockFile(Arc<Mutex<BlockFileState>>);
 
-struct State {
+struct BlockFileState {
     pool: NodePool,
     file: ScratchBlocks,
     /// The memory used by the caller's buffer and by the block index.
@@ -29,9 +29,9 @@ struct State {
     charge: Option<Charge>,
 }
 
-/// Where a block is.
+/// The location of a block: in the temporary file, or in memory if the file could not be written.
 #[derive(Clone)]
-pub(super) enum BlockPlace {
+pub(super) enum BlockLocation {
     File(BlockAddress),
     Memory(Bytes),
 }
@@ -44,43 +44,43 @@ struct StoredBlock {
 
 impl BlockFile {
     pub(super) fn new(pool: NodePool, buffer_bytes: usize) -> BlockFile {
-        let state = State { pool, file: ScratchBlocks::default(), memory_bytes: buffer_bytes, charge: None };
+        let state = BlockFileState { pool, file: ScratchBlocks::default(), memory_bytes: buffer_bytes, charge: None };
         BlockFile(Arc::new(Mutex::new(state)))
     }
 
-    pub(super) fn write(&self, records: Vec<WireChange>) -> BlockPlace {
-        let (stored, state) = (StoredBlock { records }.encode_to_vec(), &mut *self.lock());
-        let place = match state.append(&stored) {
-            Some(address) => BlockPlace::File(address),
-            None => BlockPlace::Memory(state.pool.replies.charged(stored.into())),
+    pub(super) fn write(&self, records: Vec<WireChange>) -> BlockLocation {
+        let (encoded, state) = (StoredBlock { records }.encode_to_vec(), &mut *self.lock());
+        let location = match state.append(&encoded) {
+            Some(address) => BlockLocation::File(address),
+            None => BlockLocation::Memory(state.pool.replies.charged(encoded.into())),
         };
         state.memory_bytes += INDEX_ENTRY_BYTES;
         drop(state.charge.take());
         state.charge = Some(state.pool.replies.charge(state.memory_bytes));
-        place
+        location
     }
 
-    pub(super) fn read(&self, place: &BlockPlace) -> Result<Vec<WireChange>, ViewError> {
-        let decode = |stored: Bytes| Some(StoredBlock::decode(stored).ok()?.records);
-        match place {
-            BlockPlace::Memory(stored) => Ok(decode(stored.clone()).expect("the block was encoded here")),
-            BlockPlace::File(address) => self.lock().file.read(*address, decode),
+    pub(super) fn read(&self, location: &BlockLocation) -> Result<Vec<WireChange>, ViewError> {
+        let decode = |encoded: Bytes| Some(StoredBlock::decode(encoded).ok()?.records);
+        match location {
+            BlockLocation::Memory(encoded) => Ok(decode(encoded.clone()).expect("the block was encoded here")),
+            BlockLocation::File(address) => self.lock().file.read(*address, decode),
         }
     }
 
-    /// One job at a time uses the file, so this never waits.
-    fn lock(&self) -> MutexGuard<'_, State> {
+    /// Locks the shared state. The mutex is never contended, because only one job at a time uses the file.
+    fn lock(&self) -> MutexGuard<'_, BlockFileState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl State {
+impl BlockFileState {
     /// Writes a block to the file. None if this write or an earlier one has failed.
-    fn append(&mut self, stored: &[u8]) -> Option<BlockAddress> {
+    fn append(&mut self, encoded: &[u8]) -> Option<BlockAddress> {
         if self.file.has_failed() {
             return None;
         }
-        let written = self.file.write(stored, &*self.pool.scratch);
+        let written = self.file.write(encoded, &*self.pool.scratch);
         if let Err(error) = &written {
             tracing::warn!("a large new value stays in memory, because its temporary file cannot be written: {error}");
         }

@@ -1,11 +1,17 @@
-//! [`WorkMemory`]: the memory of one pass of a long write or a long evaluation, with its [`Overflow`].
+//! [`WorkMemory`]: bounds the memory of a background evaluation by spilling large new values to a temporary file (see
+//! [`Overflow`]).
 //!
 //! ```text
 //!  COPY, RENAME, a STORE ── spill ──> sorted runs in a scratch file ── merge ──> one run ──> portions, loaded one at a time
 //!                                                                                   └──────> later commands of the same work
 //! ```
 //!
-//! So a new value needs only a buffer and a block index in memory, however large it is. Only jobs spill, never the event loop.
+//! A new value thus needs only a buffer and a block index in memory, however large it is. Only background jobs spill,
+//! never the event loop.
+//!
+//! A large value is stored as a *head record* with its metadata, and *sub-records* with its elements. The sub-records
+//! share a key prefix that ends in a *generation* number, like the version in a Kvrocks subkey. A *portion* is the
+//! chunk of sub-records that goes into one log entry.
 
 mod file;
 mod run;
@@ -23,59 +29,62 @@ use dstore_transaction::StagedPortion;
 use dstore_transaction::messages::WireChange;
 use dstore_wire::{Claim, NodeLimits};
 
-use self::file::{BlockFile, BlockPlace};
-use self::run::{Extent, SortedRun};
+use self::file::{BlockFile, BlockLocation};
+use self::run::{ChunkSize, SortedRun};
 use crate::pool::NodePool;
 
 /// Maximum size of a block. A lookup of a spilled record decodes one block, and a merge holds one block of each run.
-const BLOCK_MAX: Extent = Extent { records: 128, bytes: 32 << 10 };
+const BLOCK_MAX: ChunkSize = ChunkSize { records: 128, bytes: 32 << 10 };
 
-/// Maximum bytes of a *portion*, the staged records of one log entry, unless it is a single record. Replication keeps several copies in memory.
+/// Maximum bytes of a large value's records in one log entry; only a single record may exceed it. Replication keeps
+/// several copies of each entry in memory.
 const PORTION_BYTES_MAX: usize = 4 << 20;
 
-/// Maximum bytes of a portion of spilled records.
+/// Maximum bytes of spilled records that are read back from the temporary file into one log entry.
 const SPILLED_PORTION_BYTES_MAX: usize = 1 << 20;
 
-/// The memory of long work. Large new values go to a scratch file when they exceed it.
+/// The memory budget of one background evaluation. New values that exceed its buffer spill to a temporary file.
 pub struct WorkMemory {
     claim: Claim,
     file: BlockFile,
     buffer_bytes_max: usize,
-    block_max: Extent,
-    portion_max: Extent,
-    /// The memory of the finished values that have not spilled.
-    kept_bytes: Cell<usize>,
+    block_max: ChunkSize,
+    portion_max: ChunkSize,
+    /// Total bytes of the completed new values that stay in memory instead of spilling.
+    unspilled_bytes: Cell<usize>,
     /// The spilled values by their generation number, which is unique within one evaluation.
     generations: RefCell<BTreeMap<u64, SpilledGeneration>>,
 }
 
 struct SpilledGeneration {
-    name: Bytes,
+    prefix: Bytes,
     /// The sorted runs, oldest first; at least one. A scan holds a clone, because its visitor may spill.
     runs: Rc<Vec<SortedRun>>,
 }
 
-/// The key prefix (*name*) and the number of the generation that a sub-record belongs to.
+/// Parses the key of a collection's element. Returns the key prefix that all elements of that value share, and the
+/// value's generation number.
 pub(super) fn generation_of(data_key: &[u8]) -> Option<(&[u8], u64)> {
     let head = key::head(data_key).ok()?;
     let (generation, rest) = Generation::decode(&data_key[head.len()..])?;
     Some((&data_key[..data_key.len() - rest.len()], generation.number))
 }
 
-/// The key prefix of the generation that a changed head record refers to, if the generation was created at `stamp` or later.
+/// If `change` writes a key's head (metadata) record that points to elements created at `stamp` or later, returns the
+/// key prefix of these elements.
 pub(crate) fn adopted_generation(change: &Change, stamp: Stamp) -> Option<Bytes> {
     let Change::Key { key, record: Some(record), .. } = change else { return None };
     let generation = Head::decode(record).ok()?.sub_records()?;
     (generation.number >= stamp.as_u64()).then(|| generation.prefix(key).into())
 }
 
-/// Maximum bytes of staged records in one log entry, under these limits.
+/// Maximum bytes of a large value's records in one log entry: at most half of the entry size limit.
 pub(super) fn portion_bytes_max(limits: &NodeLimits) -> usize {
     PORTION_BYTES_MAX.min(limits.entry_bytes_max / 2)
 }
 
 impl WorkMemory {
-    /// Creates the memory of one piece of long work.
+    /// Creates the memory budget of one evaluation, backed by the reservation `claim`.
     pub(super) fn new(claim: Claim, pool: NodePool, limits: &NodeLimits) -> WorkMemory {
         // In a MULTI, values that stay in the buffer count against the size of an entry.
         let buffer_bytes_max = limits.fetched_bytes_max.min(limits.entry_bytes_max) / 2;
@@ -84,88 +93,94 @@ impl WorkMemory {
             claim,
             file: BlockFile::new(pool, buffer_bytes_max),
             buffer_bytes_max,
-            block_max: Extent { records: records.min(BLOCK_MAX.records), bytes: bytes.min(BLOCK_MAX.bytes) },
-            portion_max: Extent { records, bytes },
-            kept_bytes: Cell::new(0),
+            block_max: ChunkSize { records: records.min(BLOCK_MAX.records), bytes: bytes.min(BLOCK_MAX.bytes) },
+            portion_max: ChunkSize { records, bytes },
+            unspilled_bytes: Cell::new(0),
             generations: RefCell::default(),
         }
     }
 
-    /// The key prefixes of the spilled generations that head records in `changes` refer to. Other generations were replaced or abandoned.
-    pub(super) fn named_by(&self, changes: &Changes) -> Vec<Bytes> {
+    /// The key prefixes of the spilled values that `changes` still refer to. The evaluation has overwritten or
+    /// abandoned the other spilled values.
+    pub(super) fn referenced_prefixes(&self, changes: &Changes) -> Vec<Bytes> {
         changes
             .iter()
             .filter_map(|change| adopted_generation(change, Stamp::ZERO))
-            .filter(|name| self.number_of(name).is_some())
+            .filter(|prefix| self.spilled_generation_number(prefix).is_some())
             .collect()
     }
 
-    /// Adds the spilled records to the changes. False if they exceed `bytes_max`.
-    pub(super) fn restore(&self, changes: &mut Changes, bytes_max: usize) -> Result<bool, ViewError> {
-        let runs = self.named_by(changes).iter().map(|name| self.merged(name)).collect::<Result<Vec<_>, _>>()?;
+    /// Reads the spilled records back into `changes`. Returns false, and adds nothing, if they exceed `bytes_max`.
+    pub(super) fn read_back_into(&self, changes: &mut Changes, bytes_max: usize) -> Result<bool, ViewError> {
+        let runs = self
+            .referenced_prefixes(changes)
+            .iter()
+            .map(|prefix| self.merge_runs(prefix))
+            .collect::<Result<Vec<_>, _>>()?;
         let blocks = || runs.iter().flat_map(|runs| runs[0].blocks());
-        if blocks().map(|block| block.extent.bytes).sum::<usize>() > bytes_max {
+        if blocks().map(|block| block.size.bytes).sum::<usize>() > bytes_max {
             return Ok(false);
         }
         let sub_key = |change: &Change| if let Change::Sub { key, .. } = change { Some(key.clone()) } else { None };
         let newer = BTreeSet::from_iter(changes.iter().filter_map(sub_key));
         for block in blocks() {
-            let records = self.file.read(&block.place)?.into_iter();
+            let records = self.file.read(&block.location)?.into_iter();
             changes.extend(records.filter(|record| !newer.contains(&record.key)).map(to_change));
         }
         Ok(true)
     }
 
-    /// Divides the records of these spilled generations into portions.
-    pub(super) fn portions_of(&self, names: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
-        let (mut portions, mut places, mut extent) = (Vec::new(), Vec::new(), Extent::default());
-        for name in names {
-            for block in self.merged(name)?[0].blocks() {
-                if !extent.try_add(block.extent, self.portion_max) {
-                    portions.push(self.stored(std::mem::take(&mut places)));
-                    extent = block.extent;
+    /// Splits the spilled records under `prefixes` into chunks, one per log entry.
+    pub(super) fn portions_of(&self, prefixes: &[Bytes]) -> Result<Vec<StagedPortion>, ViewError> {
+        let (mut portions, mut locations, mut size) = (Vec::new(), Vec::new(), ChunkSize::default());
+        for prefix in prefixes {
+            for block in self.merge_runs(prefix)?[0].blocks() {
+                if !size.try_add(block.size, self.portion_max) {
+                    portions.push(self.file_backed_portion(std::mem::take(&mut locations)));
+                    size = block.size;
                 }
-                places.push(block.place.clone());
+                locations.push(block.location.clone());
             }
         }
-        portions.extend((!places.is_empty()).then(|| self.stored(places)));
+        portions.extend((!locations.is_empty()).then(|| self.file_backed_portion(locations)));
         Ok(portions)
     }
 
-    /// Stages portions of records that have not spilled. Once their total exceeds the buffer, the rest go to the scratch file too.
-    pub(super) fn put_aside(&self, portions: impl Iterator<Item = Changes>) -> impl Iterator<Item = StagedPortion> {
+    /// Keeps chunks of new records in memory until their total exceeds the buffer size, and writes the remaining chunks
+    /// to the temporary file.
+    pub(super) fn spill_excess(&self, portions: impl Iterator<Item = Changes>) -> impl Iterator<Item = StagedPortion> {
         let mut bytes = 0;
         portions.map(move |changes| {
             bytes += changes.iter().map(|change| change.bytes_len() + CHANGE_OVERHEAD_BYTES).sum::<usize>();
             if bytes <= self.buffer_bytes_max {
                 return StagedPortion::in_memory(changes);
             }
-            self.stored(vec![self.file.write(changes.into_iter().map(Into::into).collect())])
+            self.file_backed_portion(vec![self.file.write(changes.into_iter().map(Into::into).collect())])
         })
     }
 
-    fn stored(&self, places: Vec<BlockPlace>) -> StagedPortion {
+    fn file_backed_portion(&self, locations: Vec<BlockLocation>) -> StagedPortion {
         let file = self.file.clone();
         StagedPortion::stored(move || {
             mark!(PortionLoaded);
             let mut changes = Changes::new();
-            for place in &places {
-                changes.extend(file.read(place)?.into_iter().map(to_change));
+            for location in &locations {
+                changes.extend(file.read(location)?.into_iter().map(to_change));
             }
             Ok(changes)
         })
     }
 
-    /// The number of the spilled generation that a key belongs to.
-    fn number_of(&self, data_key: &[u8]) -> Option<u64> {
+    /// The generation number of the value that `data_key` belongs to, or `None` if that value has not spilled.
+    fn spilled_generation_number(&self, data_key: &[u8]) -> Option<u64> {
         let generations = Some(self.generations.borrow()).filter(|generations| !generations.is_empty())?;
-        let (name, number) = generation_of(data_key)?;
-        (generations.get(&number)?.name == name).then_some(number)
+        let (prefix, number) = generation_of(data_key)?;
+        (generations.get(&number)?.prefix == prefix).then_some(number)
     }
 
-    /// The records of the spilled generation that a key belongs to, as a single run.
-    fn merged(&self, data_key: &[u8]) -> Result<Rc<Vec<SortedRun>>, ViewError> {
-        let number = self.number_of(data_key);
+    /// Merges the sorted runs of the spilled value that `data_key` belongs to. The result holds exactly one run.
+    fn merge_runs(&self, data_key: &[u8]) -> Result<Rc<Vec<SortedRun>>, ViewError> {
+        let number = self.spilled_generation_number(data_key);
         let mut generations = self.generations.borrow_mut();
         let runs =
             &mut number.and_then(|number| generations.get_mut(&number)).expect("the generation has spilled").runs;
@@ -196,9 +211,9 @@ impl Overflow for WorkMemory {
     }
 
     fn may_keep(&self, bytes: usize) -> bool {
-        let fits = self.kept_bytes.get() + bytes <= self.buffer_bytes_max;
+        let fits = self.unspilled_bytes.get() + bytes <= self.buffer_bytes_max;
         if fits {
-            self.kept_bytes.update(|kept| kept + bytes);
+            self.unspilled_bytes.update(|kept| kept + bytes);
         }
         fits
     }
@@ -207,11 +222,11 @@ impl Overflow for WorkMemory {
         let mut records = records.map(|(key, record)| WireChange { key, record: Some(record), was: None }).peekable();
         let Some(first) = records.peek() else { return };
         mark!(NewValueSpills);
-        let (name, number) = generation_of(&first.key).expect("only sub-records spill");
+        let (prefix, number) = generation_of(&first.key).expect("only sub-records spill");
         let mut generations = self.generations.borrow_mut();
-        let new = || SpilledGeneration { name: Bytes::copy_from_slice(name), runs: Rc::default() };
+        let new = || SpilledGeneration { prefix: Bytes::copy_from_slice(prefix), runs: Rc::default() };
         let generation = generations.entry(number).or_insert_with(new);
-        assert_eq!(generation.name, name, "two keys have the generation {number}");
+        assert_eq!(generation.prefix, prefix, "two keys have the generation {number}");
         let runs = Rc::make_mut(&mut generation.runs);
         let mut run = runs.pop_if(|run| run.continues_with(&first.key)).unwrap_or_default();
         run.append(records, self.block_max, &self.file);
@@ -223,13 +238,13 @@ impl Overflow for WorkMemory {
     }
 
     fn covers(&self, span: &Range<&[u8]>) -> bool {
-        self.number_of(span.start).is_some_and(|number| {
-            let name = &self.generations.borrow()[&number].name;
-            span.end.starts_with(name) || key::prefix_successor(name).is_some_and(|end| *span.end <= end[..])
+        self.spilled_generation_number(span.start).is_some_and(|number| {
+            let prefix = &self.generations.borrow()[&number].prefix;
+            span.end.starts_with(prefix) || key::prefix_successor(prefix).is_some_and(|end| *span.end <= end[..])
         })
     }
 
     fn scan(&self, span: Range<&[u8]>, direction: Direction, visit: &mut Visitor<'_>) -> Result<(), ViewError> {
-        self.merged(span.start)?[0].scan(span, direction, &self.file, visit)
+        self.merge_runs(span.start)?[0].scan(span, direction, &self.file, visit)
     }
 }
